@@ -13,15 +13,15 @@ import (
 // is excluded from race builds, because the race detector makes sync.Pool drop
 // buffers on purpose.
 func TestDecideDoesNotAllocate(t *testing.T) {
-	all := allClausesRequest(t)
+	all := requestForEveryClauseType(t)
 	for name, c := range map[string]struct {
 		set  *authz.PolicySet
 		r    *authz.Request
 		want string
 	}{
 		"get only":   {allowGETPolicySet(t), sampleRequest, "ns[default]-policy[allow-get]-rule[0]"},
-		"many":       {numberedPolicySet(t, 10), sampleRequest, "ns[shop]-policy[p00009]-rule[0]"},
-		"everything": {allClausesPolicySet(t), all, "all"},
+		"many":       {policySetWithNPolicies(t, 10), sampleRequest, "ns[shop]-policy[p00009]-rule[0]"},
+		"everything": {policySetWithEveryClauseType(t), all, "all"},
 	} {
 		if d := c.set.Decide(c.r); d.Policy != c.want {
 			t.Errorf("%s: %+v\n%s", name, d, c.set.Explain(c.r))

@@ -58,7 +58,7 @@ func allowGETPolicySet(tb testing.TB) *authz.PolicySet {
 
 // numberedPolicySet returns a set of n policies that test the method, path and
 // principal. Only the last policy matches sampleRequest.
-func numberedPolicySet(tb testing.TB, n int) *authz.PolicySet {
+func policySetWithNPolicies(tb testing.TB, n int) *authz.PolicySet {
 	var policies []authz.Policy
 	for i := range n {
 		policies = append(policies, authz.Policy{
@@ -93,7 +93,7 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 // allClausesPolicySet returns a policy set that contains one clause of each
 // type. To decide the request that allClausesRequest returns, the set has to
 // evaluate every clause.
-func allClausesPolicySet(tb testing.TB) *authz.PolicySet {
+func policySetWithEveryClauseType(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
 	if err != nil {
 		tb.Fatal(err)
@@ -117,7 +117,7 @@ func allClausesPolicySet(tb testing.TB) *authz.PolicySet {
 	}}, Principals: []authz.Clause{authz.Always{}}})
 }
 
-func allClausesRequest(tb testing.TB) *authz.Request {
+func requestForEveryClauseType(tb testing.TB) *authz.Request {
 	s, err := structpb.NewStruct(map[string]any{"iss": "i"})
 	if err != nil {
 		tb.Fatal(err)
@@ -132,7 +132,7 @@ func allClausesRequest(tb testing.TB) *authz.Request {
 // TestDecideConcurrently verifies that many goroutines can use one set
 // concurrently. Run it with -race.
 func TestDecideConcurrently(t *testing.T) {
-	s, r := allClausesPolicySet(t), allClausesRequest(t)
+	s, r := policySetWithEveryClauseType(t), requestForEveryClauseType(t)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -157,10 +157,10 @@ func BenchmarkDecide(b *testing.B) {
 		r   *authz.Request
 	}{
 		"get-only":       {allowGETPolicySet(b), sampleRequest},
-		"policies-1":     {numberedPolicySet(b, 1), sampleRequest},
-		"policies-100":   {numberedPolicySet(b, 100), sampleRequest},
-		"policies-10000": {numberedPolicySet(b, 10_000), sampleRequest},
-		"everything":     {allClausesPolicySet(b), allClausesRequest(b)},
+		"policies-1":     {policySetWithNPolicies(b, 1), sampleRequest},
+		"policies-100":   {policySetWithNPolicies(b, 100), sampleRequest},
+		"policies-10000": {policySetWithNPolicies(b, 10_000), sampleRequest},
+		"everything":     {policySetWithEveryClauseType(b), requestForEveryClauseType(b)},
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

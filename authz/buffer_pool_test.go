@@ -22,7 +22,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 	})
 	e.attributeCache = &attributeCache{attributes: s.indexedAttributes}
 	for i := range s.indexedAttributes {
-		if v := e.attributeCache.valuesOf(&e, uint8(i), possibleMatch); v.cardinality == noValue {
+		if v := e.attributeCache.valuesOfAttribute(&e, uint8(i), possibleMatch); v.cardinality == noValue {
 			t.Fatalf("attribute %d is not there", i)
 		}
 	}
@@ -60,14 +60,14 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 func TestOversizedBuffersAreNotPooled(t *testing.T) {
 	for _, capacity := range []int{maxPooledBufferCapacity, maxPooledBufferCapacity + 1} {
 		var pool sync.Pool
-		c, values, joined := &attributeCache{valueBuffer: make([]string, 1, capacity)},
-			&headerLineCache{values: make([]string, 1, capacity)},
-			&headerLineCache{joinedValues: make([]byte, 1, capacity)}
+		c, values, joined := &attributeCache{multiValueBuffer: make([]string, 1, capacity)},
+			&repeatedHeaderCache{values: make([]string, 1, capacity)},
+			&repeatedHeaderCache{joinedValues: make([]byte, 1, capacity)}
 		c.release(&pool)
 		values.release(&pool)
 		joined.release(&pool)
 		want := capacity == maxPooledBufferCapacity
-		if kept := [3]bool{len(c.valueBuffer) == 0, len(values.values) == 0,
+		if kept := [3]bool{len(c.multiValueBuffer) == 0, len(values.values) == 0,
 			len(joined.joinedValues) == 0}; kept != [3]bool{want, want, want} {
 			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", capacity, kept)
 		}

@@ -21,9 +21,9 @@ func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 		return r == possibleMatch || len(peer.URISANs) > 0 || len(peer.DNSSANs) > 0 || peer.Subject != ""
 	}
 	var scratch [1]string
-	names := peer.namesOfKind(c.Names, &scratch)
+	names := peer.certificateNamesOfKind(c.Names, &scratch)
 	if c.Joined && len(names) > 1 {
-		return e.matchAppendedText(func(b []byte) []byte {
+		return e.matchFormattedBytes(func(b []byte) []byte {
 			for i, name := range names {
 				if i > 0 {
 					b = append(b, ',')
@@ -48,7 +48,7 @@ func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 // namesOfKind returns the certificate's names of the given kind. An empty
 // subject counts as no name. The subject is returned in scratch to avoid an
 // allocation.
-func (p *Peer) namesOfKind(kind CertificateNames, scratch *[1]string) []string {
+func (p *Peer) certificateNamesOfKind(kind CertificateNames, scratch *[1]string) []string {
 	switch {
 	case kind == URINames:
 		return p.URISANs
@@ -89,7 +89,7 @@ func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equa
 // written. In possibleMatch mode it is also tested in its IPv4 form; see
 // addressInRange.
 func (e *requestEvaluation) matchAddressText(c *AddressText, r matchMode) bool {
-	if also := e.alternateAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
+	if also := e.alternateClientAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
 	}
 	return e.matchFormattedAddress(e.requestAddress(c.Of), c, r)
@@ -102,17 +102,17 @@ func (e *requestEvaluation) matchFormattedAddress(addr netip.Addr, c *AddressTex
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.matchAppendedText(func(b []byte) []byte {
+		return e.matchFormattedBytes(func(b []byte) []byte {
 			return strconv.AppendUint(b, uint64(port), 10)
 		}, &c.Pattern, r)
 	}
-	return e.matchAppendedText(addr.AppendTo, &c.Pattern, r) ||
-		r == possibleMatch && addr.Is4In6() && e.matchAppendedText(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.matchFormattedBytes(addr.AppendTo, &c.Pattern, r) ||
+		r == possibleMatch && addr.Is4In6() && e.matchFormattedBytes(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
 // matchAppendedText reports whether the bytes that appendText writes match p.
 // It uses a pooled buffer to avoid allocating a string.
-func (e *requestEvaluation) matchAppendedText(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
+func (e *requestEvaluation) matchFormattedBytes(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
@@ -122,7 +122,7 @@ func (e *requestEvaluation) matchAppendedText(appendText func([]byte) []byte, p 
 	return p.match(unsafe.String(unsafe.SliceData(b), len(b)), r)
 }
 
-func (e *requestEvaluation) describeCertificate(c *Certificate) Reason {
+func (e *requestEvaluation) describeCertificateClause(c *Certificate) Reason {
 	kind := [...]string{AnyName: "", URINames: " URI names", DNSNames: " DNS names", Subject: " subject"}[c.Names]
 	x := Reason{Attribute: "TLS peer's certificate" + kind, Wanted: c.Pattern.String(), Got: "no TLS"}
 	switch {
@@ -136,11 +136,11 @@ func (e *requestEvaluation) describeCertificate(c *Certificate) Reason {
 		return x
 	}
 	if c.Names == AnyName {
-		x.Got = e.describePeer(&Authenticated{}).Got
+		x.Got = e.describeAuthenticatedClause(&Authenticated{}).Got
 		return x
 	}
 	x.Got = "none"
-	if names := peer.namesOfKind(c.Names, &[1]string{}); len(names) > 0 {
+	if names := peer.certificateNamesOfKind(c.Names, &[1]string{}); len(names) > 0 {
 		x.Got = fmt.Sprintf("%q", names)
 	}
 	return x

@@ -12,11 +12,11 @@ import (
 // generators, and fails the test if check returns a problem. The generated sets
 // are large enough to be indexed.
 
-func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largeSetGenerator) string) {
+func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largePolicySetGenerator) string) {
 	t.Helper()
-	for seed := range iterationCount(rounds) {
-		w := largeSetGenerator{
-			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, ambiguousValues: true},
+	for seed := range propertyTestIterations(rounds) {
+		w := largePolicySetGenerator{
+			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, generateAmbiguousValues: true},
 		}
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
@@ -24,9 +24,9 @@ func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largeSetGen
 	}
 }
 
-func (w largeSetGenerator) policies() []Policy {
+func (w largePolicySetGenerator) randomPolicies() []Policy {
 	var all []Policy
-	for _, r := range w.rules() {
+	for _, r := range w.randomRules() {
 		all = append(all, r.Policy)
 	}
 	return all
@@ -34,27 +34,27 @@ func (w largeSetGenerator) policies() []Policy {
 
 // policySetOrNil returns a random policy set with the given action. With a
 // probability of one third, it returns nil instead.
-func (w largeSetGenerator) policySetOrNil(action Action) *PolicySet {
+func (w largePolicySetGenerator) randomPolicySetOrNil(action Action) *PolicySet {
 	if w.IntN(3) == 0 {
 		return nil
 	}
-	return mustCompileSet(action, w.policies()...)
+	return mustCompileSet(action, w.randomPolicies()...)
 }
 
 // chain returns a random chain with the kinds of stages that istiod generates:
 // CUSTOM, AUDIT, DENY and ALLOW. The last two also have dry-run policies.
-func (w largeSetGenerator) chain() Chain {
+func (w largePolicySetGenerator) randomChain() Chain {
 	c := Chain{
-		{Shadow: w.policySetOrNil(Deny), Provider: "p"}, {Enforced: w.policySetOrNil(Log)},
-		{Shadow: w.policySetOrNil(Deny), Enforced: w.policySetOrNil(Deny)},
-		{Shadow: w.policySetOrNil(Allow), Enforced: w.policySetOrNil(Allow)},
+		{Shadow: w.randomPolicySetOrNil(Deny), Provider: "p"}, {Enforced: w.randomPolicySetOrNil(Log)},
+		{Shadow: w.randomPolicySetOrNil(Deny), Enforced: w.randomPolicySetOrNil(Deny)},
+		{Shadow: w.randomPolicySetOrNil(Allow), Enforced: w.randomPolicySetOrNil(Allow)},
 	}
 	return c[w.IntN(2):]
 }
 
 func TestChainExplainAgreesWithDecide(t *testing.T) {
-	checkLargeSetProperty(t, 200, func(w largeSetGenerator) string {
-		c, r := w.chain(), w.request()
+	checkLargeSetProperty(t, 200, func(w largePolicySetGenerator) string {
+		c, r := w.randomChain(), w.randomRequest()
 		v, n := c.Decide(r), w.IntN(4)
 		x, top := c.Explain(r), c.ExplainTop(r, n)
 		if !reflect.DeepEqual(v, x.Verdict) || !reflect.DeepEqual(v, top.Verdict) {
@@ -81,7 +81,7 @@ func TestChainExplainAgreesWithDecide(t *testing.T) {
 			if n == 0 || len(all.Policies) == 0 {
 				continue
 			}
-			if first >= 0 && !hasPolicy(some.Policies, all.Policies[first]) {
+			if first >= 0 && !containsPolicyExplanation(some.Policies, all.Policies[first]) {
 				return fmt.Sprintf("stage %d: the policy that decided is omitted", i)
 			}
 			if first < 0 && !reflect.DeepEqual(some.Policies[some.Nearest], all.Policies[all.Nearest]) {
@@ -92,7 +92,7 @@ func TestChainExplainAgreesWithDecide(t *testing.T) {
 	})
 }
 
-func hasPolicy(list []PolicyExplanation, x PolicyExplanation) bool {
+func containsPolicyExplanation(list []PolicyExplanation, x PolicyExplanation) bool {
 	return slices.ContainsFunc(list, func(y PolicyExplanation) bool { return reflect.DeepEqual(x, y) })
 }
 
@@ -101,12 +101,12 @@ func hasPolicy(list []PolicyExplanation, x PolicyExplanation) bool {
 // fewer unless it is the first ALLOW policy.
 func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 	first := 0
-	checkLargeSetProperty(t, 500, func(w largeSetGenerator) string {
-		deny, allow, r := w.policies(), w.policies(), w.request()
+	checkLargeSetProperty(t, 500, func(w largePolicySetGenerator) string {
+		deny, allow, r := w.randomPolicies(), w.randomPolicies(), w.randomRequest()
 		if w.IntN(4) == 0 {
 			allow = nil // rarely generated at random
 		}
-		more := Policy{"more", w.clauseList(), w.clauseList()}
+		more := Policy{"more", w.randomClauseList(), w.randomClauseList()}
 		chain := func(deny, allow []Policy) Chain {
 			c := Chain{{Enforced: mustCompileSet(Deny, deny...)}}
 			if len(allow) > 0 { // istiod sends no ALLOW stage without policies
@@ -137,8 +137,8 @@ func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 // TestShadowPoliciesDoNotAffectDecision verifies that removing the shadow and
 // AUDIT sets from a chain never changes its decision.
 func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
-	checkLargeSetProperty(t, 500, func(w largeSetGenerator) string {
-		c, r := w.chain(), w.request()
+	checkLargeSetProperty(t, 500, func(w largePolicySetGenerator) string {
+		c, r := w.randomChain(), w.randomRequest()
 		bare := slices.Clone(c)
 		for i := range bare {
 			if bare[i].Shadow = nil; bare[i].Enforced.Action() == Log {

@@ -10,15 +10,16 @@ import (
 // a given IP address. It is a sorted list in which each range links to the
 // smallest other range that contains it. A prefixTable has the same structure.
 type cidrTable struct {
-	prefixes      []netip.Prefix
-	parentIndexes []int32 // -1 if no other range contains this one
-	entries       []indexEntry
+	prefixes              []netip.Prefix
+	enclosingRangeIndexes []int32 // -1 if no other range contains this one
+	indexEntriesByRange   []indexEntry
 }
 
 func newCIDRTable(entries map[string]indexEntry) *cidrTable {
 	n := len(entries)
 	t := &cidrTable{
-		prefixes: make([]netip.Prefix, 0, n), parentIndexes: make([]int32, n), entries: make([]indexEntry, n),
+		prefixes: make([]netip.Prefix, 0, n), enclosingRangeIndexes: make([]int32, n),
+		indexEntriesByRange: make([]indexEntry, n),
 	}
 	for text := range entries {
 		t.prefixes = append(t.prefixes, decodeCIDR(text))
@@ -29,9 +30,9 @@ func newCIDRTable(entries map[string]indexEntry) *cidrTable {
 	open := int32(-1)
 	for i, rng := range t.prefixes {
 		for open >= 0 && !t.prefixes[open].Contains(rng.Addr()) {
-			open = t.parentIndexes[open]
+			open = t.enclosingRangeIndexes[open]
 		}
-		t.parentIndexes[i], t.entries[i] = open, entries[encodeCIDR(rng)]
+		t.enclosingRangeIndexes[i], t.indexEntriesByRange[i] = open, entries[encodeCIDR(rng)]
 		open = int32(i)
 	}
 	return t
@@ -52,7 +53,7 @@ func (t *cidrTable) smallestContainingRange(addr netip.Addr) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && !t.prefixes[i].Contains(addr) {
-		i = t.parentIndexes[i]
+		i = t.enclosingRangeIndexes[i]
 	}
 	return i
 }

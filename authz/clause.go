@@ -50,11 +50,11 @@ type Header struct {
 
 	// singleValued is set by Compile for a pseudo-header, which has at most one
 	// value.
-	singleValued bool
-	coalesced    bool // set by Compile; see OneLine
+	singleValued       bool
+	joinsRepeatedLines bool // set by Compile; see OneLine
 	// foldedPattern is the case-insensitive form of Pattern. Compile sets it
 	// for host clauses; see Pattern.caseInsensitive.
-	foldedPattern *Pattern
+	caseInsensitivePattern *Pattern
 }
 
 // A HeaderTest is the kind of test that a [Header] clause performs.

@@ -28,16 +28,16 @@ func (r matchMode) negated() matchMode { return 1 - r }
 // the correct result.
 type requestEvaluation struct {
 	request        *Request
-	path           requestPath      // parsed lazily by requestPath
-	policySet      *PolicySet       // provides the buffer pools
-	headerLines    *headerLineCache // nil until a repeated header is read
+	normalizedPath requestPath          // parsed lazily by requestPath
+	policySet      *PolicySet           // provides the buffer pools
+	headerLines    *repeatedHeaderCache // nil until a repeated header is read
 	attributeCache *attributeCache
 	// remainingSearchSteps is the number of steps that the current index search
 	// may still take. See index.firstMatch.
-	remainingSearchSteps int
+	remainingIndexSearchSteps int
 	// maxListedValues limits how many expected values of one attribute a reason
 	// lists. Zero means no limit.
-	maxListedValues int
+	maxExpectedValuesPerReason int
 }
 
 // matchPolicy reports whether the request matches p, that is, at least one of
@@ -76,7 +76,7 @@ func (e *requestEvaluation) matchClause(c Clause, r matchMode) bool {
 	case *URITemplate:
 		return e.matchPath(r, c.Template.Match)
 	case *IP:
-		if also := e.alternateAddress(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
+		if also := e.alternateClientAddress(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
 			return true
 		}
 		return addressInRange(e.requestAddress(c.Of), c.Range, r)
@@ -128,7 +128,7 @@ func (e *requestEvaluation) requestAddress(selector Address) netip.Addr {
 // The second address is used only where a match causes a denial. It is not used
 // under a negation: a policy that denies everything except an office's
 // addresses refers to the client, not to the gateway in front of it.
-func (e *requestEvaluation) alternateAddress(selector Address, r matchMode) netip.Addr {
+func (e *requestEvaluation) alternateClientAddress(selector Address, r matchMode) netip.Addr {
 	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}
 	}

@@ -17,7 +17,7 @@ func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, wantMatch boo
 	case *Not:
 		return e.mismatchReasons(c.Clause, r.negated(), !wantMatch)
 	}
-	return e.leafReasons(c, !wantMatch)
+	return e.explainLeafClause(c, !wantMatch)
 }
 
 // mismatchReasonsForOperands explains why an And or Or clause with the given
@@ -35,15 +35,15 @@ func (e *requestEvaluation) mismatchReasonsForOperands(
 		}
 	}
 	if !oneIsEnough {
-		var all reasonMerger
+		var all mismatchReasonMerger
 		for _, reasons := range choice {
 			all.add(reasons...)
 		}
-		return all.mergedReasons(" and ", e.maxListedValues)
+		return all.mergedReasons(" and ", e.maxExpectedValuesPerReason)
 	}
 	// Merge alternatives that test the same attribute into one reason, such as
 	// "GET" or "HEAD".
-	var single reasonMerger
+	var single mismatchReasonMerger
 	var compound [][]Reason
 	for _, reasons := range choice {
 		if len(reasons) == 1 && reasons[0].AnyOf == nil {
@@ -52,7 +52,7 @@ func (e *requestEvaluation) mismatchReasonsForOperands(
 			compound = append(compound, reasons)
 		}
 	}
-	for _, x := range single.mergedReasons(" or ", e.maxListedValues) {
+	for _, x := range single.mergedReasons(" or ", e.maxExpectedValuesPerReason) {
 		compound = append(compound, []Reason{x})
 	}
 	if len(compound) == 1 {
@@ -65,26 +65,26 @@ func (e *requestEvaluation) mismatchReasonsForOperands(
 // values that have the same request attribute and the same actual value. For
 // example, a policy with ten thousand principals yields one Reason. To keep
 // merging cheap, the expected values are joined only once, at the end.
-type reasonMerger struct {
-	reasons        []Reason
-	expectedValues [][]string        // expected values of each reason
-	reasonIndexes  map[[2]string]int // keyed by attribute and actual value
+type mismatchReasonMerger struct {
+	reasons                  []Reason
+	expectedValues           [][]string        // expected values of each reason
+	indexByAttributeAndValue map[[2]string]int // keyed by attribute and actual value
 }
 
-func (m *reasonMerger) add(reasons ...Reason) {
+func (m *mismatchReasonMerger) add(reasons ...Reason) {
 	for _, x := range reasons {
 		subject := [2]string{x.Attribute, x.Got}
-		if at, ok := m.reasonIndexes[subject]; ok && x.AnyOf == nil {
+		if at, ok := m.indexByAttributeAndValue[subject]; ok && x.AnyOf == nil {
 			if w := m.expectedValues[at]; len(w) > 1 || w[0] != x.Wanted {
 				m.expectedValues[at] = append(w, x.Wanted)
 			}
 			continue
 		}
 		if x.AnyOf == nil {
-			if m.reasonIndexes == nil {
-				m.reasonIndexes = map[[2]string]int{}
+			if m.indexByAttributeAndValue == nil {
+				m.indexByAttributeAndValue = map[[2]string]int{}
 			}
-			m.reasonIndexes[subject] = len(m.reasons)
+			m.indexByAttributeAndValue[subject] = len(m.reasons)
 		}
 		m.reasons, m.expectedValues = append(m.reasons, x), append(m.expectedValues, []string{x.Wanted})
 	}
@@ -93,7 +93,7 @@ func (m *reasonMerger) add(reasons ...Reason) {
 // mergedReasons returns the merged reasons, with the expected values of each
 // reason joined by joiner. If limit is not zero, long lists of expected values
 // are abbreviated to limit entries.
-func (m *reasonMerger) mergedReasons(joiner string, limit int) []Reason {
+func (m *mismatchReasonMerger) mergedReasons(joiner string, limit int) []Reason {
 	for i, wanted := range m.expectedValues {
 		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
 	}
@@ -103,7 +103,7 @@ func (m *reasonMerger) mergedReasons(joiner string, limit int) []Reason {
 // reasonsForResult explains why the clause c has the given result under match
 // mode r. If one operand of an And or Or determines the result, only the first
 // such operand is reported.
-func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool) []Reason {
+func (e *requestEvaluation) explainClauseResult(c Clause, r matchMode, result bool) []Reason {
 	var operands []Clause
 	var oneIsEnough bool
 	switch c := c.(type) {
@@ -114,29 +114,29 @@ func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool)
 	case *indexedOr:
 		operands, oneIsEnough = c.Or, result
 	case *Not:
-		return e.reasonsForResult(c.Clause, r.negated(), !result)
+		return e.explainClauseResult(c.Clause, r.negated(), !result)
 	case Always:
 		return nil
 	default:
-		return e.leafReasons(c, !result)
+		return e.explainLeafClause(c, !result)
 	}
-	var all reasonMerger
+	var all mismatchReasonMerger
 	for _, part := range operands {
 		if e.matchClause(part, r) != result {
 			continue
 		}
-		all.add(e.reasonsForResult(part, r, result)...)
+		all.add(e.explainClauseResult(part, r, result)...)
 		if oneIsEnough {
 			break
 		}
 	}
-	return all.mergedReasons(" and ", e.maxListedValues)
+	return all.mergedReasons(" and ", e.maxExpectedValuesPerReason)
 }
 
 // leafReasons describes how the request compares with c, a clause without
 // subclauses. It marks the request's value as ambiguous if c has different
 // results in certainMatch and possibleMatch mode.
-func (e *requestEvaluation) leafReasons(c Clause, negated bool) []Reason {
+func (e *requestEvaluation) explainLeafClause(c Clause, negated bool) []Reason {
 	x := e.describeLeafClause(c)
 	if negated {
 		x.Wanted = "not " + x.Wanted

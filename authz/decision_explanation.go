@@ -92,7 +92,7 @@ const unmatchableRulePenalty = 1 << 20
 
 // clausesToChange returns the smallest number of clauses in reasons whose
 // result would have to change for the policy to match.
-func clausesToChange(reasons []Reason) int {
+func minClausesToChangeForMatch(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
@@ -103,7 +103,7 @@ func clausesToChange(reasons []Reason) int {
 		}
 		least := math.MaxInt32
 		for _, alternative := range r.AnyOf {
-			least = min(least, clausesToChange(alternative))
+			least = min(least, minClausesToChangeForMatch(alternative))
 		}
 		n += least
 	}
@@ -126,11 +126,11 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	firstMatchIndex := s.firstMatch(r)
 	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
 	if firstMatchIndex < len(s.policies) {
-		x.Decision = s.policies[firstMatchIndex].matchDecision
+		x.Decision = s.policies[firstMatchIndex].decisionOnMatch
 	}
 	e := s.newEvaluation(r)
-	defer e.release()
-	top, nearest := e.selectTopPolicies(s.policies, firstMatchIndex, n)
+	defer e.releaseHeaderBuffers()
+	top, nearest := e.selectPoliciesToExplain(s.policies, firstMatchIndex, n)
 	for _, at := range top {
 		if at == nearest {
 			x.Nearest = len(x.Policies)
@@ -146,7 +146,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 // indexes in ascending order. firstMatchIndex is the index of the first
 // matching policy, or len(policies) if none matches. The result nearest is the
 // index of the policy that was closest to matching, or -1 if a policy matched.
-func (e *requestEvaluation) selectTopPolicies(
+func (e *requestEvaluation) selectPoliciesToExplain(
 	policies []compiledPolicy, firstMatchIndex, n int,
 ) (top []int, nearest int) {
 	type rankedPolicy struct{ at, distance int }
@@ -158,7 +158,7 @@ func (e *requestEvaluation) selectTopPolicies(
 			ranked[i].distance = -1
 		case !e.matchPolicy(p):
 			ranked[i].distance = 1 +
-				clausesToChange(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
+				minClausesToChangeForMatch(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
@@ -175,10 +175,10 @@ func (e *requestEvaluation) selectTopPolicies(
 
 func (e *requestEvaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	x := PolicyExplanation{
-		Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: e.matchPolicy(p),
+		Policy: p.name, Source: p.decisionOnMatch.Source, Action: p.decisionOnMatch.Action, Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
-		x.Reasons = e.reasonsForResult(whole, p.matchMode, true)
+		x.Reasons = e.explainClauseResult(whole, p.matchMode, true)
 	} else {
 		x.Reasons = e.mismatchReasons(whole, p.matchMode, true)
 	}

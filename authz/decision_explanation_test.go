@@ -9,14 +9,14 @@ import (
 
 // headerIsOne returns a clause that requires the named header to have the value
 // "1".
-func headerIsOne(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
+func headerEqualsOneClause(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
 // anyHeaderIsOne returns an Or of headerIsOne clauses for the headers named "0"
 // to n-1.
-func anyHeaderIsOne(n int) Or {
+func anyHeaderEqualsOneClause(n int) Or {
 	var all Or
 	for i := range n {
-		all = append(all, headerIsOne(fmt.Sprint(i)))
+		all = append(all, headerEqualsOneClause(fmt.Sprint(i)))
 	}
 	return all
 }
@@ -31,16 +31,17 @@ func requestWithHeaders(names ...string) *Request {
 	return &Request{HTTP: true, Method: "GET", Path: "/", Headers: h}
 }
 
-func methodIs(name string) Clause { return &Header{Name: ":method", Pattern: Exact(name)} }
+func exactMethodClause(name string) Clause { return &Header{Name: ":method", Pattern: Exact(name)} }
 
 // TestExplainPolicyReasons verifies that the reasons of a matching policy are
 // the clauses that made it match, and that the reasons of any other policy are
 // the clauses that would have to change.
 func TestExplainPolicyReasons(t *testing.T) {
-	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
+	a, b, c, d := headerEqualsOneClause("a"), headerEqualsOneClause("b"), headerEqualsOneClause("c"),
+		headerEqualsOneClause("d")
 	var methods Or
-	for i := range minIndexedAlternatives {
-		methods = append(methods, methodIs(fmt.Sprint(i)))
+	for i := range minIndexedOrOperands {
+		methods = append(methods, exactMethodClause(fmt.Sprint(i)))
 	}
 	for _, row := range []struct {
 		name    string
@@ -54,24 +55,28 @@ header a: "1" matches "1"
 header b: "1" matches "1"`},
 		{"the first of an Or that holds", Or{a, b, c}, requestWithHeaders("b", "c"), `
 header b: "1" matches "1"`},
-		{"… of a long one too", anyHeaderIsOne(minIndexedAlternatives), requestWithHeaders("3", "4"), `
+		{"… of a long one too", anyHeaderEqualsOneClause(minIndexedOrOperands), requestWithHeaders("3", "4"), `
 header 3: "1" matches "1"`},
 		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, requestWithHeaders("a"), `
 header b: absent matches not "1"`},
-		{"all of an Or, below Not", &Not{Or{methodIs("PUT"), methodIs("POST"), a}}, requestWithHeaders(), `
+		{"all of an Or, below Not", &Not{Or{exactMethodClause("PUT"), exactMethodClause("POST"), a}},
+			requestWithHeaders(), `
 header :method: "GET" matches not "PUT" and not "POST"
 header a: absent matches not "1"`},
 
 		{"what fails of an And", And{a, b, c}, requestWithHeaders("b"), `
 header a: expected "1", got absent
 header c: expected "1", got absent`},
-		{"one attribute is one reason", And{methodIs("PUT"), a, methodIs("POST")}, requestWithHeaders(), `
+		{"one attribute is one reason", And{exactMethodClause("PUT"), a, exactMethodClause("POST")},
+			requestWithHeaders(), `
 header :method: expected "PUT" and "POST", got "GET"
 header a: expected "1", got absent`},
 		{"the same clause twice", And{a, b, b}, requestWithHeaders(), `
 header a: expected "1", got absent
 header b: expected "1", got absent`},
-		{"a choice of values", Or{methodIs("PUT"), methodIs("POST"), methodIs("HEAD")}, requestWithHeaders(), `
+		{"a choice of values", Or{
+			exactMethodClause("PUT"), exactMethodClause("POST"), exactMethodClause("HEAD"),
+		}, requestWithHeaders(), `
 header :method: expected "PUT" or "POST" or "HEAD", got "GET"`},
 		{"… a long one", methods, requestWithHeaders(), `
 header :method: expected "0" or "1" or "2" or "3" or "4" or "5" or "6" or "7" or "8" or "9", got "GET"`},
@@ -119,7 +124,8 @@ one of the following:
 // matching a request. It is the first policy with the fewest failing clauses.
 // For an Or, only the alternative with the fewest failing clauses is counted.
 func TestNearestPolicy(t *testing.T) {
-	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
+	a, b, c, d := headerEqualsOneClause("a"), headerEqualsOneClause("b"), headerEqualsOneClause("c"),
+		headerEqualsOneClause("d")
 	for _, row := range []struct {
 		name          string
 		first, second Clause
@@ -149,9 +155,9 @@ func TestNearestPolicy(t *testing.T) {
 // then other matching policies, then the nearest ones, and that it lists them
 // in evaluation order.
 func TestExplainTopSelection(t *testing.T) {
-	s := mustCompileSet(Allow, policyWithClauses("p", headerIsOne("a"), headerIsOne("b")),
-		policyWithClauses("q", headerIsOne("c")),
-		policyWithClauses("r", headerIsOne("d")), policyWithClauses("s", headerIsOne("e")))
+	s := mustCompileSet(Allow, policyWithClauses("p", headerEqualsOneClause("a"), headerEqualsOneClause("b")),
+		policyWithClauses("q", headerEqualsOneClause("c")),
+		policyWithClauses("r", headerEqualsOneClause("d")), policyWithClauses("s", headerEqualsOneClause("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
@@ -183,12 +189,14 @@ func TestExplainTopSelection(t *testing.T) {
 // in a policy.
 func TestExplanationValues(t *testing.T) {
 	var paths Or
-	for i := range minIndexedAlternatives {
+	for i := range minIndexedOrOperands {
 		paths = append(paths, &Path{Exact(fmt.Sprint("/", i))})
 	}
 	s := mustCompileSet(Allow,
 		Policy{
-			"p", []Clause{And{headerIsOne("a"), &Not{headerIsOne("b")}}, headerIsOne("a")}, []Clause{headerIsOne("c")},
+			"p", []Clause{
+				And{headerEqualsOneClause("a"), &Not{headerEqualsOneClause("b")}}, headerEqualsOneClause("a"),
+			}, []Clause{headerEqualsOneClause("c")},
 		},
 		policyWithClauses("q", paths),
 	)
@@ -199,7 +207,7 @@ func TestExplanationValues(t *testing.T) {
 }
 
 func TestExplanationString(t *testing.T) {
-	p, q := policyWithClauses("p", headerIsOne("a")), policyWithClauses("q", headerIsOne("b"))
+	p, q := policyWithClauses("p", headerEqualsOneClause("a")), policyWithClauses("q", headerEqualsOneClause("b"))
 	nameless, err := CompileOrdered([]Rule{{Deny, policyWithClauses("", Always{})}})
 	if err != nil {
 		t.Fatal(err)

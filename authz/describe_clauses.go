@@ -16,7 +16,9 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 	case Always:
 		return Reason{Attribute: "any", Wanted: "anything", Got: "a request"}
 	case *Header:
-		return Reason{Attribute: "header " + c.Name, Wanted: c.describeExpected(), Got: e.describeHeaderValues(c.Name)}
+		return Reason{
+			Attribute: "header " + c.Name, Wanted: c.describeExpectedValue(), Got: e.describeHeaderValues(c.Name),
+		}
 	case *Path:
 		return Reason{
 			Attribute: "path", Wanted: c.Pattern.String(),
@@ -42,12 +44,12 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 	case *ServerName:
 		return Reason{Attribute: "server name", Wanted: c.Pattern.String(), Got: e.quoteValue(e.request.ServerName)}
 	case *Authenticated:
-		return e.describePeer(c)
+		return e.describeAuthenticatedClause(c)
 	case *Certificate:
-		return e.describeCertificate(c)
+		return e.describeCertificateClause(c)
 	case *FilterStateIs:
 		v, ok := e.filterState(c.Key)
-		got := e.quoteIfPresent(v, ok)
+		got := e.quoteValueOrAbsent(v, ok)
 		if !ok && e.isUnknownIdentity(c.Key) {
 			got = "unknown"
 		}
@@ -58,7 +60,7 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 		if c.Invert {
 			wanted = "not " + wanted
 		}
-		return Reason{Attribute: "filter state " + c.Key, Wanted: wanted, Got: e.quoteIfPresent(v, ok)}
+		return Reason{Attribute: "filter state " + c.Key, Wanted: wanted, Got: e.quoteValueOrAbsent(v, ok)}
 	case *MetadataIs:
 		wanted := describeValueTest(c.Value)
 		if c.Invert {
@@ -74,7 +76,7 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 	return Reason{Attribute: fmt.Sprintf("%T", c), Wanted: "a known clause", Got: "an unknown one"}
 }
 
-func (e *requestEvaluation) describePeer(c *Authenticated) Reason {
+func (e *requestEvaluation) describeAuthenticatedClause(c *Authenticated) Reason {
 	f := Reason{Attribute: "TLS peer", Wanted: "any certificate", Got: "none"}
 	if c.Pattern != nil {
 		f.Wanted = c.Pattern.String()
@@ -87,7 +89,7 @@ func (e *requestEvaluation) describePeer(c *Authenticated) Reason {
 
 func (e *requestEvaluation) describeAddress(of Address) string {
 	if addr := e.requestAddress(of); addr.IsValid() {
-		if also := e.alternateAddress(of, possibleMatch); also.IsValid() && also != addr {
+		if also := e.alternateClientAddress(of, possibleMatch); also.IsValid() && also != addr {
 			return addr.String() + " or " + also.String()
 		}
 		return addr.String()
@@ -100,7 +102,7 @@ func (e *requestEvaluation) describeAddress(of Address) string {
 // result also includes that alternative path.
 func (e *requestEvaluation) describePath(test func(path string) bool) string {
 	p := e.requestPath()
-	switch p.state {
+	switch p.parseState {
 	case pathAbsent:
 		return "absent"
 	case pathUnknown:
@@ -135,7 +137,7 @@ func (e *requestEvaluation) describeHeaderValues(name string) string {
 	return strings.Join(all, " and ")
 }
 
-func (h *Header) describeExpected() string {
+func (h *Header) describeExpectedValue() string {
 	var s string
 	switch h.Test {
 	case HeaderPresent:
@@ -198,7 +200,7 @@ func formatMetadataValue(v *structpb.Value) string {
 	return fmt.Sprint(v.AsInterface())
 }
 
-func (e *requestEvaluation) quoteIfPresent(s string, ok bool) string {
+func (e *requestEvaluation) quoteValueOrAbsent(s string, ok bool) string {
 	if !ok {
 		return "absent"
 	}
@@ -211,7 +213,7 @@ func (e *requestEvaluation) quoteIfPresent(s string, ok bool) string {
 const maxQuotedValueBytes = 256
 
 func (e *requestEvaluation) quoteValue(s string) string {
-	if e.maxListedValues > 0 && len(s) > maxQuotedValueBytes {
+	if e.maxExpectedValuesPerReason > 0 && len(s) > maxQuotedValueBytes {
 		s = s[:maxQuotedValueBytes]
 	}
 	return strconv.Quote(s)

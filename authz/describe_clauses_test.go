@@ -46,17 +46,17 @@ func mustTemplate(t *testing.T, text string) *URITemplate {
 // A clauseDescriptionCase holds a clause, a request, and the reason that a DENY
 // policy with that clause should report, whether or not it matches.
 type clauseDescriptionCase struct {
-	clause  Clause
-	request Request
-	want    string
+	clause     Clause
+	request    Request
+	wantReason string
 }
 
 func checkClauseDescriptions(t *testing.T, cases []clauseDescriptionCase) {
 	t.Helper()
 	for _, c := range cases {
 		reasons := mustCompileSet(Deny, policyWithClauses("p", c.clause)).Explain(&c.request).Policies[0].Reasons
-		if len(reasons) != 1 || reasons[0].String() != c.want {
-			t.Errorf("got  %v\nwant [%s]", reasons, c.want)
+		if len(reasons) != 1 || reasons[0].String() != c.wantReason {
+			t.Errorf("got  %v\nwant [%s]", reasons, c.wantReason)
 		}
 	}
 }

@@ -21,7 +21,7 @@ const propertyIterations = 20_000
 // n, or a tenth of n with -short. Short mode is meant for the race detector. It
 // makes each case ten times as expensive, and more cases on a single goroutine
 // cannot reveal a race.
-func iterationCount(n uint64) uint64 {
+func propertyTestIterations(n uint64) uint64 {
 	if testing.Short() {
 		return n / 10
 	}
@@ -31,13 +31,13 @@ func iterationCount(n uint64) uint64 {
 // A policyGenerator generates random clauses, policies and requests.
 type policyGenerator struct {
 	*rand.Rand
-	repeatHeaders   bool // headers may be repeated
-	ambiguousValues bool // unknown addresses and invalid UTF-8
+	repeatHeaders           bool // headers may be repeated
+	generateAmbiguousValues bool // unknown addresses and invalid UTF-8
 }
 
 func checkProperty(t *testing.T, w policyGenerator, check func(w policyGenerator) string) {
 	t.Helper()
-	for seed := range iterationCount(propertyIterations) {
+	for seed := range propertyTestIterations(propertyIterations) {
 		w.Rand = rand.New(rand.NewPCG(seed, 1))
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
@@ -47,7 +47,7 @@ func checkProperty(t *testing.T, w policyGenerator, check func(w policyGenerator
 
 func (w policyGenerator) randomWord() string {
 	words := []string{"a", "b", "ab", "a,b", "", "A"}
-	if w.ambiguousValues && w.IntN(4) == 0 {
+	if w.generateAmbiguousValues && w.IntN(4) == 0 {
 		return "a\xff"
 	}
 	return words[w.IntN(len(words))]
@@ -83,8 +83,8 @@ func (w policyGenerator) randomAddr() netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, 0, byte(w.IntN(3))})
 }
 
-func (w policyGenerator) ambiguousAddr() netip.Addr {
-	if w.ambiguousValues {
+func (w policyGenerator) randomPossiblyUnknownAddr() netip.Addr {
+	if w.generateAmbiguousValues {
 		switch w.IntN(6) {
 		case 0, 1:
 			return netip.Addr{}
@@ -97,22 +97,22 @@ func (w policyGenerator) ambiguousAddr() netip.Addr {
 
 // filterStateAddr returns a random value for the filter state key "b". It is
 // usually an address.
-func (w policyGenerator) filterStateAddr() string {
-	if addr := w.ambiguousAddr(); addr.IsValid() {
+func (w policyGenerator) randomFilterStateAddr() string {
+	if addr := w.randomPossiblyUnknownAddr(); addr.IsValid() {
 		return addr.String()
 	}
 	return "unknown"
 }
 
-func (w policyGenerator) clause(depth int) Clause {
+func (w policyGenerator) randomClause(depth int) Clause {
 	if depth > 0 && w.IntN(3) > 0 {
 		switch w.IntN(3) {
 		case 0:
-			return And(w.clauses(depth-1, w.IntN(4)))
+			return And(w.randomClauses(depth-1, w.IntN(4)))
 		case 1:
-			return Or(w.clauses(depth-1, w.IntN(4)))
+			return Or(w.randomClauses(depth-1, w.IntN(4)))
 		}
-		return &Not{w.clause(depth - 1)}
+		return &Not{w.randomClause(depth - 1)}
 	}
 	switch w.IntN(13) {
 	case 12:
@@ -147,28 +147,29 @@ func (w policyGenerator) clause(depth int) Clause {
 	}
 	name := []string{"x-a", "x-b", "via"}[w.IntN(3)]
 	return &Header{
-		Name: name, coalesced: OneLine(name), Test: HeaderTest(w.IntN(3)), Pattern: w.randomPattern(), From: 1, To: 3,
+		Name: name, joinsRepeatedLines: OneLine(name), Test: HeaderTest(w.IntN(3)),
+		Pattern: w.randomPattern(), From: 1, To: 3,
 		Present: w.IntN(2) == 0, Invert: w.IntN(3) == 0, MissingIsEmpty: w.IntN(3) == 0,
 	}
 }
 
-func (w policyGenerator) clauses(depth, n int) []Clause {
+func (w policyGenerator) randomClauses(depth, n int) []Clause {
 	var all []Clause
 	for range n {
-		all = append(all, w.clause(depth))
+		all = append(all, w.randomClause(depth))
 	}
 	return all
 }
 
-func (w policyGenerator) policies() []Policy {
+func (w policyGenerator) randomPolicies() []Policy {
 	var all []Policy
 	for i := range w.IntN(4) {
-		all = append(all, Policy{fmt.Sprint("p", i), w.clauses(2, 1+w.IntN(2)), w.clauses(2, 1+w.IntN(2))})
+		all = append(all, Policy{fmt.Sprint("p", i), w.randomClauses(2, 1+w.IntN(2)), w.randomClauses(2, 1+w.IntN(2))})
 	}
 	return all
 }
 
-func (w policyGenerator) headerValues() []string {
+func (w policyGenerator) randomHeaderValues() []string {
 	n := w.IntN(2)
 	if w.repeatHeaders {
 		n = w.IntN(4)
@@ -180,7 +181,7 @@ func (w policyGenerator) headerValues() []string {
 	return all
 }
 
-func (w policyGenerator) request() *Request {
+func (w policyGenerator) randomRequest() *Request {
 	list, err := structpb.NewList([]any{"a", "b"})
 	if err != nil {
 		panic(err)
@@ -192,13 +193,17 @@ func (w policyGenerator) request() *Request {
 	}
 	return &Request{
 		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.randomWord(),
-		Headers:     mapHeaders{"x-a": w.headerValues(), "x-b": w.headerValues(), "via": w.headerValues()},
-		FilterState: mapFilterState{"a": w.randomWord(), "b": w.filterStateAddr()}, Metadata: fixedMetadata{claims},
-		Peer:       []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)],
-		ServerName: w.randomWord(),
-		SourceIP:   w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(),
-		AlsoRemoteIP: w.ambiguousAddr(),
-		Destination:  netip.AddrPortFrom(w.ambiguousAddr(), uint16(80+w.IntN(3))),
+		Headers: mapHeaders{
+			"x-a": w.randomHeaderValues(), "x-b": w.randomHeaderValues(), "via": w.randomHeaderValues(),
+		},
+		FilterState: mapFilterState{"a": w.randomWord(), "b": w.randomFilterStateAddr()},
+		Metadata:    fixedMetadata{claims},
+		Peer:        []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)],
+		ServerName:  w.randomWord(),
+		SourceIP:    w.randomPossiblyUnknownAddr(), DirectRemoteIP: w.randomPossiblyUnknownAddr(),
+		RemoteIP:     w.randomPossiblyUnknownAddr(),
+		AlsoRemoteIP: w.randomPossiblyUnknownAddr(),
+		Destination:  netip.AddrPortFrom(w.randomPossiblyUnknownAddr(), uint16(80+w.IntN(3))),
 	}
 }
 
@@ -233,40 +238,42 @@ func newTestEvaluation(r *Request) *requestEvaluation {
 }
 
 func TestExplainAgreesWithDecide(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
-		action := Action(w.IntN(3))
-		s, r := mustCompileSet(action, w.policies()...), w.request()
-		d, x := s.Decide(r), s.Explain(r)
-		if d != x.Decision {
-			return fmt.Sprintf("Decide says %+v, Explain %+v", d, x.Decision)
-		}
-		first := slices.IndexFunc(x.Policies, func(p PolicyExplanation) bool { return p.Matched })
-		if (first >= 0) != (d.Policy != "") || first >= 0 && x.Policies[first].Policy != d.Policy {
-			return fmt.Sprintf("the first policy that matched is not the one that decided: %+v", x)
-		}
-		for _, p := range x.Policies {
-			if !p.Matched && len(p.Reasons) == 0 {
-				return fmt.Sprintf("policy %s did not match, for no reason", p.Policy)
+	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+		func(w policyGenerator) string {
+			action := Action(w.IntN(3))
+			s, r := mustCompileSet(action, w.randomPolicies()...), w.randomRequest()
+			d, x := s.Decide(r), s.Explain(r)
+			if d != x.Decision {
+				return fmt.Sprintf("Decide says %+v, Explain %+v", d, x.Decision)
 			}
-		}
-		return ""
-	})
+			first := slices.IndexFunc(x.Policies, func(p PolicyExplanation) bool { return p.Matched })
+			if (first >= 0) != (d.Policy != "") || first >= 0 && x.Policies[first].Policy != d.Policy {
+				return fmt.Sprintf("the first policy that matched is not the one that decided: %+v", x)
+			}
+			for _, p := range x.Policies {
+				if !p.Matched && len(p.Reasons) == 0 {
+					return fmt.Sprintf("policy %s did not match, for no reason", p.Policy)
+				}
+			}
+			return ""
+		})
 }
 
 func TestCertainMatchImpliesPossibleMatch(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
-		c, e := w.clause(3), newTestEvaluation(w.request())
-		if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
-			return fmt.Sprintf("%+v holds certainly but not possibly", c)
-		}
-		return ""
-	})
+	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+		func(w policyGenerator) string {
+			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
+			if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
+				return fmt.Sprintf("%+v holds certainly but not possibly", c)
+			}
+			return ""
+		})
 }
 
 func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
-		c, e := w.clause(3), newTestEvaluation(w.request())
-		if w.hasNonAddressIPClause(c) {
+		c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
+		if w.hasIPClauseOnNonIPKey(c) {
 			return ""
 		}
 		if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
@@ -280,14 +287,14 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 // the filter state key "a". Generated requests never store an IP address under
 // that key. The result of such a clause is therefore ambiguous, even if the
 // generator produces no other ambiguous values.
-func (w policyGenerator) hasNonAddressIPClause(c Clause) bool {
+func (w policyGenerator) hasIPClauseOnNonIPKey(c Clause) bool {
 	switch c := c.(type) {
 	case And:
-		return slices.ContainsFunc(c, w.hasNonAddressIPClause)
+		return slices.ContainsFunc(c, w.hasIPClauseOnNonIPKey)
 	case Or:
-		return slices.ContainsFunc(c, w.hasNonAddressIPClause)
+		return slices.ContainsFunc(c, w.hasIPClauseOnNonIPKey)
 	case *Not:
-		return w.hasNonAddressIPClause(c.Clause)
+		return w.hasIPClauseOnNonIPKey(c.Clause)
 	case *FilterStateIP:
 		return c.Key == "a"
 	}
@@ -295,48 +302,52 @@ func (w policyGenerator) hasNonAddressIPClause(c Clause) bool {
 }
 
 func TestDoubleNegation(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
-		c, e := w.clause(3), newTestEvaluation(w.request())
-		for _, r := range []matchMode{certainMatch, possibleMatch} {
-			if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
-				return fmt.Sprintf("not(not %+v) is not the same", c)
+	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+		func(w policyGenerator) string {
+			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
+			for _, r := range []matchMode{certainMatch, possibleMatch} {
+				if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
+					return fmt.Sprintf("not(not %+v) is not the same", c)
+				}
 			}
-		}
-		return ""
-	})
+			return ""
+		})
 }
 
 func TestSimplifyKeepsMeaning(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
-		c, e := w.clause(3), newTestEvaluation(w.request())
-		simple, err := simplifyClause(c)
-		if err != nil {
-			return err.Error()
-		}
-		for _, r := range []matchMode{certainMatch, possibleMatch} {
-			if e.matchClause(c, r) != e.matchClause(simple, r) {
-				return fmt.Sprintf("%+v simplified to %+v", c, simple)
+	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+		func(w policyGenerator) string {
+			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
+			simple, err := simplifyClause(c)
+			if err != nil {
+				return err.Error()
 			}
-		}
-		return ""
-	})
+			for _, r := range []matchMode{certainMatch, possibleMatch} {
+				if e.matchClause(c, r) != e.matchClause(simple, r) {
+					return fmt.Sprintf("%+v simplified to %+v", c, simple)
+				}
+			}
+			return ""
+		})
 }
 
 func TestAddingPoliciesIsMonotonic(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
-		policies, r := w.policies(), w.request()
-		more := append(slices.Clone(policies), Policy{"more", w.clauses(2, 1), w.clauses(2, 1)})
-		if !mustCompileSet(Deny, policies...).Decide(r).Allowed && mustCompileSet(Deny, more...).Decide(r).Allowed {
-			return "one more DENY policy allows more"
-		}
-		if mustCompileSet(Allow, policies...).Decide(r).Allowed && !mustCompileSet(Allow, more...).Decide(r).Allowed {
-			return "one more ALLOW policy allows less"
-		}
-		if !mustCompileSet(Log, more...).Decide(r).Allowed {
-			return "a LOG set denies"
-		}
-		return ""
-	})
+	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+		func(w policyGenerator) string {
+			policies, r := w.randomPolicies(), w.randomRequest()
+			more := append(slices.Clone(policies), Policy{"more", w.randomClauses(2, 1), w.randomClauses(2, 1)})
+			if !mustCompileSet(Deny, policies...).Decide(r).Allowed && mustCompileSet(Deny, more...).Decide(r).Allowed {
+				return "one more DENY policy allows more"
+			}
+			if mustCompileSet(Allow, policies...).Decide(r).Allowed &&
+				!mustCompileSet(Allow, more...).Decide(r).Allowed {
+				return "one more ALLOW policy allows less"
+			}
+			if !mustCompileSet(Log, more...).Decide(r).Allowed {
+				return "a LOG set denies"
+			}
+			return ""
+		})
 }
 
 // TestRepeatingHeaderGrantsNoAccess verifies that a request with a repeated
@@ -344,7 +355,7 @@ func TestAddingPoliciesIsMonotonic(t *testing.T) {
 // itself.
 func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
 	checkProperty(t, policyGenerator{repeatHeaders: true}, func(w policyGenerator) string {
-		policies, r := w.policies(), w.request()
+		policies, r := w.randomPolicies(), w.randomRequest()
 		lines := r.Headers.(mapHeaders)["x-a"]
 		for _, action := range []Action{Allow, Deny} {
 			s := mustCompileSet(action, policies...)

@@ -5,25 +5,25 @@ package authz
 func DropIndex(s *PolicySet) {
 	s.index, s.indexedAttributes = nil, nil
 	for i := range s.policies {
-		s.policies[i].permissions, s.policies[i].principals = withoutIndex(s.policies[i].permissions),
-			withoutIndex(s.policies[i].principals)
+		s.policies[i].permissions, s.policies[i].principals = stripClauseIndexes(s.policies[i].permissions),
+			stripClauseIndexes(s.policies[i].principals)
 	}
 }
 
-func withoutIndex(c Clause) Clause {
+func stripClauseIndexes(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = withoutIndex(c[i])
+			c[i] = stripClauseIndexes(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = withoutIndex(c[i])
+			c[i] = stripClauseIndexes(c[i])
 		}
 	case *indexedOr:
-		return withoutIndex(c.Or)
+		return stripClauseIndexes(c.Or)
 	case *Not:
-		c.Clause = withoutIndex(c.Clause)
+		c.Clause = stripClauseIndexes(c.Clause)
 	}
 	return c
 }

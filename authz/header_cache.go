@@ -9,15 +9,15 @@ import (
 // read only once. Ten thousand policies may all test the same header, and a
 // [Headers] implementation may have to scan every request header to find one
 // line. Caches are pooled and reused across requests.
-type headerLineCache struct {
-	headers      []repeatedHeader
+type repeatedHeaderCache struct {
+	headers      []repeatedHeaderOffsets
 	values       []string // lines of all cached headers
 	joinedValues []byte   // joined values of all cached headers
 }
 
 // A repeatedHeader locates the lines of one header, and their comma-joined
 // value, in a headerLineCache.
-type repeatedHeader struct {
+type repeatedHeaderOffsets struct {
 	name                   string
 	valuesStart, valuesEnd int // range in headerLineCache.values
 	joinedStart, joinedEnd int // range in headerLineCache.joinedValues
@@ -28,15 +28,15 @@ type repeatedHeader struct {
 // results are valid until the evaluation is released.
 func (e *requestEvaluation) repeatedHeaderLines(name string) (values []string, joined string) {
 	if e.headerLines == nil {
-		e.headerLines = e.policySet.headerLineCachePool.Get().(*headerLineCache)
+		e.headerLines = e.policySet.headerLineCachePool.Get().(*repeatedHeaderCache)
 	}
 	l := e.headerLines
 	for i := range l.headers {
 		if l.headers[i].name == name {
-			return l.valuesOf(&l.headers[i])
+			return l.linesAndJoinedValue(&l.headers[i])
 		}
 	}
-	h := repeatedHeader{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
+	h := repeatedHeaderOffsets{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
 	coalesced := OneLine(name)
 	for i := 0; ; i++ {
 		line, ok := e.headerLine(name, i)
@@ -48,10 +48,10 @@ func (e *requestEvaluation) repeatedHeaderLines(name string) (values []string, j
 	}
 	h.valuesEnd, h.joinedEnd = len(l.values), len(l.joinedValues)
 	l.headers = append(l.headers, h)
-	return l.valuesOf(&h)
+	return l.linesAndJoinedValue(&h)
 }
 
-func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined string) {
+func (l *repeatedHeaderCache) linesAndJoinedValue(h *repeatedHeaderOffsets) (values []string, joined string) {
 	b := l.joinedValues[h.joinedStart:h.joinedEnd]
 	// Skipping the copy is safe because the bytes are not modified before
 	// release, and the string is not used afterward.
@@ -75,13 +75,13 @@ func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) [
 
 // release ends the evaluation and returns its header buffers to the pool,
 // dropping their references to the request.
-func (e *requestEvaluation) release() {
+func (e *requestEvaluation) releaseHeaderBuffers() {
 	if e.headerLines != nil {
 		e.headerLines.release(&e.policySet.headerLineCachePool)
 	}
 }
 
-func (l *headerLineCache) release(pool *sync.Pool) {
+func (l *repeatedHeaderCache) release(pool *sync.Pool) {
 	if cap(l.values) > maxPooledBufferCapacity || cap(l.joinedValues) > maxPooledBufferCapacity {
 		return
 	}

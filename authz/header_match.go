@@ -18,7 +18,9 @@ func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
 		if h.Invert {
 			r = r.negated()
 		}
-		return e.matchPathWithQuery(r, func(target string) bool { return h.matchUninverted(target, r) }) != h.Invert
+		return e.matchPathWithQuery(r, func(target string) bool {
+			return h.matchValueIgnoringInvert(target, r)
+		}) != h.Invert
 	}
 	if h.singleValued {
 		return h.matchValue(first, r)
@@ -34,7 +36,7 @@ func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
 				return false
 			}
 		}
-		return !h.Joined && !h.coalesced || h.matchValue(joined, r)
+		return !h.Joined && !h.joinsRepeatedLines || h.matchValue(joined, r)
 	}
 	for _, v := range lines {
 		if h.matchValue(v, r) {
@@ -48,18 +50,18 @@ func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
 // h.Invert into account.
 func (h *Header) matchValue(v string, r matchMode) bool {
 	if h.Invert {
-		return !h.matchUninverted(v, r.negated())
+		return !h.matchValueIgnoringInvert(v, r.negated())
 	}
-	return h.matchUninverted(v, r)
+	return h.matchValueIgnoringInvert(v, r)
 }
 
-func (h *Header) matchUninverted(v string, r matchMode) bool {
+func (h *Header) matchValueIgnoringInvert(v string, r matchMode) bool {
 	if h.Test == HeaderInRange {
 		n, ok := parseInt64(v)
 		return ok && h.From <= n && n < h.To
 	}
-	if r == possibleMatch && h.foldedPattern != nil {
-		return h.foldedPattern.match(v, r)
+	if r == possibleMatch && h.caseInsensitivePattern != nil {
+		return h.caseInsensitivePattern.match(v, r)
 	}
 	return h.Pattern.match(v, r)
 }

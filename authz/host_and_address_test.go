@@ -98,7 +98,7 @@ func TestKeepHostCaseInAllClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}
 	long := Or{admin}
-	for i := range minIndexedAlternatives {
+	for i := range minIndexedOrOperands {
 		long = append(long, &Header{Name: ":authority", Pattern: Exact(fmt.Sprint(i, ".example"))})
 	}
 	for name, clause := range map[string]Clause{

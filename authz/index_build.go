@@ -14,19 +14,19 @@ import (
 // policy, so its threshold is higher.
 const (
 	minIndexedPolicies     = 6
-	minIndexedAlternatives = 10
-	maxLinearGroupSize     = 6
+	minIndexedOrOperands   = 10
+	maxLinearScanGroupSize = 6
 )
 
 // A policySetIndexer builds all indexes of one policy set.
 type policySetIndexer struct {
-	minPoliciesToIndex, minAlternativesToIndex int
+	minPoliciesToIndex, minOrOperandsToIndex int
 
 	keyExtractor *indexKeyExtractor
 	indexes      []*matchIndex
 	// memberConditions[i][j] lists the conditions that are necessary for member
 	// j of indexes[i] to match.
-	memberConditions [][][]indexCondition
+	conditionsByIndexAndMember [][][]indexCondition
 	// indexedAttributePositions maps each of the extractor's attributes to its
 	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
 	// indexed.
@@ -38,7 +38,7 @@ type policySetIndexer struct {
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	b := &policySetIndexer{
-		minPoliciesToIndex: minPolicies, minAlternativesToIndex: minAlternatives, keyExtractor: newIndexKeyExtractor(),
+		minPoliciesToIndex: minPolicies, minOrOperandsToIndex: minAlternatives, keyExtractor: newIndexKeyExtractor(),
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
@@ -57,7 +57,7 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 	s.indexedAttributes = b.chooseIndexedAttributes()
 	for i, x := range b.indexes {
-		b.populateIndex(x, b.memberConditions[i])
+		b.populateIndex(x, b.conditionsByIndexAndMember[i])
 	}
 }
 
@@ -74,8 +74,8 @@ func (b *policySetIndexer) indexOrClauses(c Clause) Clause {
 		for i := range c {
 			c[i] = b.indexOrClauses(c[i])
 		}
-		if len(c) >= b.minAlternativesToIndex {
-			x := &matchIndex{alternatives: c}
+		if len(c) >= b.minOrOperandsToIndex {
+			x := &matchIndex{orOperands: c}
 			b.addIndex(x, len(c), func(i int) []indexCondition { return b.keyExtractor.extractConditions(c[i]) })
 			return &indexedOr{c, x}
 		}
@@ -90,7 +90,7 @@ func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []ind
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.indexes, b.memberConditions = append(b.indexes, x), append(b.memberConditions, all)
+	b.indexes, b.conditionsByIndexAndMember = append(b.indexes, x), append(b.conditionsByIndexAndMember, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
@@ -102,7 +102,7 @@ func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.keyExtractor.keysPerAttribute[j], b.keyExtractor.keysPerAttribute[i])
+		return cmp.Compare(b.keyExtractor.keyCountByAttribute[j], b.keyExtractor.keyCountByAttribute[i])
 	})
 	b.indexedAttributePositions = make([]int8, len(order))
 	for i := range b.indexedAttributePositions {
@@ -118,9 +118,9 @@ func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 
 // An indexCandidate is a policy, or an alternative of an Or, that the index
 // builder is assigning to a node.
-type indexCandidate struct {
-	position          int32
-	usedConditionMask uint32 // bit mask of conditions already split on
+type policyToIndex struct {
+	positionInList         int32
+	splitConditionsBitmask uint32 // bit mask of conditions already split on
 }
 
 // An indexBuilder builds the lookup tree of one matchIndex node by node. It
@@ -130,59 +130,61 @@ type indexCandidate struct {
 // The builder spends at most as many keys on splitting groups as the policies
 // require in total. An index therefore has at most twice as many entries as its
 // policies have clauses, regardless of how they share keys.
-type indexBuilder struct {
+type policyIndexTreeBuilder struct {
 	*matchIndex
 	indexedAttributePositions []int8
-	memberConditions          [][]indexCondition
-	keyCounts                 []uint32 // two hashed rows; see keyCounterIndexes
+	conditionsByMember        [][]indexCondition
+	keyFrequencyCounters      []uint32 // two hashed rows; see keyCounterIndexes
 	keyHashMask               uint32
-	remainingSplitKeys        int
-	pendingGroups             []unsplitMemberGroup // groups that still need splitting
-	memberArena               sliceArena[int32]
+	remainingKeyBudget        int
+	groupsToSplit             []unsplitPolicyGroup // groups that still need splitting
+	policyPositionArena       sliceArena[int32]
 }
 
 // An unsplitMemberGroup is a list of policies or Or alternatives that the index
 // builder still has to partition by another request attribute. Several
 // attribute values can lead to the same list, which is then split only once.
-type unsplitMemberGroup struct {
+type unsplitPolicyGroup struct {
 	entries    []indexEntry
-	candidates []indexCandidate
+	candidates []policyToIndex
 }
 
 func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition) {
-	w := &indexBuilder{matchIndex: x, indexedAttributePositions: b.indexedAttributePositions, memberConditions: reads}
-	all := make([]indexCandidate, len(reads))
-	for i := range all {
-		all[i].position = int32(i)
+	w := &policyIndexTreeBuilder{
+		matchIndex: x, indexedAttributePositions: b.indexedAttributePositions, conditionsByMember: reads,
 	}
-	keys := w.totalKeys(all)
-	w.keyCounts = make([]uint32, 2*keyCounterRowSize(keys))
-	w.remainingSplitKeys = keys + len(reads)
+	all := make([]policyToIndex, len(reads))
+	for i := range all {
+		all[i].positionInList = int32(i)
+	}
+	keys := w.countCandidateKeys(all)
+	w.keyFrequencyCounters = make([]uint32, 2*keyCounterRowSize(keys))
+	w.remainingKeyBudget = keys + len(reads)
 	x.root = w.buildNode(all)
-	for len(w.pendingGroups) > 0 {
-		groups := w.pendingGroups
-		w.pendingGroups = nil
-		slices.SortStableFunc(groups, func(a, b unsplitMemberGroup) int {
+	for len(w.groupsToSplit) > 0 {
+		groups := w.groupsToSplit
+		w.groupsToSplit = nil
+		slices.SortStableFunc(groups, func(a, b unsplitPolicyGroup) int {
 			return cmp.Compare(len(b.candidates), len(a.candidates))
 		})
 		for _, g := range groups {
-			if w.remainingSplitKeys <= 0 {
+			if w.remainingKeyBudget <= 0 {
 				continue
 			}
 			n := w.buildNode(g.candidates)
 			for _, e := range g.entries {
-				w.memberGroups[^e].childNode, w.memberGroups[^e].memberPositions = n, nil
+				w.policyGroups[^e].childNode, w.policyGroups[^e].policyPositions = n, nil
 			}
 		}
 	}
-	x.memberGroups = slices.Clone(x.memberGroups)
+	x.policyGroups = slices.Clone(x.policyGroups)
 }
 
-func (w *indexBuilder) totalKeys(candidates []indexCandidate) int {
+func (w *policyIndexTreeBuilder) countCandidateKeys(candidates []policyToIndex) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.memberConditions[c.position] {
-			n += len(condition.keys)
+		for _, condition := range w.conditionsByMember[c.positionInList] {
+			n += len(condition.alternativeKeys)
 		}
 	}
 	return n
@@ -199,56 +201,56 @@ func keyCounterRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<
 // requirement whose most frequent value is rarest among the candidates. For
 // example, candidates that share a principal are filed by path, and candidates
 // that share a path are filed by principal.
-func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
-	w.countKeys(candidates)
+func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNode {
+	w.countKeyFrequencies(candidates)
 	n := &indexNode{}
 	chosen := make([]int8, len(candidates))
 	sizes := map[lookupTableID]int{}
 	for i, c := range candidates {
-		chosen[i] = w.rarestCondition(c)
+		chosen[i] = w.mostSelectiveCondition(c)
 		if chosen[i] < 0 {
-			n.unindexedMembers = append(n.unindexedMembers, c.position)
+			n.unindexedPolicyPositions = append(n.unindexedPolicyPositions, c.positionInList)
 			continue
 		}
-		candidates[i].usedConditionMask |= 1 << chosen[i]
-		for _, k := range w.memberConditions[c.position][chosen[i]].keys {
-			sizes[w.tableIDOf(&k)]++
+		candidates[i].splitConditionsBitmask |= 1 << chosen[i]
+		for _, k := range w.conditionsByMember[c.positionInList][chosen[i]].alternativeKeys {
+			sizes[w.lookupTableIDForKey(&k)]++
 		}
 	}
-	n.unindexedMembers = slices.Clone(n.unindexedMembers)
+	n.unindexedPolicyPositions = slices.Clone(n.unindexedPolicyPositions)
 
 	tables := make(map[lookupTableID]*indexLookupTable, len(sizes))
 	keys := make(map[lookupTableID]map[string]indexEntry, len(sizes))
 	for id, size := range sizes {
 		tables[id], keys[id] = &indexLookupTable{
-			attributeIndex: id.attributeIndex, keyMatchKind: id.keyMatchKind, firstMemberPosition: -1,
+			attributeIndex: id.attributeIndex, keyMatchKind: id.keyMatchKind, lowestPolicyPosition: -1,
 		},
 			make(map[string]indexEntry, size)
 	}
-	firstGroup := len(w.memberGroups)
+	firstGroup := len(w.policyGroups)
 	for i, c := range candidates {
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.memberConditions[c.position][chosen[i]].keys {
-			id := w.tableIDOf(&k)
-			if t := tables[id]; t.firstMemberPosition < 0 {
-				t.firstMemberPosition = c.position
+		for _, k := range w.conditionsByMember[c.positionInList][chosen[i]].alternativeKeys {
+			id := w.lookupTableIDForKey(&k)
+			if t := tables[id]; t.lowestPolicyPosition < 0 {
+				t.lowestPolicyPosition = c.positionInList
 			}
-			w.insertMember(keys[id], k.value, c.position)
-			w.remainingSplitKeys--
+			w.addPolicyUnderKey(keys[id], k.value, c.positionInList)
+			w.remainingKeyBudget--
 		}
 	}
-	w.compactAndQueueGroups(firstGroup, candidates)
-	n.tables = make([]indexLookupTable, 0, len(tables))
+	w.compactAndQueuePolicyGroups(firstGroup, candidates)
+	n.lookupTables = make([]indexLookupTable, 0, len(tables))
 	for id, t := range tables {
 		t.setKeys(keys[id])
-		n.tables = append(n.tables, *t)
+		n.lookupTables = append(n.lookupTables, *t)
 	}
 	// Sort the tables by their first member, because an early match lets the
 	// search skip later tables.
-	slices.SortFunc(n.tables, func(a, b indexLookupTable) int {
-		return cmp.Or(cmp.Compare(a.firstMemberPosition, b.firstMemberPosition),
+	slices.SortFunc(n.lookupTables, func(a, b indexLookupTable) int {
+		return cmp.Or(cmp.Compare(a.lowestPolicyPosition, b.lowestPolicyPosition),
 			cmp.Compare(a.attributeIndex, b.attributeIndex),
 			cmp.Compare(a.keyMatchKind, b.keyMatchKind))
 	})
@@ -258,18 +260,18 @@ func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 // countKeys counts how many of the candidate policies require each attribute
 // value, and replaces w.keyCounts with the result. It skips the requirements by
 // which a candidate has already been partitioned.
-func (w *indexBuilder) countKeys(candidates []indexCandidate) {
-	w.keyHashMask = uint32(keyCounterRowSize(w.totalKeys(candidates))) - 1
-	clear(w.keyCounts[:2*(w.keyHashMask+1)])
+func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
+	w.keyHashMask = uint32(keyCounterRowSize(w.countCandidateKeys(candidates))) - 1
+	clear(w.keyFrequencyCounters[:2*(w.keyHashMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.memberConditions[c.position] {
-			if c.usedConditionMask&(1<<i) != 0 {
+		for i, condition := range w.conditionsByMember[c.positionInList] {
+			if c.splitConditionsBitmask&(1<<i) != 0 {
 				continue
 			}
-			for j := range condition.keys {
-				one, two := w.keyCounterIndexes(condition.keys[j].hash)
-				w.keyCounts[one]++
-				w.keyCounts[two]++
+			for j := range condition.alternativeKeys {
+				one, two := w.keyCounterIndexes(condition.alternativeKeys[j].hash)
+				w.keyFrequencyCounters[one]++
+				w.keyFrequencyCounters[two]++
 			}
 		}
 	}
@@ -279,7 +281,7 @@ func (w *indexBuilder) countKeys(candidates []indexCandidate) {
 // counters for a key with the given hash, one in each row. Other keys may share
 // either counter. A rare key appears frequent only if frequent keys share both
 // of its counters, which is unlikely.
-func (w *indexBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
+func (w *policyIndexTreeBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
@@ -288,22 +290,22 @@ func (w *indexBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 // which the policy or Or alternative c is filed in the index. It returns the
 // position of the indexCondition that the fewest other candidates share, or -1
 // if c has no usable one left.
-func (w *indexBuilder) rarestCondition(c indexCandidate) int8 {
+func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.memberConditions[c.position]
+	conditions := w.conditionsByMember[c.positionInList]
 	for i := range conditions {
-		if c.usedConditionMask&(1<<i) != 0 {
+		if c.splitConditionsBitmask&(1<<i) != 0 {
 			continue
 		}
-		most, ok := w.maxKeyFrequency(conditions[i].keys)
+		most, ok := w.maxKeyFrequency(conditions[i].alternativeKeys)
 		if !ok {
 			continue
 		}
 		if best >= 0 {
 			// While at most three members share a key, prefer a cheaper lookup
 			// to a rarer key.
-			const few = maxLinearGroupSize / 2
-			a, b := conditions[i].keys, conditions[best].keys
+			const few = maxLinearScanGroupSize / 2
+			a, b := conditions[i].alternativeKeys, conditions[best].alternativeKeys
 			if cmp.Or(
 				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(firstKeyMatchKind(a), firstKeyMatchKind(b)),
 				cmp.Compare(most, rarest), cmp.Compare(len(a), len(b)),
@@ -326,13 +328,13 @@ func firstKeyMatchKind(keys []indexKey) keyMatchKind {
 // maxKeyFrequency estimates, for each attribute value in keys, how many of the
 // policies being indexed require it, and returns the highest estimate. It
 // returns false if any key refers to a request attribute that is not indexed.
-func (w *indexBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
+func (w *policyIndexTreeBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
 	for i := range keys {
 		if w.indexedAttributePositions[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
 		one, two := w.keyCounterIndexes(keys[i].hash)
-		most = max(most, min(w.keyCounts[one], w.keyCounts[two]))
+		most = max(most, min(w.keyFrequencyCounters[one], w.keyFrequencyCounters[two]))
 	}
 	return most, true
 }
@@ -342,26 +344,26 @@ type lookupTableID struct {
 	keyMatchKind   keyMatchKind
 }
 
-func (w *indexBuilder) tableIDOf(k *indexKey) lookupTableID {
+func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *indexKey) lookupTableID {
 	return lookupTableID{uint8(w.indexedAttributePositions[k.attributeIndex]), k.matchKind}
 }
 
 // insertMember adds the policy or Or alternative with the given position to
 // keys[text], the index entry for the attribute value text. Positions must be
 // inserted in ascending order.
-func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, position int32) {
+func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, text string, position int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
 		keys[text] = indexEntry(position)
 	case to < 0:
 		// A member may have the same key twice.
-		if g := &w.memberGroups[^to]; g.memberPositions[len(g.memberPositions)-1] != position {
-			g.memberPositions = append(g.memberPositions, position)
+		if g := &w.policyGroups[^to]; g.policyPositions[len(g.policyPositions)-1] != position {
+			g.policyPositions = append(g.policyPositions, position)
 		}
 	case to != indexEntry(position):
-		w.memberGroups = append(w.memberGroups, indexMemberGroup{int32(to), []int32{int32(to), position}, nil})
-		keys[text] = ^indexEntry(len(w.memberGroups) - 1)
+		w.policyGroups = append(w.policyGroups, indexedPolicyGroup{int32(to), []int32{int32(to), position}, nil})
+		keys[text] = ^indexEntry(len(w.policyGroups) - 1)
 	}
 }
 
@@ -369,36 +371,36 @@ func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, pos
 // w.memberGroups[from:]. It queues the large groups so that they are later
 // partitioned by another request attribute. Groups with identical policies are
 // queued together.
-func (w *indexBuilder) compactAndQueueGroups(from int, candidates []indexCandidate) {
+func (w *policyIndexTreeBuilder) compactAndQueuePolicyGroups(from int, candidates []policyToIndex) {
 	same := map[string]int{} // member list to index in pendingGroups
-	for i := from; i < len(w.memberGroups); i++ {
-		g := &w.memberGroups[i]
-		packed := w.memberArena.alloc(len(g.memberPositions))
-		copy(packed, g.memberPositions)
-		g.memberPositions = packed
-		if len(packed) <= maxLinearGroupSize {
+	for i := from; i < len(w.policyGroups); i++ {
+		g := &w.policyGroups[i]
+		packed := w.policyPositionArena.alloc(len(g.policyPositions))
+		copy(packed, g.policyPositions)
+		g.policyPositions = packed
+		if len(packed) <= maxLinearScanGroupSize {
 			continue
 		}
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
 		if position, ok := same[name]; ok {
-			p := &w.pendingGroups[position]
+			p := &w.groupsToSplit[position]
 			p.entries = append(p.entries, ^indexEntry(i))
-			g.memberPositions = w.memberGroups[^p.entries[0]].memberPositions
+			g.policyPositions = w.policyGroups[^p.entries[0]].policyPositions
 			continue
 		}
-		same[name] = len(w.pendingGroups)
-		w.pendingGroups = append(w.pendingGroups,
-			unsplitMemberGroup{[]indexEntry{^indexEntry(i)}, candidatesAtPositions(candidates, packed)})
+		same[name] = len(w.groupsToSplit)
+		w.groupsToSplit = append(w.groupsToSplit,
+			unsplitPolicyGroup{[]indexEntry{^indexEntry(i)}, candidatesAtPositions(candidates, packed)})
 	}
 }
 
 // candidatesAtPositions returns the candidates that have the given positions.
 // Both slices must be sorted by position.
-func candidatesAtPositions(candidates []indexCandidate, positions []int32) []indexCandidate {
-	some := make([]indexCandidate, 0, len(positions))
+func candidatesAtPositions(candidates []policyToIndex, positions []int32) []policyToIndex {
+	some := make([]policyToIndex, 0, len(positions))
 	for _, position := range positions {
-		i, _ := slices.BinarySearchFunc(candidates, position, func(c indexCandidate, position int32) int {
-			return cmp.Compare(c.position, position)
+		i, _ := slices.BinarySearchFunc(candidates, position, func(c policyToIndex, position int32) int {
+			return cmp.Compare(c.positionInList, position)
 		})
 		some = append(some, candidates[i])
 	}
@@ -410,21 +412,21 @@ func candidatesAtPositions(candidates []indexCandidate, positions []int32) []ind
 // of comparison: exact, prefix, suffix, CIDR range or port.
 func (t *indexLookupTable) setKeys(keys map[string]indexEntry) {
 	switch t.keyMatchKind {
-	case keyExact, keyExactFold:
-		t.exactKeys = keys
+	case keyExact, keyExactIgnoreCase:
+		t.entriesByExactKey = keys
 		for text := range keys {
 			t.maxKeyLength = max(t.maxKeyLength, len(text))
 		}
-	case keyPrefix, keyPrefixFold:
-		t.prefixes = newPrefixTable(keys, t.keyMatchKind == keyPrefixFold, false)
-	case keySuffix, keySuffixFold:
-		t.prefixes = newPrefixTable(keys, t.keyMatchKind == keySuffixFold, true)
+	case keyPrefix, keyPrefixIgnoreCase:
+		t.prefixOrSuffixTable = newPrefixTable(keys, t.keyMatchKind == keyPrefixIgnoreCase, false)
+	case keySuffix, keySuffixIgnoreCase:
+		t.prefixOrSuffixTable = newPrefixTable(keys, t.keyMatchKind == keySuffixIgnoreCase, true)
 	case keyCIDR:
 		t.cidrRanges = newCIDRTable(keys)
 	case keyPort:
-		t.ports = make(map[uint16]indexEntry, len(keys))
+		t.entriesByPort = make(map[uint16]indexEntry, len(keys))
 		for text, to := range keys {
-			t.ports[uint16(text[0])<<8|uint16(text[1])] = to
+			t.entriesByPort[uint16(text[0])<<8|uint16(text[1])] = to
 		}
 	}
 }

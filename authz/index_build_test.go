@@ -17,7 +17,7 @@ func numberedPolicies(n int, clause func(i int) Clause) []Policy {
 	return all
 }
 
-func headerIs(name string, value int) Clause {
+func exactHeaderClause(name string, value int) Clause {
 	return &Header{Name: name, Pattern: Exact(fmt.Sprint(value))}
 }
 
@@ -34,49 +34,51 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 		want   []string
 	}{
 		{
-			"what is not shared", func(i int) Clause { return And{headerIs("a", 0), begins("b", i)} },
+			"what is not shared", func(i int) Clause { return And{exactHeaderClause("a", 0), begins("b", i)} },
 			[]string{"b from 0"},
 		},
 		{
-			"… wherever it stands", func(i int) Clause { return And{begins("b", i), headerIs("a", 0)} },
+			"… wherever it stands", func(i int) Clause { return And{begins("b", i), exactHeaderClause("a", 0)} },
 			[]string{"b from 0"},
 		},
 		{
 			"one shared key spoils a condition", func(i int) Clause {
-				return And{Or{headerIs("a", -1), headerIs("a", i)}, begins("b", i)}
+				return And{Or{exactHeaderClause("a", -1), exactHeaderClause("a", i)}, begins("b", i)}
 			}, []string{"b from 0"},
 		},
 		{
 			"the cheaper test, if three share it",
-			func(i int) Clause { return And{begins("b", i), headerIs("a", i/3)} }, []string{"a from 0"},
+			func(i int) Clause { return And{begins("b", i), exactHeaderClause("a", i/3)} }, []string{"a from 0"},
 		},
 		{
-			"… but not if four do", func(i int) Clause { return And{headerIs("a", i/4), begins("b", i)} },
+			"… but not if four do", func(i int) Clause { return And{exactHeaderClause("a", i/4), begins("b", i)} },
 			[]string{"b from 0"},
 		},
 		{
-			"the rarer of the same test", func(i int) Clause { return And{headerIs("a", i/2), headerIs("b", i)} },
+			"the rarer of the same test",
+			func(i int) Clause { return And{exactHeaderClause("a", i/2), exactHeaderClause("b", i)} },
 			[]string{"b from 0"},
 		},
 		{
 			"fewer keys", func(i int) Clause {
-				return And{Or{headerIs("a", i/3), headerIs("c", i/3)}, headerIs("b", i/3)}
+				return And{Or{exactHeaderClause("a", i/3), exactHeaderClause("c", i/3)}, exactHeaderClause("b", i/3)}
 			}, []string{"b from 0"},
 		},
 		{
-			"the first of equals", func(i int) Clause { return And{headerIs("a", i), headerIs("b", i)} },
+			"the first of equals",
+			func(i int) Clause { return And{exactHeaderClause("a", i), exactHeaderClause("b", i)} },
 			[]string{"a from 0"},
 		},
 		{
-			"tables by their first policy", func(i int) Clause { return headerIs(string("dcba"[i/3]), i) },
+			"tables by their first policy", func(i int) Clause { return exactHeaderClause(string("dcba"[i/3]), i) },
 			[]string{"d from 0", "c from 3", "b from 6", "a from 9"},
 		},
 	} {
 		s := mustCompileSet(Allow, numberedPolicies(12, c.clause)...)
 		var got []string
-		for _, table := range s.index.root.tables {
+		for _, table := range s.index.root.lookupTables {
 			got = append(got,
-				fmt.Sprint(s.indexedAttributes[table.attributeIndex].name, " from ", table.firstMemberPosition))
+				fmt.Sprint(s.indexedAttributes[table.attributeIndex].name, " from ", table.lowestPolicyPosition))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
@@ -97,7 +99,7 @@ func TestLargeGroupsAreSplit(t *testing.T) {
 			if i < size {
 				a = 0
 			}
-			return And{tried, headerIs("a", a), headerIs("b", i%size)}
+			return And{tried, exactHeaderClause("a", a), exactHeaderClause("b", i%size)}
 		})...)
 		r := &countingAttributes{mapHeaders: mapHeaders{"a": {"0"}, "b": {"3"}}}
 		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.filterStateReads != want {
@@ -116,23 +118,23 @@ func TestIndexSizeIsBounded(t *testing.T) {
 		for h := range headers {
 			var choice Or
 			for _, value := range rnd.Perm(2 * values)[:values] {
-				choice = append(choice, headerIs(fmt.Sprint(h), value))
+				choice = append(choice, exactHeaderClause(fmt.Sprint(h), value))
 			}
 			all = append(all, choice)
 		}
 		return all
 	})...).index
 	entries, nodes := 0, map[*indexNode]bool{x.root: true}
-	for _, g := range x.memberGroups {
-		entries += len(g.memberPositions)
+	for _, g := range x.policyGroups {
+		entries += len(g.policyPositions)
 		if g.childNode != nil {
 			nodes[g.childNode] = true
 		}
 	}
 	for n := range nodes {
-		entries += len(n.unindexedMembers)
-		for _, table := range n.tables {
-			entries += len(table.exactKeys)
+		entries += len(n.unindexedPolicyPositions)
+		for _, table := range n.lookupTables {
+			entries += len(table.entriesByExactKey)
 		}
 	}
 	if clauses := policies * headers * values; entries > 2*clauses || len(nodes) == 1 {
@@ -144,7 +146,7 @@ func TestIndexSizeIsBounded(t *testing.T) {
 // attributes are indexed if there are more than maxIndexedAttributes.
 func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	s := mustCompileSet(Allow, numberedPolicies(maxIndexedAttributes+2, func(i int) Clause {
-		return headerIs(fmt.Sprint(min(i, maxIndexedAttributes)), i)
+		return exactHeaderClause(fmt.Sprint(min(i, maxIndexedAttributes)), i)
 	})...)
 	if !slices.ContainsFunc(s.indexedAttributes, func(a indexedAttribute) bool {
 		return a.name == fmt.Sprint(maxIndexedAttributes)

@@ -20,11 +20,11 @@ type keyMatchKind uint8
 
 const (
 	keyExact keyMatchKind = iota
-	keyExactFold
+	keyExactIgnoreCase
 	keyPrefix
-	keyPrefixFold
+	keyPrefixIgnoreCase
 	keySuffix
-	keySuffixFold
+	keySuffixIgnoreCase
 	keyCIDR // the value is the result of encodeCIDR
 	keyPort // the value is a two-byte port number
 )
@@ -34,11 +34,11 @@ const (
 // attribute values. A request can match the clause only if it has at least one
 // of them. A condition without keys means that the clause never matches.
 type indexCondition struct {
-	keys           []indexKey
-	attributeIndex int32 // common to all keys, or mixedAttributes
+	alternativeKeys []indexKey
+	attributeIndex  int32 // common to all keys, or mixedAttributes
 }
 
-const mixedAttributes = -1
+const mixedAttributesIndex = -1
 
 // maxConditionsPerClause limits how many lookup requirements (indexCondition
 // values) the policy index derives from one clause, because an And of Ors can
@@ -52,51 +52,51 @@ const maxConditionsPerClause = 32
 // these values as its lookup keys. The extractor allocates its results from two
 // arenas, which are discarded once the index is built.
 type indexKeyExtractor struct {
-	attributes       []indexedAttribute
-	attributeIndexes map[attributeID]uint16
-	keysPerAttribute []int // number of keys for each attribute
-	keyArena         sliceArena[indexKey]
-	conditionArena   sliceArena[indexCondition]
+	attributes          []indexedAttribute
+	attributeIndexes    map[requestAttributeID]uint16
+	keyCountByAttribute []int // number of keys for each attribute
+	keyArena            sliceArena[indexKey]
+	conditionArena      sliceArena[indexCondition]
 }
 
 // An attributeID is a comparable value that uniquely identifies an attribute.
-type attributeID struct {
-	kind    attributeKind
-	address Address
-	name    string
+type requestAttributeID struct {
+	kind            attributeKind
+	addressSelector Address
+	name            string
 }
 
 func newIndexKeyExtractor() *indexKeyExtractor {
-	return &indexKeyExtractor{attributeIndexes: map[attributeID]uint16{}}
+	return &indexKeyExtractor{attributeIndexes: map[requestAttributeID]uint16{}}
 }
 
 // A sliceArena allocates small slices from larger chunks.
-type sliceArena[T any] struct{ free []T }
+type sliceArena[T any] struct{ unusedChunk []T }
 
 func (a *sliceArena[T]) alloc(n int) []T {
 	const chunk = 512
-	if n > len(a.free) {
+	if n > len(a.unusedChunk) {
 		if n >= chunk/4 {
 			return make([]T, n)
 		}
-		a.free = make([]T, chunk)
+		a.unusedChunk = make([]T, chunk)
 	}
-	s := a.free[:n:n]
-	a.free = a.free[n:]
+	s := a.unusedChunk[:n:n]
+	a.unusedChunk = a.unusedChunk[n:]
 	return s
 }
 
-func (x *indexKeyExtractor) singleCondition(keys []indexKey) []indexCondition {
+func (x *indexKeyExtractor) conditionListFromKeys(keys []indexKey) []indexCondition {
 	c := x.conditionArena.alloc(1)
-	c[0] = newCondition(keys)
+	c[0] = newIndexCondition(keys)
 	return c
 }
 
-func newCondition(keys []indexKey) indexCondition {
-	attr := int32(mixedAttributes)
+func newIndexCondition(keys []indexKey) indexCondition {
+	attr := int32(mixedAttributesIndex)
 	for i := range keys {
 		if attr = int32(keys[i].attributeIndex); attr != int32(keys[0].attributeIndex) {
-			return indexCondition{keys, mixedAttributes}
+			return indexCondition{keys, mixedAttributesIndex}
 		}
 	}
 	return indexCondition{keys, attr}
@@ -129,8 +129,8 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 		if name == "host" { // as in requestEvaluation.headerLine
 			name = ":authority"
 		}
-		if c.foldedPattern != nil { // its keys are necessary in both modes
-			return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, c.foldedPattern)
+		if c.caseInsensitivePattern != nil { // its keys are necessary in both modes
+			return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, c.caseInsensitivePattern)
 		}
 		return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
@@ -145,19 +145,20 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 		if c.Pattern == nil {
 			return nil
 		}
-		return x.conditionsForPattern(indexedAttribute{kind: attrPeerName}, c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrPeerCertificateName}, c.Pattern)
 	case *Certificate:
 		if c.Names == AnyName || c.Joined || c.Host != "" {
 			return nil
 		}
-		return x.conditionsForPattern(indexedAttribute{kind: attrPeerName}, &c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrPeerCertificateName}, &c.Pattern)
 	case *MetadataIs:
 		if c.Invert {
 			return nil
 		}
 		return x.conditionsForValueTest(c, c.Value, true)
 	case *IP:
-		return x.singleKeyCondition(indexedAttribute{kind: attrAddress, address: c.Of}, keyCIDR, encodeCIDR(c.Range))
+		return x.singleKeyCondition(indexedAttribute{kind: attrIPAddress, addressSelector: c.Of}, keyCIDR,
+			encodeCIDR(c.Range))
 	case *DestinationPort:
 		if c.To != c.From+1 || c.From > 65535 {
 			return nil
@@ -193,7 +194,7 @@ func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
 // example, "GET /a or POST /b" can be looked up both by method and by path.
 func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondition) []indexCondition {
 	if n == 0 {
-		return x.singleCondition(nil)
+		return x.conditionListFromKeys(nil)
 	}
 	if n == 1 {
 		return part(0)
@@ -207,7 +208,7 @@ func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondi
 	var all []indexCondition
 	for i := range parts[0] {
 		attr := parts[0][i].attributeIndex
-		if attr == mixedAttributes || i > 0 && hasConditionOn(parts[0][:i], attr) {
+		if attr == mixedAttributesIndex || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
 			continue
 		}
 		if c, ok := x.unionOfConditions(parts, attr); ok {
@@ -215,13 +216,13 @@ func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondi
 		}
 	}
 	if all == nil {
-		c, _ := x.unionOfConditions(parts, mixedAttributes)
+		c, _ := x.unionOfConditions(parts, mixedAttributesIndex)
 		all = append(all, c)
 	}
 	return all
 }
 
-func hasConditionOn(conditions []indexCondition, attr int32) bool {
+func hasConditionOnAttribute(conditions []indexCondition, attr int32) bool {
 	for i := range conditions {
 		if conditions[i].attributeIndex == attr {
 			return true
@@ -245,7 +246,7 @@ func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int
 	for i, conditions := range parts {
 		for j := range conditions {
 			c := &conditions[j]
-			if attr != mixedAttributes && c.attributeIndex != attr && len(c.keys) > 0 {
+			if attr != mixedAttributesIndex && c.attributeIndex != attr && len(c.alternativeKeys) > 0 {
 				continue
 			}
 			if chosen[i] == nil || x.selectivityRank(c) < x.selectivityRank(chosen[i]) {
@@ -255,13 +256,13 @@ func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int
 		if chosen[i] == nil {
 			return indexCondition{}, false
 		}
-		n += len(chosen[i].keys)
+		n += len(chosen[i].alternativeKeys)
 	}
 	keys := x.keyArena.alloc(n)[:0]
 	for _, c := range chosen {
-		keys = append(keys, c.keys...)
+		keys = append(keys, c.alternativeKeys...)
 	}
-	return newCondition(dedupeAdjacentKeys(keys)), true
+	return newIndexCondition(dedupeAdjacentKeys(keys)), true
 }
 
 // dedupeAdjacentKeys removes consecutive duplicate keys, which occur when the
@@ -281,11 +282,11 @@ func dedupeAdjacentKeys(keys []indexKey) []indexKey {
 // namespaces, then prefixes and suffixes, then ports and methods.
 func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 	worst := 0
-	for i := range c.keys {
-		k := &c.keys[i]
+	for i := range c.alternativeKeys {
+		k := &c.alternativeKeys[i]
 		rank := [...]int{
-			keyExact: 0, keyExactFold: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixFold: 4, keySuffix: 5,
-			keySuffixFold: 5, keyPort: 8,
+			keyExact: 0, keyExactIgnoreCase: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixIgnoreCase: 4, keySuffix: 5,
+			keySuffixIgnoreCase: 5, keyPort: 8,
 		}[k.matchKind]
 		switch a := &x.attributes[k.attributeIndex]; {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
@@ -303,7 +304,7 @@ func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 // if the extractor has not seen a before and already tracks too many
 // attributes.
 func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
-	id := attributeID{a.kind, a.address, a.name}
+	id := requestAttributeID{a.kind, a.addressSelector, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
 		if len(x.attributes) > 1<<15 {
@@ -311,12 +312,12 @@ func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatch
 		}
 		n = uint16(len(x.attributes))
 		x.attributeIndexes[id] = n
-		x.attributes, x.keysPerAttribute = append(x.attributes, a), append(x.keysPerAttribute, 0)
+		x.attributes, x.keyCountByAttribute = append(x.attributes, a), append(x.keyCountByAttribute, 0)
 	}
-	x.keysPerAttribute[n]++
+	x.keyCountByAttribute[n]++
 	keys := x.keyArena.alloc(1)
 	keys[0] = indexKey{value: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchKind: test}
-	return x.singleCondition(keys)
+	return x.conditionListFromKeys(keys)
 }
 
 // hashKey returns a seeded FNV-1a hash of text. The hash is used only to count
@@ -333,21 +334,21 @@ func hashKey(text string, seed uint32) uint32 {
 func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern) []indexCondition {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
-		exactly, begins, ends = keyExactFold, keyPrefixFold, keySuffixFold
+		exactly, begins, ends = keyExactIgnoreCase, keyPrefixIgnoreCase, keySuffixIgnoreCase
 	}
 	switch p.matchOp {
 	case opExact:
-		if p.ignoreCase && len(p.text) > maxFoldedKeyLength {
+		if p.ignoreCase && len(p.text) > maxCaseInsensitiveKeyLength {
 			return x.singleKeyCondition(a, begins, p.text)
 		}
 		return x.singleKeyCondition(a, exactly, p.text)
 	case opPrefix:
-		return x.affixCondition(a, begins, p.text)
+		return x.prefixOrSuffixCondition(a, begins, p.text)
 	case opSuffix:
-		return x.affixCondition(a, ends, p.text)
+		return x.prefixOrSuffixCondition(a, ends, p.text)
 	case opRegex:
 		if p.regex.re != nil {
-			return x.affixCondition(a, keyPrefix, p.regex.literalPrefix)
+			return x.prefixOrSuffixCondition(a, keyPrefix, p.regex.literalPrefix)
 		}
 		return x.conditionsForOr(len(p.regex.globs), func(i int) []indexCondition {
 			return x.conditionsForGlob(a, &p.regex.globs[i])
@@ -359,7 +360,9 @@ func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern)
 // affixCondition returns the lookup requirement that the request attribute a
 // starts or ends with the string text. It returns no requirement if text is
 // empty, because every value has the empty prefix and suffix.
-func (x *indexKeyExtractor) affixCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
+func (x *indexKeyExtractor) prefixOrSuffixCondition(
+	a indexedAttribute, test keyMatchKind, text string,
+) []indexCondition {
 	if text == "" {
 		return nil
 	}
@@ -380,7 +383,8 @@ func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []ind
 	if last == 0 {
 		return x.singleKeyCondition(a, keyExact, g.literals[0])
 	}
-	all := append(x.affixCondition(a, keyPrefix, g.literals[0]), x.affixCondition(a, keySuffix, g.literals[last])...)
+	all := append(x.prefixOrSuffixCondition(a, keyPrefix, g.literals[0]),
+		x.prefixOrSuffixCondition(a, keySuffix, g.literals[last])...)
 	if a.kind != attrFilterState {
 		return all
 	}
@@ -389,7 +393,7 @@ func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []ind
 		marker string
 	}{{attrNamespace, spiffeNamespaceMarker}, {attrServiceAccount, spiffeServiceAccountMarker}} {
 		for i, literal := range g.literals {
-			if segment, ok := findSegmentAfterMarker(literal, part.marker, i == last); ok {
+			if segment, ok := findPathSegmentAfterMarker(literal, part.marker, i == last); ok {
 				all = append(all,
 					x.singleKeyCondition(indexedAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
 				break
@@ -403,9 +407,9 @@ func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []ind
 // marker in literal. A segment is complete if a slash follows it, or if
 // endsValue reports that literal is the end of the value. It returns false if
 // there is no such segment.
-func findSegmentAfterMarker(literal, marker string, endsValue bool) (string, bool) {
+func findPathSegmentAfterMarker(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
-		segment, rest := segmentAfter(literal[at:], marker)
+		segment, rest := pathSegmentAfterMarker(literal[at:], marker)
 		if endsValue || 1+len(segment) < len(rest) {
 			return segment, true
 		}
@@ -417,11 +421,12 @@ func findSegmentAfterMarker(literal, marker string, endsValue bool) (string, boo
 
 func (x *indexKeyExtractor) conditionsForURITemplate(t *Template) []indexCondition {
 	a := indexedAttribute{kind: attrPath}
-	if len(t.leadingParts) == 1 && !t.hasMultiWildcard && t.literalSuffix == "" {
-		return x.singleKeyCondition(a, keyExact, t.leadingParts[0])
+	if len(t.leadingLiteralsAndWildcards) == 1 && !t.hasMultiSegmentWildcard && t.literalSuffix == "" {
+		return x.singleKeyCondition(a, keyExact, t.leadingLiteralsAndWildcards[0])
 	}
 	// t.head always starts with a slash.
-	return append(x.affixCondition(a, keyPrefix, t.leadingParts[0]), x.affixCondition(a, keySuffix, t.literalSuffix)...)
+	return append(x.prefixOrSuffixCondition(a, keyPrefix, t.leadingLiteralsAndWildcards[0]),
+		x.prefixOrSuffixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
 // conditionsForValueTest returns the strings that the metadata value selected
@@ -433,7 +438,7 @@ func (x *indexKeyExtractor) conditionsForValueTest(m *MetadataIs, t ValueTest, t
 	switch t := t.(type) {
 	case *ValueString:
 		return x.conditionsForPattern(indexedAttribute{
-			kind: attrMetadata, address: Address(m.From), name: metadataAttributeName(m), metadataClause: m,
+			kind: attrMetadata, addressSelector: Address(m.From), name: metadataAttributeName(m), metadataClause: m,
 		}, &t.Pattern)
 	case *ValueListHas:
 		if topLevel {

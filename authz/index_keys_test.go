@@ -19,18 +19,18 @@ func formatConditions(t *testing.T, c Clause) string {
 	kinds := [...]string{
 		attrPath: "path", attrHeader: "header", attrFilterState: "state", attrNamespace: "namespace",
 		attrServiceAccount: "account",
-		attrServerName:     "sni", attrPeerName: "peer", attrMetadata: "metadata", attrAddress: "address",
+		attrServerName:     "sni", attrPeerCertificateName: "peer", attrMetadata: "metadata", attrIPAddress: "address",
 		attrPort: "port",
 	}
 	tests := [...]string{
-		keyExact: "is", keyExactFold: "is~", keyPrefix: "begins", keyPrefixFold: "begins~",
-		keySuffix: "ends", keySuffixFold: "ends~", keyCIDR: "in", keyPort: "is",
+		keyExact: "is", keyExactIgnoreCase: "is~", keyPrefix: "begins", keyPrefixIgnoreCase: "begins~",
+		keySuffix: "ends", keySuffixIgnoreCase: "ends~", keyCIDR: "in", keyPort: "is",
 	}
 	x := newIndexKeyExtractor()
 	var all []string
 	for _, condition := range x.extractConditions(c) {
 		var keys []string
-		for _, k := range condition.keys {
+		for _, k := range condition.alternativeKeys {
 			a, text := x.attributes[k.attributeIndex], k.value
 			switch k.matchKind {
 			case keyCIDR:
@@ -122,7 +122,7 @@ func TestKeyExtraction(t *testing.T) {
 		{Or{path("/a"), &Not{port}}, ""},
 		{Or{path("/a"), path("/a"), Or{}, path("/b")}, "path is /a or path is /b"},
 		{
-			Or{And{methodIs("GET"), path("/a")}, And{path("/b"), methodIs("PUT")}},
+			Or{And{exactMethodClause("GET"), path("/a")}, And{path("/b"), exactMethodClause("PUT")}},
 			"header :method is GET or header :method is PUT; path is /a or path is /b",
 		},
 		{Or{And{&Path{Prefix("/")}, path("/a"), path("/c")}, path("/b")}, "path is /a or path is /b"},
@@ -130,20 +130,20 @@ func TestKeyExtraction(t *testing.T) {
 		{Or{And{Or{ten, path("/a")}, port}, And{path("/b"), port}}, "port is 8080"},
 		{Or{And{Or{path("/a"), ten}, port}, And{Or{ten, path("/b")}, port}}, "port is 8080"},
 		{Or{And{path("/a"), path("/c")}, path("/b")}, "path is /a or path is /b"},
-		{Or{And{methodIs("GET"), path("/a")}, Or{}}, "header :method is GET; path is /a"},
-		{Or{And{methodIs("GET"), port}, path("/b")}, "port is 8080 or path is /b"},
+		{Or{And{exactMethodClause("GET"), path("/a")}, Or{}}, "header :method is GET; path is /a"},
+		{Or{And{exactMethodClause("GET"), port}, path("/b")}, "port is 8080 or path is /b"},
 		{Or{And{port, &Path{Suffix("a")}}, ten}, "path ends a or address in 10.0.0.0/8"},
 		{Or{And{&Path{Suffix("a")}, &Path{Prefix("/a")}}, port}, "path begins /a or port is 8080"},
 		{Or{And{&Path{Prefix("/a")}, ten}, port}, "address in 10.0.0.0/8 or port is 8080"},
 		{Or{And{ten, id(".*/ns/a/.*")}, port}, "namespace is a or port is 8080"},
 		{Or{And{id(".*/sa/a/.*"), &ServerName{a.IgnoreCase()}}, port}, "sni is~ a or port is 8080"},
-		{Or{And{&ServerName{a.IgnoreCase()}, headerIsOne("x")}, port}, "header x is 1 or port is 8080"},
+		{Or{And{&ServerName{a.IgnoreCase()}, headerEqualsOneClause("x")}, port}, "header x is 1 or port is 8080"},
 	} {
 		if got := formatConditions(t, c.clause); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
-	if got := strings.Count(formatConditions(t, And(anyHeaderIsOne(33))), "header"); got != 32 {
+	if got := strings.Count(formatConditions(t, And(anyHeaderEqualsOneClause(33))), "header"); got != 32 {
 		t.Errorf("%d conditions are read off an And of 33", got)
 	}
 }
@@ -153,7 +153,7 @@ func TestKeyExtraction(t *testing.T) {
 func TestIndexSizeThresholds(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
-		policies = append(policies, policyWithClauses(fmt.Sprint(i), headerIsOne("a")))
+		policies = append(policies, policyWithClauses(fmt.Sprint(i), headerEqualsOneClause("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
 		mustCompileSet(Allow, policies...); few.index != nil || few.indexedAttributes != nil || enough.index == nil {
@@ -161,8 +161,9 @@ func TestIndexSizeThresholds(t *testing.T) {
 	}
 	for _, n := range []int{9, 10} {
 		for _, c := range []Clause{
-			anyHeaderIsOne(n), And{headerIsOne("a"), anyHeaderIsOne(n)}, Or{headerIsOne("a"), anyHeaderIsOne(n)},
-			&Not{anyHeaderIsOne(n)},
+			anyHeaderEqualsOneClause(n), And{headerEqualsOneClause("a"), anyHeaderEqualsOneClause(n)},
+			Or{headerEqualsOneClause("a"), anyHeaderEqualsOneClause(n)},
+			&Not{anyHeaderEqualsOneClause(n)},
 		} {
 			ordered, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", c)}})
 			if err != nil {
@@ -182,9 +183,10 @@ func TestIndexSizeThresholds(t *testing.T) {
 // can overflow.
 func TestTooManyAttributesForKeys(t *testing.T) {
 	x := newIndexKeyExtractor()
-	x.attributes, x.keysPerAttribute = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.extractConditions(headerIsOne("a")), x.extractConditions(headerIsOne("b")),
-		x.extractConditions(headerIsOne("a")); last == nil || further != nil || again == nil {
+	x.attributes, x.keyCountByAttribute = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
+	if last, further, again := x.extractConditions(headerEqualsOneClause("a")),
+		x.extractConditions(headerEqualsOneClause("b")),
+		x.extractConditions(headerEqualsOneClause("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

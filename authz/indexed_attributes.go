@@ -12,9 +12,9 @@ import (
 // looks up, such as the path or one header. Its values are the same for every
 // policy.
 type indexedAttribute struct {
-	kind    attributeKind
-	name    string  // lowercase header name or filter state key
-	address Address // for attrAddress
+	kind            attributeKind
+	name            string  // lowercase header name or filter state key
+	addressSelector Address // for attrAddress
 	// metadataClause is, for attrMetadata, a clause that locates the metadata
 	// value.
 	metadataClause *MetadataIs
@@ -29,9 +29,9 @@ const (
 	attrNamespace      // segments after /ns/ in filter state
 	attrServiceAccount // segments after /sa/ in filter state
 	attrServerName
-	attrPeerName
+	attrPeerCertificateName
 	attrMetadata
-	attrAddress
+	attrIPAddress
 	attrPort
 )
 
@@ -76,9 +76,9 @@ const (
 // An attributeCache holds the attribute values of one request, so that each
 // attribute is fetched, and each identity parsed, only once. Caches are pooled.
 type attributeCache struct {
-	attributes  []indexedAttribute // the policy set's indexed attributes
-	values      [maxIndexedAttributes]attributeValues
-	valueBuffer []string // backs all multi-valued attributes
+	attributes       []indexedAttribute // the policy set's indexed attributes
+	values           [maxIndexedAttributes]attributeValues
+	multiValueBuffer []string // backs all multi-valued attributes
 }
 
 // maxPooledBufferCapacity is the largest buffer capacity, in values or in
@@ -89,12 +89,12 @@ const maxPooledBufferCapacity = 64 << 10
 // release clears the request's values and returns c to pool, unless its buffer
 // has grown too large.
 func (c *attributeCache) release(pool *sync.Pool) {
-	if cap(c.valueBuffer) > maxPooledBufferCapacity {
+	if cap(c.multiValueBuffer) > maxPooledBufferCapacity {
 		return
 	}
 	clear(c.values[:len(c.attributes)])
-	clear(c.valueBuffer)
-	c.valueBuffer = c.valueBuffer[:0]
+	clear(c.multiValueBuffer)
+	c.multiValueBuffer = c.multiValueBuffer[:0]
 	pool.Put(c)
 }
 
@@ -103,7 +103,7 @@ func (c *attributeCache) release(pool *sync.Pool) {
 // them. If a clause on the attribute matches the request under match mode r, it
 // matches at least one returned value. In certainMatch mode every line of a
 // repeated header has to match, so the first line is sufficient.
-func (c *attributeCache) valuesOf(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
+func (c *attributeCache) valuesOfAttribute(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
 	if !v.loaded {
 		v.loaded = true
@@ -124,13 +124,14 @@ func (v *attributeValues) setSingleValue(s string, ok bool) {
 func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute, v *attributeValues) {
 	switch a.kind {
 	case attrPath:
-		if path := e.requestPath(); path.state == pathUnambiguous {
+		if path := e.requestPath(); path.parseState == pathUnambiguous {
 			v.setSingleValue(path.path, true)
-		} else if path.state != pathAbsent {
+		} else if path.parseState != pathAbsent {
 			v.cardinality = ambiguousValue
 		}
 	case attrHeader:
-		if a.name == ":path" && e.requestPath().state != pathUnambiguous && e.path.state != pathAbsent {
+		if a.name == ":path" && e.requestPath().parseState != pathUnambiguous &&
+			e.normalizedPath.parseState != pathAbsent {
 			v.cardinality = ambiguousValue
 			return
 		}
@@ -150,16 +151,16 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 		}
 	case attrServerName:
 		v.setSingleValue(e.request.ServerName, true)
-	case attrPeerName:
+	case attrPeerCertificateName:
 		if peer := e.request.Peer; peer != nil {
-			c.collectPeerNames(v, peer)
+			c.collectPeerCertificateNames(v, peer)
 		}
 	case attrMetadata:
 		switch kind := e.metadataValue(a.metadataClause).GetKind().(type) {
 		case *structpb.Value_StringValue:
 			v.setSingleValue(kind.StringValue, true)
 		case *structpb.Value_ListValue:
-			c.collectListStrings(v, kind.ListValue)
+			c.collectMetadataListStrings(v, kind.ListValue)
 		}
 	}
 }
@@ -168,7 +169,7 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 // removes duplicates, so that a header line that is repeated a thousand times
 // is looked up once.
 func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
-	all := c.valueBuffer[start:]
+	all := c.multiValueBuffer[start:]
 	slices.Sort(all)
 	v.allValues, v.cardinality = slices.Compact(all), multipleValues
 }
@@ -177,9 +178,9 @@ func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
 // also all values joined by commas. In possibleMatch mode, a clause matches if
 // any of these strings does.
 func (c *attributeCache) collectHeaderLines(v *attributeValues, e *requestEvaluation, name string) {
-	start := len(c.valueBuffer)
+	start := len(c.multiValueBuffer)
 	lines, joined := e.repeatedHeaderLines(name)
-	c.valueBuffer = append(append(c.valueBuffer, lines...), joined)
+	c.multiValueBuffer = append(append(c.multiValueBuffer, lines...), joined)
 	c.storeCollectedValues(v, start)
 }
 
@@ -192,15 +193,15 @@ func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marke
 	if at < 0 {
 		return
 	}
-	segment, rest := segmentAfter(s[at:], marker)
+	segment, rest := pathSegmentAfterMarker(s[at:], marker)
 	if at = strings.Index(rest, marker); at < 0 {
 		v.setSingleValue(segment, true)
 		return
 	}
-	start := len(c.valueBuffer)
-	for c.valueBuffer = append(c.valueBuffer, segment); at >= 0; at = strings.Index(rest, marker) {
-		segment, rest = segmentAfter(rest[at:], marker)
-		c.valueBuffer = append(c.valueBuffer, segment)
+	start := len(c.multiValueBuffer)
+	for c.multiValueBuffer = append(c.multiValueBuffer, segment); at >= 0; at = strings.Index(rest, marker) {
+		segment, rest = pathSegmentAfterMarker(rest[at:], marker)
+		c.multiValueBuffer = append(c.multiValueBuffer, segment)
 	}
 	c.storeCollectedValues(v, start)
 }
@@ -208,25 +209,25 @@ func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marke
 // segmentAfter returns the path segment that follows marker, which must be a
 // prefix of s. The returned rest starts at the marker's trailing slash, because
 // another marker may start there.
-func segmentAfter(s, marker string) (segment, rest string) {
+func pathSegmentAfterMarker(s, marker string) (segment, rest string) {
 	rest = s[len(marker)-1:]
 	segment, _, _ = strings.Cut(rest[1:], "/")
 	return segment, rest
 }
 
-func (c *attributeCache) collectPeerNames(v *attributeValues, p *Peer) {
-	start := len(c.valueBuffer)
-	c.valueBuffer = append(c.valueBuffer, p.URISANs...)
-	c.valueBuffer = append(c.valueBuffer, p.DNSSANs...)
-	c.valueBuffer = append(c.valueBuffer, p.Subject)
+func (c *attributeCache) collectPeerCertificateNames(v *attributeValues, p *Peer) {
+	start := len(c.multiValueBuffer)
+	c.multiValueBuffer = append(c.multiValueBuffer, p.URISANs...)
+	c.multiValueBuffer = append(c.multiValueBuffer, p.DNSSANs...)
+	c.multiValueBuffer = append(c.multiValueBuffer, p.Subject)
 	c.storeCollectedValues(v, start)
 }
 
-func (c *attributeCache) collectListStrings(v *attributeValues, list *structpb.ListValue) {
-	start := len(c.valueBuffer)
+func (c *attributeCache) collectMetadataListStrings(v *attributeValues, list *structpb.ListValue) {
+	start := len(c.multiValueBuffer)
 	for _, element := range list.GetValues() {
 		if text, ok := element.GetKind().(*structpb.Value_StringValue); ok {
-			c.valueBuffer = append(c.valueBuffer, text.StringValue)
+			c.multiValueBuffer = append(c.multiValueBuffer, text.StringValue)
 		}
 	}
 	c.storeCollectedValues(v, start)

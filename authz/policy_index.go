@@ -10,17 +10,17 @@ import "net/netip"
 // member that is not selected cannot match.
 type matchIndex struct {
 	policies     []compiledPolicy // either this or alternatives is set
-	alternatives []Clause
+	orOperands   []Clause
 	root         *indexNode
-	memberGroups []indexMemberGroup
+	policyGroups []indexedPolicyGroup
 }
 
 // An indexNode is a node in the tree of a matchIndex. It partitions the indexed
 // policies or alternatives by their keys, which are attribute values that a
 // request must have to match them.
 type indexNode struct {
-	tables           []indexLookupTable
-	unindexedMembers []int32 // members without a usable key, in order
+	lookupTables             []indexLookupTable
+	unindexedPolicyPositions []int32 // members without a usable key, in order
 }
 
 // An indexLookupTable is a table of a policy index. It maps values of one
@@ -28,17 +28,17 @@ type indexNode struct {
 // that require those values. All keys of a table use the same kind of
 // comparison, such as exact or prefix.
 type indexLookupTable struct {
-	attributeIndex      uint8 // index into PolicySet.indexedAttributes
-	keyMatchKind        keyMatchKind
-	firstMemberPosition int32 // lowest member position in the table
+	attributeIndex       uint8 // index into PolicySet.indexedAttributes
+	keyMatchKind         keyMatchKind
+	lowestPolicyPosition int32 // lowest member position in the table
 	// maxKeyLength is the length of the longest key in exactKeys. Longer values
 	// are not looked up.
 	maxKeyLength int
 
-	exactKeys  map[string]indexEntry // for keyExact and keyExactFold
-	prefixes   *prefixTable          // for prefix and suffix keys
-	cidrRanges *cidrTable            // for keyCIDR
-	ports      map[uint16]indexEntry // for keyPort
+	entriesByExactKey   map[string]indexEntry // for keyExact and keyExactFold
+	prefixOrSuffixTable *prefixTable          // for prefix and suffix keys
+	cidrRanges          *cidrTable            // for keyCIDR
+	entriesByPort       map[uint16]indexEntry // for keyPort
 }
 
 // An indexEntry is the result of looking up one attribute value in a policy
@@ -50,15 +50,15 @@ type indexEntry int32
 // An indexMemberGroup holds the policies or Or alternatives that require the
 // same attribute value, such as the same path. A small group is a plain list. A
 // large group is partitioned again by a child node of the index.
-type indexMemberGroup struct {
-	firstMemberPosition int32
-	memberPositions     []int32 // in ascending order
-	childNode           *indexNode
+type indexedPolicyGroup struct {
+	lowestPolicyPosition int32
+	policyPositions      []int32 // in ascending order
+	childNode            *indexNode
 }
 
 // maxFoldedKeyLength is the maximum length in bytes of a case-insensitive exact
 // key. The longest host name has 253 bytes.
-const maxFoldedKeyLength = 256
+const maxCaseInsensitiveKeyLength = 256
 
 // firstMatch returns the position of the first indexed policy or Or alternative
 // that matches the request. If none matches, it returns their total number.
@@ -69,19 +69,19 @@ const maxFoldedKeyLength = 256
 // Therefore, once the search has cost twice as much as a linear scan,
 // firstMatch falls back to evaluating all policies or alternatives in order.
 func (x *matchIndex) firstMatch(e *requestEvaluation, r matchMode) int32 {
-	end := int32(max(len(x.policies), len(x.alternatives)))
-	outer := e.remainingSearchSteps
-	e.remainingSearchSteps = 2 * int(end)
+	end := int32(max(len(x.policies), len(x.orOperands)))
+	outer := e.remainingIndexSearchSteps
+	e.remainingIndexSearchSteps = 2 * int(end)
 	bestPosition := x.searchNode(e, x.root, end, r)
-	if e.remainingSearchSteps < 0 {
+	if e.remainingIndexSearchSteps < 0 {
 		for position := range bestPosition {
-			if x.matchMember(e, position, r) {
+			if x.matchesAtPosition(e, position, r) {
 				bestPosition = position
 				break
 			}
 		}
 	}
-	e.remainingSearchSteps = outer
+	e.remainingIndexSearchSteps = outer
 	return bestPosition
 }
 
@@ -92,20 +92,22 @@ func (x *matchIndex) firstMatch(e *requestEvaluation, r matchMode) int32 {
 // Tracking the earliest match makes it unnecessary to merge candidate lists.
 // The lists are sorted, so each scan stops as soon as it reaches bestPosition.
 func (x *matchIndex) searchNode(e *requestEvaluation, n *indexNode, bestPosition int32, r matchMode) int32 {
-	for i := range n.tables {
-		if t := &n.tables[i]; t.firstMemberPosition < bestPosition {
+	for i := range n.lookupTables {
+		if t := &n.lookupTables[i]; t.lowestPolicyPosition < bestPosition {
 			bestPosition = x.searchTable(e, t, bestPosition, r)
 		}
 	}
-	return x.searchMembers(e, n.unindexedMembers, bestPosition, r)
+	return x.findFirstMatchAtPositions(e, n.unindexedPolicyPositions, bestPosition, r)
 }
 
-func (x *matchIndex) searchMembers(e *requestEvaluation, members []int32, bestPosition int32, r matchMode) int32 {
+func (x *matchIndex) findFirstMatchAtPositions(
+	e *requestEvaluation, members []int32, bestPosition int32, r matchMode,
+) int32 {
 	for _, position := range members {
-		if position >= bestPosition || e.stepLimitExceeded() {
+		if position >= bestPosition || e.searchStepLimitExceeded() {
 			break
 		}
-		if x.matchMember(e, position, r) {
+		if x.matchesAtPosition(e, position, r) {
 			return position
 		}
 	}
@@ -115,9 +117,9 @@ func (x *matchIndex) searchMembers(e *requestEvaluation, members []int32, bestPo
 // matchMember reports whether the indexed policy or alternative at the given
 // position matches the request. A policy uses its own match mode, and an
 // alternative of an Or uses r, the mode of the Or.
-func (x *matchIndex) matchMember(e *requestEvaluation, position int32, r matchMode) bool {
-	if x.alternatives != nil {
-		return e.matchClause(x.alternatives[position], r)
+func (x *matchIndex) matchesAtPosition(e *requestEvaluation, position int32, r matchMode) bool {
+	if x.orOperands != nil {
+		return e.matchClause(x.orOperands[position], r)
 	}
 	return e.matchPolicy(&x.policies[position])
 }
@@ -125,29 +127,29 @@ func (x *matchIndex) matchMember(e *requestEvaluation, position int32, r matchMo
 // stepLimitExceeded counts one step of an index search and reports whether the
 // step limit is now exceeded, in which case the search must stop. See
 // matchIndex.firstMatch.
-func (e *requestEvaluation) stepLimitExceeded() bool {
-	e.remainingSearchSteps--
-	return e.remainingSearchSteps < 0
+func (e *requestEvaluation) searchStepLimitExceeded() bool {
+	e.remainingIndexSearchSteps--
+	return e.remainingIndexSearchSteps < 0
 }
 
 func (x *matchIndex) searchEntry(e *requestEvaluation, to indexEntry, bestPosition int32, r matchMode) int32 {
-	if e.stepLimitExceeded() {
+	if e.searchStepLimitExceeded() {
 		return bestPosition
 	}
 	if to >= 0 {
-		if int32(to) < bestPosition && x.matchMember(e, int32(to), r) {
+		if int32(to) < bestPosition && x.matchesAtPosition(e, int32(to), r) {
 			return int32(to)
 		}
 		return bestPosition
 	}
-	g := &x.memberGroups[^to]
+	g := &x.policyGroups[^to]
 	switch {
-	case g.firstMemberPosition >= bestPosition:
+	case g.lowestPolicyPosition >= bestPosition:
 		return bestPosition
 	case g.childNode != nil:
 		return x.searchNode(e, g.childNode, bestPosition, r)
 	}
-	return x.searchMembers(e, g.memberPositions, bestPosition, r)
+	return x.findFirstMatchAtPositions(e, g.policyPositions, bestPosition, r)
 }
 
 func (x *matchIndex) searchTable(e *requestEvaluation, t *indexLookupTable, bestPosition int32, r matchMode) int32 {
@@ -157,44 +159,44 @@ func (x *matchIndex) searchTable(e *requestEvaluation, t *indexLookupTable, best
 	case keyPort:
 		return x.searchPort(e, t, bestPosition, r)
 	}
-	v := e.attributeCache.valuesOf(e, t.attributeIndex, r)
+	v := e.attributeCache.valuesOfAttribute(e, t.attributeIndex, r)
 	switch v.cardinality {
 	case noValue:
 	case ambiguousValue:
-		e.remainingSearchSteps = -1 // force a linear scan; see firstMatch
+		e.remainingIndexSearchSteps = -1 // force a linear scan; see firstMatch
 	case multipleValues:
 		for _, value := range v.allValues {
-			bestPosition = x.searchValue(e, t, value, bestPosition, r)
+			bestPosition = x.searchTableByString(e, t, value, bestPosition, r)
 		}
 	default:
-		bestPosition = x.searchValue(e, t, v.firstValue, bestPosition, r)
+		bestPosition = x.searchTableByString(e, t, v.firstValue, bestPosition, r)
 	}
 	return bestPosition
 }
 
-func (x *matchIndex) searchValue(
+func (x *matchIndex) searchTableByString(
 	e *requestEvaluation, t *indexLookupTable, v string, bestPosition int32, r matchMode,
 ) int32 {
 	switch t.keyMatchKind {
 	case keyExact:
 		if len(v) <= t.maxKeyLength {
-			if to, ok := t.exactKeys[v]; ok {
+			if to, ok := t.entriesByExactKey[v]; ok {
 				return x.searchEntry(e, to, bestPosition, r)
 			}
 		}
-	case keyExactFold:
+	case keyExactIgnoreCase:
 		if len(v) <= t.maxKeyLength {
-			var lower [maxFoldedKeyLength]byte
+			var lower [maxCaseInsensitiveKeyLength]byte
 			for i := range len(v) {
 				lower[i] = lowerByte(v[i])
 			}
-			if to, ok := t.exactKeys[string(lower[:len(v)])]; ok {
+			if to, ok := t.entriesByExactKey[string(lower[:len(v)])]; ok {
 				return x.searchEntry(e, to, bestPosition, r)
 			}
 		}
 	default:
-		for i := t.prefixes.longestMatch(v); i >= 0; i = t.prefixes.parentIndexes[i] {
-			bestPosition = x.searchEntry(e, t.prefixes.entries[i], bestPosition, r)
+		for i := t.prefixOrSuffixTable.longestMatch(v); i >= 0; i = t.prefixOrSuffixTable.longestPrefixKeyIndexes[i] {
+			bestPosition = x.searchEntry(e, t.prefixOrSuffixTable.indexEntriesByKey[i], bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -205,30 +207,30 @@ func (x *matchIndex) searchValue(
 // bestPosition if none precedes that position. In possibleMatch mode, an
 // unknown address matches every range.
 func (x *matchIndex) searchAddress(e *requestEvaluation, t *indexLookupTable, bestPosition int32, r matchMode) int32 {
-	of := e.attributeCache.attributes[t.attributeIndex].address
+	of := e.attributeCache.attributes[t.attributeIndex].addressSelector
 	if addr := e.requestAddress(of); addr.IsValid() {
-		bestPosition = x.searchRanges(e, t, addr, bestPosition, r)
+		bestPosition = x.searchCIDRRanges(e, t, addr, bestPosition, r)
 	} else if r == possibleMatch {
-		for _, to := range t.cidrRanges.entries {
+		for _, to := range t.cidrRanges.indexEntriesByRange {
 			bestPosition = x.searchEntry(e, to, bestPosition, r)
 		}
 	}
-	if also := e.alternateAddress(of, r); also.IsValid() {
-		bestPosition = x.searchRanges(e, t, also, bestPosition, r)
+	if also := e.alternateClientAddress(of, r); also.IsValid() {
+		bestPosition = x.searchCIDRRanges(e, t, also, bestPosition, r)
 	}
 	return bestPosition
 }
 
-func (x *matchIndex) searchRanges(
+func (x *matchIndex) searchCIDRRanges(
 	e *requestEvaluation, t *indexLookupTable, addr netip.Addr, bestPosition int32, r matchMode,
 ) int32 {
 	addr = addr.WithZone("")
-	for i := t.cidrRanges.smallestContainingRange(addr); i >= 0; i = t.cidrRanges.parentIndexes[i] {
-		bestPosition = x.searchEntry(e, t.cidrRanges.entries[i], bestPosition, r)
+	for i := t.cidrRanges.smallestContainingRange(addr); i >= 0; i = t.cidrRanges.enclosingRangeIndexes[i] {
+		bestPosition = x.searchEntry(e, t.cidrRanges.indexEntriesByRange[i], bestPosition, r)
 	}
 	if addr.Is4In6() { // may also match IPv4 ranges
-		for i := t.cidrRanges.smallestContainingRange(addr.Unmap()); i >= 0; i = t.cidrRanges.parentIndexes[i] {
-			bestPosition = x.searchEntry(e, t.cidrRanges.entries[i], bestPosition, r)
+		for i := t.cidrRanges.smallestContainingRange(addr.Unmap()); i >= 0; i = t.cidrRanges.enclosingRangeIndexes[i] {
+			bestPosition = x.searchEntry(e, t.cidrRanges.indexEntriesByRange[i], bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -240,11 +242,11 @@ func (x *matchIndex) searchRanges(
 // unknown destination matches every port.
 func (x *matchIndex) searchPort(e *requestEvaluation, t *indexLookupTable, bestPosition int32, r matchMode) int32 {
 	if e.request.Destination.Addr().IsValid() {
-		if to, ok := t.ports[e.request.Destination.Port()]; ok {
+		if to, ok := t.entriesByPort[e.request.Destination.Port()]; ok {
 			bestPosition = x.searchEntry(e, to, bestPosition, r)
 		}
 	} else if r == possibleMatch {
-		for _, to := range t.ports {
+		for _, to := range t.entriesByPort {
 			bestPosition = x.searchEntry(e, to, bestPosition, r)
 		}
 	}

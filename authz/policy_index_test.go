@@ -18,7 +18,7 @@ import (
 // A largeSetGenerator generates random policy sets that are large enough to be
 // indexed. It draws from a small pool of Istio-like identities, paths and
 // hosts, so that many policies test the same values.
-type largeSetGenerator struct{ policyGenerator }
+type largePolicySetGenerator struct{ policyGenerator }
 
 var (
 	sampleIdentities = []string{
@@ -43,11 +43,11 @@ var (
 	sampleRegexes     = []string{"a.*", ".*b", "a|b", "[^b]+", "ab?", ".*,.*", "a(.+|)", "\ufffd[ab]?"}
 )
 
-func pickRandom[T any](w largeSetGenerator, from []T) T { return from[w.IntN(len(from))] }
+func pickRandom[T any](w largePolicySetGenerator, from []T) T { return from[w.IntN(len(from))] }
 
 // wordOrSubstring returns a random element of the slice words, or occasionally
 // a substring of such an element.
-func (w largeSetGenerator) wordOrSubstring(words []string) string {
+func (w largePolicySetGenerator) randomWordOrSubstring(words []string) string {
 	s := pickRandom(w, words)
 	if w.IntN(4) > 0 {
 		return s
@@ -56,17 +56,17 @@ func (w largeSetGenerator) wordOrSubstring(words []string) string {
 	return s[from : from+w.IntN(len(s)-from+1)]
 }
 
-func (w largeSetGenerator) patternFrom(words, regexes []string) Pattern {
+func (w largePolicySetGenerator) randomPatternFromWords(words, regexes []string) Pattern {
 	var p Pattern
 	switch w.IntN(8) {
 	case 0, 1, 2:
 		p = Exact(pickRandom(w, words))
 	case 3, 4:
-		p = Prefix(w.wordOrSubstring(words))
+		p = Prefix(w.randomWordOrSubstring(words))
 	case 5:
-		p = Suffix(w.wordOrSubstring(words))
+		p = Suffix(w.randomWordOrSubstring(words))
 	case 6:
-		p = Contains(w.wordOrSubstring(words))
+		p = Contains(w.randomWordOrSubstring(words))
 	case 7:
 		var err error
 		if p, err = Regex(pickRandom(w, regexes)); err != nil {
@@ -79,17 +79,17 @@ func (w largeSetGenerator) patternFrom(words, regexes []string) Pattern {
 	return p
 }
 
-func (w largeSetGenerator) randomCIDR() netip.Prefix {
+func (w largePolicySetGenerator) randomCIDR() netip.Prefix {
 	if w.IntN(4) == 0 {
 		return netip.PrefixFrom(netip.MustParseAddr("2001:db8::"+fmt.Sprint(w.IntN(4))), 112+w.IntN(17))
 	}
-	w.ambiguousValues = false
+	w.generateAmbiguousValues = false
 	return netip.PrefixFrom(w.randomAddr(), []int{0, 8, 16, 24, 30, 31, 32}[w.IntN(7)])
 }
 
-func (w largeSetGenerator) randomAddr() netip.Addr {
+func (w largePolicySetGenerator) randomAddr() netip.Addr {
 	switch {
-	case w.ambiguousValues && w.IntN(8) == 0:
+	case w.generateAmbiguousValues && w.IntN(8) == 0:
 		return netip.Addr{}
 	case w.IntN(6) == 0:
 		return netip.MustParseAddr("2001:db8::" + fmt.Sprint(w.IntN(4)))
@@ -99,23 +99,23 @@ func (w largeSetGenerator) randomAddr() netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(w.IntN(2)), 0, byte(w.IntN(4))})
 }
 
-func (w largeSetGenerator) leafClause() Clause {
+func (w largePolicySetGenerator) randomLeafClause() Clause {
 	switch w.IntN(14) {
 	case 0, 1, 2:
-		return &FilterStateIs{PeerPrincipal, w.patternFrom(sampleIdentities, samplePrincipalRegexes)}
+		return &FilterStateIs{PeerPrincipal, w.randomPatternFromWords(sampleIdentities, samplePrincipalRegexes)}
 	case 3, 4:
-		return &Path{w.patternFrom(samplePaths, sampleRegexes)}
+		return &Path{w.randomPatternFromWords(samplePaths, sampleRegexes)}
 	case 5:
 		return &Header{Name: ":method", Pattern: Exact(pickRandom(w, sampleMethods))}
 	case 6:
 		return &Header{
 			Name:    pickRandom(w, []string{":authority", "host", "Host"}),
-			Pattern: w.patternFrom(sampleHosts, sampleRegexes),
+			Pattern: w.randomPatternFromWords(sampleHosts, sampleRegexes),
 		}
 	case 7:
 		return &Header{
 			Name: pickRandom(w, []string{"x-a", "x-b", "via"}), Test: HeaderTest(max(0, w.IntN(6)-3)),
-			Pattern: w.patternFrom(sampleHeaderLines, sampleRegexes),
+			Pattern: w.randomPatternFromWords(sampleHeaderLines, sampleRegexes),
 			Present: w.IntN(2) == 0, From: 1, To: 2, Invert: w.IntN(4) == 0, MissingIsEmpty: w.IntN(4) == 0,
 			Joined: w.IntN(4) == 0,
 		}
@@ -131,7 +131,7 @@ func (w largeSetGenerator) leafClause() Clause {
 		}
 		return &URITemplate{t}
 	case 11:
-		p := w.patternFrom(sampleIdentities, samplePrincipalRegexes)
+		p := w.randomPatternFromWords(sampleIdentities, samplePrincipalRegexes)
 		switch w.IntN(3) {
 		case 0:
 			return &Authenticated{&p}
@@ -140,7 +140,7 @@ func (w largeSetGenerator) leafClause() Clause {
 		}
 		return &Certificate{Names: CertificateNames(w.IntN(4)), Joined: w.IntN(4) == 0, Pattern: p}
 	case 12:
-		text := &ValueString{w.patternFrom(sampleHeaderLines, sampleRegexes)}
+		text := &ValueString{w.randomPatternFromWords(sampleHeaderLines, sampleRegexes)}
 		test := pickRandom(w, []ValueTest{
 			text, &ValueListHas{text}, ValueAnyOf{text, &ValueListHas{text}}, ValueAnyOf{},
 			&ValueListHas{&ValueListHas{text}},
@@ -150,23 +150,23 @@ func (w largeSetGenerator) leafClause() Clause {
 			test, w.IntN(6) == 0,
 		}
 	}
-	return w.policyGenerator.clause(1)
+	return w.policyGenerator.randomClause(1)
 }
 
 // orClause returns a random Or of leaf clauses, like those that istiod
 // generates for the values of a field. The Or is occasionally empty, negated,
 // or large enough to be indexed.
-func (w largeSetGenerator) orClause() Clause {
+func (w largePolicySetGenerator) randomOrClause() Clause {
 	n := max(1, w.IntN(5)-1)
 	switch w.IntN(24) {
 	case 0:
 		n = 0
 	case 1:
-		n = minIndexedAlternatives + w.IntN(8)
+		n = minIndexedOrOperands + w.IntN(8)
 	}
 	var all Or
 	for range n {
-		all = append(all, w.leafClause())
+		all = append(all, w.randomLeafClause())
 	}
 	if w.IntN(24) == 0 {
 		return &Not{all}
@@ -174,27 +174,29 @@ func (w largeSetGenerator) orClause() Clause {
 	return all
 }
 
-func (w largeSetGenerator) clauseList() []Clause {
+func (w largePolicySetGenerator) randomClauseList() []Clause {
 	var all []Clause
 	for range 1 + w.IntN(6)/5 {
 		var parts And
 		for range max(1, w.IntN(4)) {
-			parts = append(parts, w.orClause())
+			parts = append(parts, w.randomOrClause())
 		}
 		all = append(all, parts)
 	}
 	return all
 }
 
-func (w largeSetGenerator) rules() []Rule {
+func (w largePolicySetGenerator) randomRules() []Rule {
 	var all []Rule
 	for i := range w.IntN(8 * minIndexedPolicies) {
-		all = append(all, Rule{Action(w.IntN(3)), Policy{fmt.Sprint("p", i), w.clauseList(), w.clauseList()}})
+		all = append(all, Rule{
+			Action(w.IntN(3)), Policy{fmt.Sprint("p", i), w.randomClauseList(), w.randomClauseList()},
+		})
 	}
 	return all
 }
 
-func (w largeSetGenerator) headerLines() []string {
+func (w largePolicySetGenerator) randomHeaderLines() []string {
 	var all []string
 	for range max(0, w.IntN(6)-2) {
 		all = append(all, pickRandom(w, sampleHeaderLines))
@@ -202,7 +204,7 @@ func (w largeSetGenerator) headerLines() []string {
 	return all
 }
 
-func (w largeSetGenerator) request() *Request {
+func (w largePolicySetGenerator) randomRequest() *Request {
 	claims, err := structpb.NewStruct(map[string]any{
 		"iss": strings.ToValidUTF8(pickRandom(w, sampleHeaderLines), "?"), "aud": []any{"a", "b", []any{"ab"}, 1},
 		"nested": map[string]any{"claim": "ab"},
@@ -217,13 +219,13 @@ func (w largeSetGenerator) request() *Request {
 		HTTP: w.IntN(12) > 0, Method: pickRandom(w, sampleMethods),
 		Path:      w.maybeMutateString(pickRandom(w, samplePaths)),
 		Authority: w.maybeMutateString(pickRandom(w, sampleHosts)),
-		Headers:   mapHeaders{"x-a": w.headerLines(), "x-b": w.headerLines(), "via": w.headerLines()},
+		Headers:   mapHeaders{"x-a": w.randomHeaderLines(), "x-b": w.randomHeaderLines(), "via": w.randomHeaderLines()},
 		FilterState: mapFilterState{
 			PeerPrincipal: w.maybeMutateString(pickRandom(w, sampleIdentities)), "a": w.randomWord(), "b": "10.0.0.1",
 		},
 		Metadata:   fixedMetadata{claims},
 		ServerName: pickRandom(w, sampleHosts), SourceIP: w.randomAddr(), DirectRemoteIP: w.randomAddr(),
-		AlsoRemoteIP: w.ambiguousAddr(), RemoteIP: w.randomAddr(),
+		AlsoRemoteIP: w.randomPossiblyUnknownAddr(), RemoteIP: w.randomAddr(),
 		Destination: netip.AddrPortFrom(w.randomAddr(), uint16(79+w.IntN(4))),
 	}
 	if w.IntN(2) == 0 {
@@ -243,7 +245,7 @@ func (w largeSetGenerator) request() *Request {
 
 // maybeMutateString returns s, occasionally with a character inserted or
 // removed, to produce near misses.
-func (w largeSetGenerator) maybeMutateString(s string) string {
+func (w largePolicySetGenerator) maybeMutateString(s string) string {
 	at := w.IntN(len(s) + 1)
 	switch w.IntN(6) {
 	case 0:
@@ -256,7 +258,7 @@ func (w largeSetGenerator) maybeMutateString(s string) string {
 
 // compileAllSetKinds compiles rules as an Allow set, a Deny set, a Log set and
 // an ordered set.
-func compileAllSetKinds(rules []Rule) []*PolicySet {
+func compileForEveryActionAndOrdered(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
 		policies = append(policies, r.Policy)
@@ -271,10 +273,10 @@ func compileAllSetKinds(rules []Rule) []*PolicySet {
 	}
 }
 
-func decideLinearly(s *PolicySet, r *Request) Decision {
+func decideWithoutIndex(s *PolicySet, r *Request) Decision {
 	e := s.newEvaluation(r)
 	if at := s.firstMatchLinear(&e); at < len(s.policies) {
-		return s.policies[at].matchDecision
+		return s.policies[at].decisionOnMatch
 	}
 	return s.defaultDecision
 }
@@ -282,7 +284,7 @@ func decideLinearly(s *PolicySet, r *Request) Decision {
 // diffIndexAndLinear describes how the indexed and the linear evaluation of r
 // differ. It returns "" if they agree.
 func diffIndexAndLinear(s *PolicySet, r *Request) string {
-	if got, want := s.Decide(r), decideLinearly(s, r); got != want {
+	if got, want := s.Decide(r), decideWithoutIndex(s, r); got != want {
 		return fmt.Sprintf("of %d policies the index says %+v, the plain evaluator %+v; of\n%+v",
 			len(s.policies), got, want, r)
 	}
@@ -291,13 +293,13 @@ func diffIndexAndLinear(s *PolicySet, r *Request) string {
 
 func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	indexed, matched, all := 0, 0, 0
-	for seed := range iterationCount(1_000) {
-		w := largeSetGenerator{
-			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, ambiguousValues: true},
+	for seed := range propertyTestIterations(1_000) {
+		w := largePolicySetGenerator{
+			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, generateAmbiguousValues: true},
 		}
-		built := compileAllSetKinds(w.rules())
+		built := compileForEveryActionAndOrdered(w.randomRules())
 		for range 25 {
-			r := w.request()
+			r := w.randomRequest()
 			for _, s := range built {
 				if problem := diffIndexAndLinear(s, r); problem != "" {
 					t.Fatalf("seed %d: %s", seed, problem)
@@ -324,11 +326,11 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 // for keys and values longer than maxFoldedKeyLength, the size of the stack
 // buffer.
 func TestLongCaseInsensitiveKeys(t *testing.T) {
-	long := strings.Repeat("a.B", maxFoldedKeyLength)
+	long := strings.Repeat("a.B", maxCaseInsensitiveKeyLength)
 	var policies []Policy
 	for i, text := range []string{
-		long, long[1:], long + "c", long[:maxFoldedKeyLength], long[:maxFoldedKeyLength-1],
-		long[:maxFoldedKeyLength+1], "x",
+		long, long[1:], long + "c", long[:maxCaseInsensitiveKeyLength], long[:maxCaseInsensitiveKeyLength-1],
+		long[:maxCaseInsensitiveKeyLength+1], "x",
 	} {
 		policies = append(policies, Policy{
 			fmt.Sprint("p", i), []Clause{&Header{Name: "host", Pattern: Exact(text).IgnoreCase()}}, []Clause{Always{}},
@@ -409,13 +411,13 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, steer []byte, path, identity, lines string) {
-		w := largeSetGenerator{
+		w := largePolicySetGenerator{
 			policyGenerator{
 				Rand: rand.New(&fuzzRandSource{steer, rand.NewPCG(seed, 3)}), repeatHeaders: true,
-				ambiguousValues: true,
+				generateAmbiguousValues: true,
 			},
 		}
-		rules := w.rules()
+		rules := w.randomRules()
 		// Use the fuzzer's strings in the request, and use them or their
 		// substrings in half of the policies.
 		header := strings.Split(lines, "|")
@@ -433,12 +435,12 @@ func FuzzIndexedIsPlain(f *testing.F) {
 			default:
 				continue
 			}
-			rules[i].Policy.Permissions = append(rules[i].Policy.Permissions, And{c, w.orClause()})
+			rules[i].Policy.Permissions = append(rules[i].Policy.Permissions, And{c, w.randomOrClause()})
 		}
-		r := w.request()
-		r.Path, r.Headers = path, mapHeaders{"x-a": header, "x-b": w.headerLines()}
+		r := w.randomRequest()
+		r.Path, r.Headers = path, mapHeaders{"x-a": header, "x-b": w.randomHeaderLines()}
 		r.FilterState = mapFilterState{PeerPrincipal: identity}
-		for _, s := range compileAllSetKinds(rules) {
+		for _, s := range compileForEveryActionAndOrdered(rules) {
 			if problem := diffIndexAndLinear(s, r); problem != "" {
 				t.Error(problem)
 			}
@@ -453,23 +455,23 @@ func FuzzIndexedIsPlain(f *testing.F) {
 // prefixes or suffixes of a value.
 func TestPrefixTable(t *testing.T) {
 	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
-		gen := largeSetGenerator{w}
+		gen := largePolicySetGenerator{w}
 		keys := map[string]indexEntry{}
 		for i := range w.IntN(12) {
-			keys[gen.wordOrSubstring(samplePaths)] = indexEntry(i)
+			keys[gen.randomWordOrSubstring(samplePaths)] = indexEntry(i)
 		}
-		v := gen.wordOrSubstring(samplePaths) + gen.wordOrSubstring(samplePaths)
+		v := gen.randomWordOrSubstring(samplePaths) + gen.randomWordOrSubstring(samplePaths)
 		for _, backward := range []bool{false, true} {
 			p := newPrefixTable(keys, false, backward)
 			var got, want []string
-			for i := p.longestMatch(v); i >= 0; i = p.parentIndexes[i] {
+			for i := p.longestMatch(v); i >= 0; i = p.longestPrefixKeyIndexes[i] {
 				got = append(got, p.keys[i])
-				if p.entries[i] != keys[p.keys[i]] {
+				if p.indexEntriesByKey[i] != keys[p.keys[i]] {
 					return fmt.Sprintf("%q leads elsewhere", p.keys[i])
 				}
 			}
 			for text := range keys {
-				if p.hasAffix(v, text) {
+				if p.hasPrefixOrSuffix(v, text) {
 					want = append(want, text)
 				}
 			}
@@ -484,14 +486,14 @@ func TestPrefixTable(t *testing.T) {
 
 func TestCIDRTable(t *testing.T) {
 	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
-		gen := largeSetGenerator{w}
+		gen := largePolicySetGenerator{w}
 		keys := map[string]indexEntry{}
 		for i := range w.IntN(12) {
 			keys[encodeCIDR(gen.randomCIDR().Masked())] = indexEntry(i)
 		}
 		tree, addr := newCIDRTable(keys), gen.randomAddr().WithZone("")
 		found := map[string]bool{}
-		for i := tree.smallestContainingRange(addr); i >= 0; i = tree.parentIndexes[i] {
+		for i := tree.smallestContainingRange(addr); i >= 0; i = tree.enclosingRangeIndexes[i] {
 			found[encodeCIDR(tree.prefixes[i])] = true
 		}
 		for text := range keys {

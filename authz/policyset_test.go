@@ -32,7 +32,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
-		s := mustCompileSet(c.action, policyWithClauses(name, headerIsOne("a")))
+		s := mustCompileSet(c.action, policyWithClauses(name, headerEqualsOneClause("a")))
 		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
 			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
 		}
@@ -63,8 +63,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		t.Errorf("Compile: %v", d)
 	}
 	s, err := CompileOrdered([]Rule{
-		{Deny, policyWithClauses("z", headerIsOne("a"))}, {Allow, policyWithClauses("z", headerIsOne("b"))},
-		{Deny, policyWithClauses("a", headerIsOne("b"))},
+		{Deny, policyWithClauses("z", headerEqualsOneClause("a"))},
+		{Allow, policyWithClauses("z", headerEqualsOneClause("b"))},
+		{Deny, policyWithClauses("a", headerEqualsOneClause("b"))},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +88,7 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 // decision.
 func TestChainVerdictFields(t *testing.T) {
 	set := func(a Action, name string) *PolicySet {
-		return mustCompileSet(a, policyWithClauses(name, headerIsOne("a")))
+		return mustCompileSet(a, policyWithClauses(name, headerEqualsOneClause("a")))
 	}
 	chain := Chain{
 		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},
@@ -122,8 +123,8 @@ func TestChainVerdictFields(t *testing.T) {
 // These types show that other packages can create unsupported clauses and value
 // tests by embedding.
 type (
-	foreignClause struct{ Always }
-	foreignTest   struct{ ValueNull }
+	unsupportedEmbeddingClause    struct{ Always }
+	unsupportedEmbeddingValueTest struct{ ValueNull }
 )
 
 // TestInvalidClausesAreRejected verifies that Compile and CompileOrdered reject
@@ -137,7 +138,7 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 		clause Clause
 		want   string
 	}{
-		{foreignClause{}, "unknown clause authz.foreignClause"},
+		{unsupportedEmbeddingClause{}, "unknown clause authz.unsupportedEmbeddingClause"},
 		{&Header{Name: "X-A", Test: HeaderInRange + 1}, `header "X-A": the name is empty or the match type is unknown`},
 		{&IP{DestinationIP + 1, netip.MustParsePrefix("10.0.0.0/8")}, "invalid address range"},
 		{&AddressText{Of: DestinationIP + 1}, text},
@@ -146,7 +147,7 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 		{&Certificate{Names: URINames, Host: "a"}, certificate},
 		{&Certificate{Names: DNSNames, Host: "a", Joined: true}, certificate},
 		{claimClause(ValueAnyOf{ValueNull{}, nil}), "metadata: value test is nil"},
-		{claimClause(foreignTest{}), "metadata: unknown test authz.foreignTest"},
+		{claimClause(unsupportedEmbeddingValueTest{}), "metadata: unknown test authz.unsupportedEmbeddingValueTest"},
 	} {
 		want := `policy "p": permissions: ` + c.want
 		for _, clause := range []Clause{c.clause, And{Always{}, c.clause}, Or{Always{}, c.clause}, &Not{c.clause}} {
@@ -169,7 +170,7 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 // matches in an ALLOW policy and always matches in a DENY policy.
 func TestUnknownClauseFailsClosed(t *testing.T) {
 	e := newTestEvaluation(requestWithHeaders())
-	for _, c := range []Clause{foreignClause{}, claimClause(foreignTest{})} {
+	for _, c := range []Clause{unsupportedEmbeddingClause{}, claimClause(unsupportedEmbeddingValueTest{})} {
 		if wanted := e.describeLeafClause(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
 			t.Errorf("%T wants %s", c, wanted)
 		}

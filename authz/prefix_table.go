@@ -19,18 +19,18 @@ import (
 // that last key, and the parent links lead to the matches. The result is
 // equivalent to a trie without intermediate nodes, at 20 bytes per key.
 type prefixTable struct {
-	keys          []string
-	parentIndexes []int32 // -1 if no other key is a prefix
-	entries       []indexEntry
-	ignoreCase    bool // keys are lowercase; values are folded
-	matchSuffixes bool // compare keys and values from the end
+	keys                    []string
+	longestPrefixKeyIndexes []int32 // -1 if no other key is a prefix
+	indexEntriesByKey       []indexEntry
+	ignoreCase              bool // keys are lowercase; values are folded
+	matchSuffixes           bool // compare keys and values from the end
 }
 
 func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixTable {
 	p := &prefixTable{
-		keys: make([]string, 0, len(entries)), parentIndexes: make([]int32, len(entries)),
-		entries:    make([]indexEntry, len(entries)),
-		ignoreCase: fold, matchSuffixes: backward,
+		keys: make([]string, 0, len(entries)), longestPrefixKeyIndexes: make([]int32, len(entries)),
+		indexEntriesByKey: make([]indexEntry, len(entries)),
+		ignoreCase:        fold, matchSuffixes: backward,
 	}
 	for text := range entries {
 		p.keys = append(p.keys, text)
@@ -38,10 +38,10 @@ func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixT
 	slices.SortFunc(p.keys, p.compareKeys)
 	open := int32(-1) // the previous key, or one of its parents
 	for i, text := range p.keys {
-		for open >= 0 && !p.hasAffix(text, p.keys[open]) {
-			open = p.parentIndexes[open]
+		for open >= 0 && !p.hasPrefixOrSuffix(text, p.keys[open]) {
+			open = p.longestPrefixKeyIndexes[open]
 		}
-		p.parentIndexes[i], p.entries[i] = open, entries[text]
+		p.longestPrefixKeyIndexes[i], p.indexEntriesByKey[i] = open, entries[text]
 		open = int32(i)
 	}
 	return p
@@ -59,7 +59,7 @@ func (p *prefixTable) compareKeys(a, b string) int {
 	return len(a) - len(b)
 }
 
-func (p *prefixTable) hasAffix(s, with string) bool {
+func (p *prefixTable) hasPrefixOrSuffix(s, with string) bool {
 	if p.matchSuffixes {
 		return strings.HasSuffix(s, with)
 	}
@@ -78,8 +78,8 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	for from < to {
 		middle := int(uint(from+to) / 2)
 		text := p.keys[middle]
-		n := p.commonAffixLength(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && p.byteAt(text, n) < p.foldedByteAt(v, n) {
+		n := p.commonPrefixOrSuffixLength(text, v, min(sharedFrom, sharedTo))
+		if n == len(text) || n < len(v) && p.byteInMatchOrder(text, n) < p.caseFoldedByteAt(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n
@@ -87,14 +87,14 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && len(p.keys[i]) > sharedFrom {
-		i = p.parentIndexes[i]
+		i = p.longestPrefixKeyIndexes[i]
 	}
 	return i
 }
 
 // commonAffixLength returns the length of the common prefix (or suffix) of the
 // key text and the value v. The first n bytes are already known to be equal.
-func (p *prefixTable) commonAffixLength(text, v string, n int) int {
+func (p *prefixTable) commonPrefixOrSuffixLength(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.matchSuffixes { // the common case
 		for n < least && text[n] == v[n] {
@@ -102,21 +102,21 @@ func (p *prefixTable) commonAffixLength(text, v string, n int) int {
 		}
 		return n
 	}
-	for n < least && p.byteAt(text, n) == p.foldedByteAt(v, n) {
+	for n < least && p.byteInMatchOrder(text, n) == p.caseFoldedByteAt(v, n) {
 		n++
 	}
 	return n
 }
 
-func (p *prefixTable) byteAt(s string, n int) byte {
+func (p *prefixTable) byteInMatchOrder(s string, n int) byte {
 	if p.matchSuffixes {
 		n = len(s) - 1 - n
 	}
 	return s[n]
 }
 
-func (p *prefixTable) foldedByteAt(s string, n int) byte {
-	b := p.byteAt(s, n)
+func (p *prefixTable) caseFoldedByteAt(s string, n int) byte {
+	b := p.byteInMatchOrder(s, n)
 	if p.ignoreCase {
 		b = lowerByte(b)
 	}

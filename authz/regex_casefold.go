@@ -24,7 +24,7 @@ func expandCaseFolding(expr string) (string, error) {
 			return "", err
 		}
 	}
-	if !f.sawFoldFlag {
+	if !f.sawIgnoreCaseFlag {
 		return expr, nil
 	}
 	return f.out.String(), nil
@@ -33,17 +33,17 @@ func expandCaseFolding(expr string) (string, error) {
 // A caseFoldExpander scans a regular expression token by token, following the
 // grammar of regexp/syntax, and writes it out with (?i) expanded.
 type caseFoldExpander struct {
-	remainingExpr string
-	out           strings.Builder
-	foldActive    bool   // (?i) is in effect
-	foldStack     []bool // foldActive from before each open group
-	sawFoldFlag   bool   // the expression contains (?i)
+	remainingExpr         string
+	out                   strings.Builder
+	ignoreCaseActive      bool   // (?i) is in effect
+	ignoreCaseByOpenGroup []bool // foldActive from before each open group
+	sawIgnoreCaseFlag     bool   // the expression contains (?i)
 }
 
 func (f *caseFoldExpander) expandNextToken() error {
 	switch s := f.remainingExpr; {
 	case strings.HasPrefix(s, `\Q`):
-		return f.expandQuoted()
+		return f.expandQuotedLiteral()
 	case s[0] == '\\':
 		n := escapeLen(s)
 		if strings.IndexByte("AbBzC", s[1]) >= 0 { // escapes that need no folding
@@ -54,10 +54,10 @@ func (f *caseFoldExpander) expandNextToken() error {
 	case s[0] == '[':
 		return f.expandCharacter(charClassLen(s))
 	case s[0] == '(':
-		f.openGroup()
+		f.consumeGroupStart()
 	case s[0] == ')':
-		if last := len(f.foldStack) - 1; last >= 0 {
-			f.foldActive, f.foldStack = f.foldStack[last], f.foldStack[:last]
+		if last := len(f.ignoreCaseByOpenGroup) - 1; last >= 0 {
+			f.ignoreCaseActive, f.ignoreCaseByOpenGroup = f.ignoreCaseByOpenGroup[last], f.ignoreCaseByOpenGroup[:last]
 		}
 		f.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':
@@ -80,7 +80,7 @@ func (f *caseFoldExpander) copyBytes(n int) {
 // expandCharacter writes a class of all matching bytes, and otherwise it copies
 // the token.
 func (f *caseFoldExpander) expandCharacter(n int) error {
-	if !f.foldActive {
+	if !f.ignoreCaseActive {
 		f.copyBytes(n)
 		return nil
 	}
@@ -97,7 +97,7 @@ func (f *caseFoldExpander) expandCharacter(n int) error {
 }
 
 // expandQuoted consumes a \Q...\E section, in which every character is literal.
-func (f *caseFoldExpander) expandQuoted() error {
+func (f *caseFoldExpander) expandQuotedLiteral() error {
 	text, rest, _ := strings.Cut(f.remainingExpr[2:], `\E`)
 	for _, c := range text {
 		if f.remainingExpr = regexp.QuoteMeta(string(c)); f.remainingExpr == string(c) {
@@ -114,28 +114,28 @@ func (f *caseFoldExpander) expandQuoted() error {
 
 // openGroup consumes the start of a group, such as "(" or "(?i-s:", or a flag
 // setting for the rest of the current group, such as "(?is)".
-func (f *caseFoldExpander) openGroup() {
+func (f *caseFoldExpander) consumeGroupStart() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
-		f.foldStack = append(f.foldStack, f.foldActive)
+		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)
 		f.copyBytes(strings.IndexByte(f.remainingExpr, '>') + 1)
 		return
 	}
 	flags, isFlags := strings.CutPrefix(f.remainingExpr, "(?")
 	n := strings.IndexAny(flags, ":)")
 	if !isFlags || n < 0 || strings.Trim(flags[:n], "imsU-") != "" { // a plain group
-		f.foldStack = append(f.foldStack, f.foldActive)
+		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)
 		f.copyBytes(1)
 		return
 	}
 	on, off, _ := strings.Cut(flags[:n], "-")
 	if flags[n] == ':' {
-		f.foldStack = append(f.foldStack, f.foldActive)
+		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)
 	}
 	switch {
 	case strings.Contains(off, "i"):
-		f.foldActive = false
+		f.ignoreCaseActive = false
 	case strings.Contains(on, "i"):
-		f.foldActive, f.sawFoldFlag = true, true
+		f.ignoreCaseActive, f.sawIgnoreCaseFlag = true, true
 	}
 	f.out.WriteString("(?" + strings.ReplaceAll(on, "i", ""))
 	if off = strings.ReplaceAll(off, "i", ""); off != "" {

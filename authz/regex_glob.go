@@ -16,7 +16,7 @@ type glob struct {
 	literals []string
 	// minGapLengths[i] is the minimum number of bytes between literals[i] and
 	// literals[i+1].
-	minGapLengths []int
+	minWildcardLengths []int
 }
 
 // match reports whether v, which must not contain a newline, matches the glob.
@@ -27,22 +27,22 @@ func (g *glob) match(v string) bool {
 		return false
 	}
 	v = v[len(g.literals[0]):]
-	last := len(g.minGapLengths)
+	last := len(g.minWildcardLengths)
 	if last == 0 {
 		return v == ""
 	}
 	for i := 1; i < last; i++ {
-		if len(v) < g.minGapLengths[i-1] {
+		if len(v) < g.minWildcardLengths[i-1] {
 			return false
 		}
-		v = v[g.minGapLengths[i-1]:]
+		v = v[g.minWildcardLengths[i-1]:]
 		at := strings.Index(v, g.literals[i])
 		if at < 0 {
 			return false
 		}
 		v = v[at+len(g.literals[i]):]
 	}
-	return len(v) >= g.minGapLengths[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
+	return len(v) >= g.minWildcardLengths[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
 // maxGlobsPerRegex limits the number of globs that the groups of one regular
@@ -75,9 +75,9 @@ func regexToGlobs(expr string) ([]glob, bool) {
 // A globToken is one element of a wildcard pattern. It is either a literal
 // string or a gap that matches at least minLength arbitrary characters.
 type globToken struct {
-	literal   string
-	isGap     bool
-	minLength int
+	literal           string
+	isWildcard        bool
+	minWildcardLength int
 }
 
 // expandRegexAlternatives returns the alternative token sequences that are
@@ -96,9 +96,9 @@ func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 		if re.Sub[0].Op != syntax.OpAnyCharNotNL {
 			return nil, false
 		}
-		t := globToken{isGap: true}
+		t := globToken{isWildcard: true}
 		if re.Op == syntax.OpPlus {
-			t.minLength = 1
+			t.minWildcardLength = 1
 		}
 		return [][]globToken{{t}}, true
 	case syntax.OpCapture:
@@ -165,13 +165,13 @@ func newGlob(tokens []globToken) glob {
 	for _, t := range tokens {
 		last := len(g.literals) - 1
 		switch {
-		case !t.isGap:
+		case !t.isWildcard:
 			g.literals[last] += t.literal
 			afterGap = afterGap && t.literal == ""
 		case afterGap:
-			g.minGapLengths[last-1] += t.minLength
+			g.minWildcardLengths[last-1] += t.minWildcardLength
 		default:
-			g.literals, g.minGapLengths = append(g.literals, ""), append(g.minGapLengths, t.minLength)
+			g.literals, g.minWildcardLengths = append(g.literals, ""), append(g.minWildcardLengths, t.minWildcardLength)
 			afterGap = true
 		}
 	}

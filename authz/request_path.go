@@ -10,7 +10,7 @@ import (
 
 // A requestPath is the normalized path of a request, as policies see it.
 type requestPath struct {
-	state         pathParseState
+	parseState    pathParseState
 	pathWithQuery string // with the query; the :path pseudo-header
 	// path excludes the query and the fragment. It is the value that url_path
 	// and uri_template match.
@@ -35,29 +35,29 @@ const (
 // requestPath returns the request's normalized path, parsing it on first use.
 // Many policies may test the path, but some sets never do.
 func (e *requestEvaluation) requestPath() *requestPath {
-	if e.path.state == pathUnparsed {
-		e.path.parse(e.request)
+	if e.normalizedPath.parseState == pathUnparsed {
+		e.normalizedPath.parse(e.request)
 	}
-	return &e.path
+	return &e.normalizedPath
 }
 
 func (p *requestPath) parse(r *Request) {
 	if !r.HTTP || r.Path == "" {
-		p.state = pathAbsent
+		p.parseState = pathAbsent
 		return
 	}
-	p.state, p.pathWithQuery = pathUnambiguous, r.Path
+	p.parseState, p.pathWithQuery = pathUnambiguous, r.Path
 	if !r.PathNormalized {
 		target, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.Path), pathnorm.Base)
 		if !ok {
-			p.state = pathUnknown
+			p.parseState = pathUnknown
 			return
 		}
 		p.pathWithQuery, p.alsoMatchUnnormalized = target, target != r.Path && equalUnescaped(target, r.Path)
 	}
 	p.path = r.pathFromTarget(p.pathWithQuery)
 	if p.alsoMatchUnnormalized || len(r.OtherPaths) > 0 {
-		p.state = pathAmbiguous
+		p.parseState = pathAmbiguous
 	}
 }
 
@@ -90,14 +90,14 @@ func equalUnescaped(a, b string) bool {
 // matches.
 func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) bool) bool {
 	p := e.requestPath()
-	switch p.state {
+	switch p.parseState {
 	case pathUnambiguous:
 		return accepts(p.path)
 	case pathAmbiguous:
 		return accepts(p.path) || p.alsoMatchUnnormalized && accepts(e.request.pathFromTarget(e.request.Path)) ||
 			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, accepts)
 	}
-	return r == possibleMatch && p.state == pathUnknown
+	return r == possibleMatch && p.parseState == pathUnknown
 }
 
 // matchPathWithQuery reports whether the predicate accepts returns true for the
@@ -106,7 +106,7 @@ func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) boo
 // matches.
 func (e *requestEvaluation) matchPathWithQuery(r matchMode, accepts func(target string) bool) bool {
 	p := e.requestPath()
-	switch p.state {
+	switch p.parseState {
 	case pathUnambiguous:
 		return accepts(p.pathWithQuery)
 	case pathAmbiguous:
@@ -120,7 +120,7 @@ func (e *requestEvaluation) matchPathWithQuery(r matchMode, accepts func(target 
 		return r == possibleMatch &&
 			slices.ContainsFunc(e.request.OtherPaths, func(path string) bool { return accepts(path + query) })
 	}
-	return r == possibleMatch && p.state == pathUnknown
+	return r == possibleMatch && p.parseState == pathUnknown
 }
 
 // headerLine returns the i-th value of the named header or pseudo-header, and
@@ -140,7 +140,7 @@ func (e *requestEvaluation) headerLine(name string, i int) (string, bool) {
 		return r.Authority, i == 0
 	case ":path":
 		p := e.requestPath()
-		return p.pathWithQuery, i == 0 && p.state != pathAbsent
+		return p.pathWithQuery, i == 0 && p.parseState != pathAbsent
 	}
 	if r.Headers == nil {
 		return "", false

@@ -34,7 +34,7 @@ func (r *Request) SetIdentity(identity string) error {
 	}
 	other := r.FilterState
 	if previous, ok := other.(identityFilterState); ok {
-		other = previous.fallback
+		other = previous.fallbackFilterState
 	}
 	r.FilterState, r.PeerUnknown = identityFilterState{identity, other}, identity == ""
 	return err
@@ -54,18 +54,18 @@ func isSPIFFEID(id string) bool {
 }
 
 type identityFilterState struct {
-	identity string
-	fallback FilterState
+	identity            string
+	fallbackFilterState FilterState
 }
 
 func (s identityFilterState) FilterState(key string) (string, bool) {
 	if key == PeerPrincipal {
 		return s.identity, s.identity != ""
 	}
-	if s.fallback == nil {
+	if s.fallbackFilterState == nil {
 		return "", false
 	}
-	return s.fallback.FilterState(key)
+	return s.fallbackFilterState.FilterState(key)
 }
 
 // spiffeID returns the SPIFFE ID in the certificate, or "" if it has none. It
@@ -152,9 +152,9 @@ const jwtMetadataNamespace = "envoy.filters.http.jwt_authn"
 // SetClaims returns an error if the claims cannot be encoded as JSON. The
 // caller must then deny the request.
 func (r *Request) SetClaims(claims map[string]any) error {
-	m := claimsMetadata{fallback: r.Metadata}
-	if previous, ok := m.fallback.(claimsMetadata); ok {
-		m.fallback = previous.fallback
+	m := claimsMetadata{fallbackMetadata: r.Metadata}
+	if previous, ok := m.fallbackMetadata.(claimsMetadata); ok {
+		m.fallbackMetadata = previous.fallbackMetadata
 	}
 	r.Metadata = m
 	if claims == nil {
@@ -184,16 +184,16 @@ func (r *Request) SetClaims(claims map[string]any) error {
 }
 
 type claimsMetadata struct {
-	claims   *structpb.Struct
-	fallback Metadata
+	claims           *structpb.Struct
+	fallbackMetadata Metadata
 }
 
 func (m claimsMetadata) Metadata(source MetadataSource, filter string) *structpb.Struct {
 	if source == DynamicMetadata && filter == jwtMetadataNamespace {
 		return m.claims
 	}
-	if m.fallback == nil {
+	if m.fallbackMetadata == nil {
 		return nil
 	}
-	return m.fallback.Metadata(source, filter)
+	return m.fallbackMetadata.Metadata(source, filter)
 }

@@ -42,17 +42,17 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	first := s.firstMatch(r)
 	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
 	e := s.newEvaluation(r)
-	e.maxListedValues = maxListedAlternatives
-	defer e.release()
+	e.maxExpectedValuesPerReason = maxListedAlternatives
+	defer e.releaseHeaderBuffers()
 	if first < len(s.policies) {
 		p := &s.policies[first]
-		w.Decision, w.Looked = p.matchDecision, 1
+		w.Decision, w.Looked = p.decisionOnMatch, 1
 		w.Policy = PolicyExplanation{
-			Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: true,
+			Policy: p.name, Source: p.decisionOnMatch.Source, Action: p.decisionOnMatch.Action, Matched: true,
 		}
 		if size, ok := p.countClauses(maxClauses); ok {
 			w.Spent = size
-			w.Policy.Reasons = e.reasonsForResult(And{p.permissions, p.principals}, p.matchMode, true)
+			w.Policy.Reasons = e.explainClauseResult(And{p.permissions, p.principals}, p.matchMode, true)
 		}
 		return w
 	}
@@ -66,10 +66,10 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		w.Spent += size
 		w.Looked++
 		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true)
-		if d := clausesToChange(reasons); i == 0 || d < nearest {
+		if d := minClausesToChangeForMatch(reasons); i == 0 || d < nearest {
 			nearest = d
 			w.Policy = PolicyExplanation{
-				Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Reasons: reasons,
+				Policy: p.name, Source: p.decisionOnMatch.Source, Action: p.decisionOnMatch.Action, Reasons: reasons,
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 			return
 		}
 		for i := range s.policies {
-			if !yield(s.policies[i].matchDecision) {
+			if !yield(s.policies[i].decisionOnMatch) {
 				return
 			}
 		}

@@ -115,16 +115,16 @@ func TestReasonFormatting(t *testing.T) {
 // the number of examined clauses. It examines a policy only if all of the
 // policy's clauses, at any depth, fit in the remainder of the limit.
 func TestWhyRespectsClauseBudget(t *testing.T) {
-	many := anyHeaderIsOne(minIndexedAlternatives)
+	many := anyHeaderEqualsOneClause(minIndexedOrOperands)
 	for name, c := range map[string]struct {
 		clause  Clause
 		clauses int // including the principal clause
 	}{
-		"one":                 {headerIsOne("a"), 2},
-		"And":                 {And{headerIsOne("a"), headerIsOne("b")}, 3},
-		"Or":                  {Or{headerIsOne("a"), headerIsOne("b")}, 3},
-		"an Or with an index": {many, minIndexedAlternatives + 1},
-		"Not":                 {&Not{And{headerIsOne("a"), headerIsOne("b")}}, 3},
+		"one":                 {headerEqualsOneClause("a"), 2},
+		"And":                 {And{headerEqualsOneClause("a"), headerEqualsOneClause("b")}, 3},
+		"Or":                  {Or{headerEqualsOneClause("a"), headerEqualsOneClause("b")}, 3},
+		"an Or with an index": {many, minIndexedOrOperands + 1},
+		"Not":                 {&Not{And{headerEqualsOneClause("a"), headerEqualsOneClause("b")}}, 3},
 	} {
 		s := mustCompileSet(Allow, policyWithClauses("p", c.clause))
 		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
@@ -145,12 +145,12 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 			}
 		}
 	}
-	s := mustCompileSet(Allow, policyWithClauses("a", headerIsOne("a")), policyWithClauses("b", many),
-		policyWithClauses("c", headerIsOne("c")))
+	s := mustCompileSet(Allow, policyWithClauses("a", headerEqualsOneClause("a")), policyWithClauses("b", many),
+		policyWithClauses("c", headerEqualsOneClause("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("it goes on after a policy that is too large: %+v", w)
 	}
-	if w := s.Why(requestWithHeaders(), minIndexedAlternatives+2); w.Looked != 1 {
+	if w := s.Why(requestWithHeaders(), minIndexedOrOperands+2); w.Looked != 1 {
 		t.Errorf("what is spent on one policy is left for the next: %+v", w)
 	}
 	if w := (*PolicySet)(nil).Why(requestWithHeaders(),

@@ -86,9 +86,9 @@ func simplifyLeaf(c Clause) (Clause, error) {
 		case ":method", ":scheme", ":authority", ":path", "host":
 			h.singleValued = true
 		}
-		h.coalesced = OneLine(h.Name)
+		h.joinsRepeatedLines = OneLine(h.Name)
 		if h.Name == ":authority" || h.Name == "host" {
-			h.foldedPattern = h.Pattern.caseInsensitive()
+			h.caseInsensitivePattern = h.Pattern.caseInsensitive()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {
 			return nil, fmt.Errorf("header %q: the name is empty or the match type is unknown", c.Name)

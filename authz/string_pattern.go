@@ -30,7 +30,7 @@ const (
 	opSuffix
 	opContains
 	opRegex
-	opAddress
+	opAddressInRanges
 )
 
 // Exact returns a pattern that matches only the string s.
@@ -69,7 +69,7 @@ func Regex(expr string) (Pattern, error) {
 // allow a request, only if it is in a range as written. It is a possible match,
 // which is enough to deny a request, if its IPv4 form is in a range.
 func AddressIn(ranges ...netip.Prefix) Pattern {
-	return Pattern{matchOp: opAddress, text: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
+	return Pattern{matchOp: opAddressInRanges, text: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
 }
 
 // IgnoreCase returns a copy of p that compares ASCII letters
@@ -88,7 +88,7 @@ func (p Pattern) IgnoreCase() Pattern {
 // version can be compiled.
 func (p Pattern) caseInsensitive() *Pattern {
 	switch {
-	case p.ignoreCase || p.matchOp == opAddress:
+	case p.ignoreCase || p.matchOp == opAddressInRanges:
 		return nil
 	case p.matchOp != opRegex:
 		p = p.IgnoreCase()
@@ -108,7 +108,7 @@ func (p *Pattern) Match(v string) bool { return p.match(v, certainMatch) }
 
 func (p *Pattern) match(v string, r matchMode) bool {
 	if p.ignoreCase {
-		return p.matchFold(v)
+		return p.matchIgnoringCase(v)
 	}
 	switch p.matchOp {
 	case opExact:
@@ -119,7 +119,7 @@ func (p *Pattern) match(v string, r matchMode) bool {
 		return strings.HasSuffix(v, p.text)
 	case opContains:
 		return strings.Contains(v, p.text)
-	case opAddress:
+	case opAddressInRanges:
 		return addressStringInRanges(v, p.addressRanges, r)
 	default:
 		return p.regex.match(v)
@@ -132,7 +132,7 @@ func addressStringInRanges(v string, ranges []netip.Prefix, r matchMode) bool {
 		slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })
 }
 
-func (p *Pattern) matchFold(v string) bool {
+func (p *Pattern) matchIgnoringCase(v string) bool {
 	n := len(p.text)
 	if len(v) < n {
 		return false
@@ -160,7 +160,7 @@ func (p *Pattern) String() string {
 	form := [...]string{
 		opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex ",
 	}
-	if p.matchOp == opAddress {
+	if p.matchOp == opAddressInRanges {
 		return "an address in " + p.text
 	}
 	s := form[p.matchOp] + strconv.Quote(cmp.Or(p.displayText, p.text))

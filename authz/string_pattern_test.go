@@ -275,7 +275,7 @@ func mustRegex(t testing.TB, expr string) Pattern {
 func TestGlobsMatchLikeRegexp(t *testing.T) {
 	pieces := []string{".*", ".+", ".*", ".+", "a", "b", "/", "é", "(.+/|)", "(/.+)?", "(ab|.*b)", "(?:)", "aé"}
 	letters := []string{"a", "b", "/", "é", "ab", "\n", "\xff", "\xc3", "\xa9", "\ufffd"}
-	globs, matched, all := uint64(0), uint64(0), iterationCount(propertyIterations)
+	globs, matched, all := uint64(0), uint64(0), propertyTestIterations(propertyIterations)
 	for seed := range all {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		join := func(from []string, n int) string {

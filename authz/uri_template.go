@@ -22,9 +22,9 @@ type Template struct {
 	// literals, which include their slashes, and "*" wildcards.
 	// hasMultiWildcard reports whether "**" follows it. suffix is the literal
 	// that must end the path.
-	leadingParts     []string
-	hasMultiWildcard bool
-	literalSuffix    string
+	leadingLiteralsAndWildcards []string
+	hasMultiSegmentWildcard     bool
+	literalSuffix               string
 }
 
 const (
@@ -41,7 +41,7 @@ func (t *Template) Match(path string) bool {
 	if !ok {
 		return false
 	}
-	for _, part := range t.leadingParts {
+	for _, part := range t.leadingLiteralsAndWildcards {
 		if part != segmentWildcard {
 			if path, ok = strings.CutPrefix(path, part); !ok {
 				return false
@@ -54,7 +54,7 @@ func (t *Template) Match(path string) bool {
 		}
 		path = path[n:]
 	}
-	if !t.hasMultiWildcard {
+	if !t.hasMultiSegmentWildcard {
 		return path == ""
 	}
 	for path != "" {
@@ -149,23 +149,23 @@ func newTemplate(text string, parts []string) (Template, error) {
 	t := Template{text: text}
 	parts = mergeAdjacentLiterals(parts)
 	if at := slices.Index(parts, multiSegmentWildcard); at >= 0 {
-		t.hasMultiWildcard = true
+		t.hasMultiSegmentWildcard = true
 		for _, part := range parts[at+1:] {
 			if part == segmentWildcard || part == multiSegmentWildcard {
 				return Template{}, fmt.Errorf("path template %q: ** must be the last wildcard", text)
 			}
 			t.literalSuffix += part
 		}
-		t.leadingParts = parts[:at]
+		t.leadingLiteralsAndWildcards = parts[:at]
 		return t, nil
 	}
-	t.leadingParts = parts
+	t.leadingLiteralsAndWildcards = parts
 	// Match a literal after the last wildcard as a suffix, as in /*.html.
 	// Otherwise the wildcard would consume it.
 	if at := slices.Index(parts, segmentWildcard); at >= 0 {
 		for i := len(parts) - 1; parts[i] != segmentWildcard; i-- {
 			t.literalSuffix = parts[i] + t.literalSuffix
-			t.leadingParts = parts[:i]
+			t.leadingLiteralsAndWildcards = parts[:i]
 		}
 	}
 	return t, nil

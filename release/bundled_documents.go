@@ -85,17 +85,19 @@ func (r *release) collectDocuments(ctx context.Context) ([]bundledFile, error) {
 }
 
 // relativeLink matches a Markdown link to another file in the checkout.
-var relativeLink = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
+var relativeLinkPattern = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
 
 // relativeImage matches a Markdown image whose file is in the checkout.
-var relativeImage = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
+var relativeImagePattern = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
 
 // absolutizeLinks rewrites a page's relative links to point to the release's
 // tag on GitHub, because an archive does not contain the other files. Images
 // need the raw file rather than GitHub's page for it.
 func absolutizeLinks(page []byte, version string) []byte {
-	page = relativeImage.ReplaceAll(page, []byte("$1(https://github.com/gowaypoint/gowaypoint/raw/v"+version+"/$2)"))
-	return relativeLink.ReplaceAll(page, []byte("](https://github.com/gowaypoint/gowaypoint/blob/v"+version+"/$1$2)"))
+	page = relativeImagePattern.ReplaceAll(page,
+		[]byte("$1(https://github.com/gowaypoint/gowaypoint/raw/v"+version+"/$2)"))
+	return relativeLinkPattern.ReplaceAll(page,
+		[]byte("](https://github.com/gowaypoint/gowaypoint/blob/v"+version+"/$1$2)"))
 }
 
 // linkedModules returns the modules that are linked into any of the binaries,

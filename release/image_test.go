@@ -27,7 +27,7 @@ func blobPath(dir, digest string) string {
 // indexEntryCount returns the expected number of images in the release's
 // multi-architecture OCI image index. It returns 0 for a release with a single
 // architecture, whose image has no index.
-func indexEntryCount(t *testing.T) int {
+func expectedIndexImageCount(t *testing.T) int {
 	t.Helper()
 	if n := len(linuxArchitectures(releasedTargets(t))); n > 1 {
 		return n
@@ -55,14 +55,14 @@ func TestImageLoadsAndRuns(t *testing.T) {
 		}
 	}
 	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil ||
-		len(index.Manifests) != indexEntryCount(t) {
+		len(index.Manifests) != expectedIndexImageCount(t) {
 		t.Fatalf("index %+v, %v", index, err)
 	}
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {
 		t.Run(arch, func(t *testing.T) {
 			var m ociManifest
 			tag := version
-			if indexEntryCount(t) > 0 {
+			if expectedIndexImageCount(t) > 0 {
 				tag += "-" + arch
 			}
 			for source, dir := range map[string]string{

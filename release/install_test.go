@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-const importerSource = `package main
+const importingProgramSource = `package main
 
 import (
 	"fmt"
@@ -67,7 +67,7 @@ func TestInstallAndImportFromGit(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	for name, text := range map[string]string{"main.go": importerSource, "policy.yaml": policyYAML} {
+	for name, text := range map[string]string{"main.go": importingProgramSource, "policy.yaml": policyYAML} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -46,7 +46,7 @@ func TestPushToRegistry(t *testing.T) {
 		}
 	}
 	image := "application/vnd.oci.image.index.v1+json"
-	if indexEntryCount(t) == 0 {
+	if expectedIndexImageCount(t) == 0 {
 		image = "application/vnd.oci.image.layer.v1.tar+gzip"
 	}
 	for part, want := range map[string]string{

@@ -15,7 +15,7 @@ const FailureNamespace = "failure"
 
 // failureField returns the value of the key name in the [FailureNamespace]
 // metadata for f, or "" if there is no such key.
-func failureField(f *failures.Failure, name string) string {
+func failureMetadataValue(f *failures.Failure, name string) string {
 	switch name {
 	case "cause":
 		return f.Cause.String()
@@ -27,10 +27,10 @@ func failureField(f *failures.Failure, name string) string {
 	return ""
 }
 
-func failureStruct(f *failures.Failure) *structpb.Struct {
+func failureMetadataStruct(f *failures.Failure) *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range [...]string{"cause", "reason", "look_at"} {
-		s.Fields[name] = structpb.NewStringValue(failureField(f, name))
+		s.Fields[name] = structpb.NewStringValue(failureMetadataValue(f, name))
 	}
 	return s
 }
@@ -38,16 +38,16 @@ func failureStruct(f *failures.Failure) *structpb.Struct {
 // hasBuiltinNamespace reports whether r has dynamic metadata that the proxy
 // itself provides under the given namespace. Only [AuthzNamespace] and
 // [FailureNamespace] are provided by the proxy.
-func (r *Record) hasBuiltinNamespace(namespace string) bool {
+func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }
 
 // builtinNamespace returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
 // hasBuiltinNamespace.
-func (r *Record) builtinNamespace(namespace string) *structpb.Struct {
+func (r *Record) builtinMetadataNamespace(namespace string) *structpb.Struct {
 	if namespace == FailureNamespace {
-		return failureStruct(r.Failure)
+		return failureMetadataStruct(r.Failure)
 	}
 	return r.Authz.Struct()
 }
@@ -56,13 +56,13 @@ func (r *Record) builtinNamespace(namespace string) *structpb.Struct {
 // of source, or nil if the value is absent. The namespaces of [MetadataRequest]
 // include [AuthzNamespace] and [FailureNamespace].
 func (r *Record) MetadataValue(source MetadataSource, namespace string, path []string) *structpb.Value {
-	if source == MetadataRequest && r.hasBuiltinNamespace(namespace) {
+	if source == MetadataRequest && r.hasBuiltinMetadataNamespace(namespace) {
 		if len(path) == 0 {
-			return structpb.NewStructValue(r.builtinNamespace(namespace))
+			return structpb.NewStructValue(r.builtinMetadataNamespace(namespace))
 		}
 		v := ""
 		if namespace == FailureNamespace {
-			v = failureField(r.Failure, path[0])
+			v = failureMetadataValue(r.Failure, path[0])
 		} else {
 			v = r.Authz.Field(path[0])
 		}
@@ -84,13 +84,13 @@ func (r *Record) MetadataNamespaces(yield func(namespace string, s *structpb.Str
 	more := true
 	if list, ok := r.Metadata.(MetadataNamespaces); ok {
 		list.Namespaces(func(name string, s *structpb.Struct) bool {
-			more = r.hasBuiltinNamespace(name) || yield(name, s)
+			more = r.hasBuiltinMetadataNamespace(name) || yield(name, s)
 			return more
 		})
 	}
 	for _, name := range [...]string{AuthzNamespace, FailureNamespace} {
-		if more && r.hasBuiltinNamespace(name) {
-			more = yield(name, r.builtinNamespace(name))
+		if more && r.hasBuiltinMetadataNamespace(name) {
+			more = yield(name, r.builtinMetadataNamespace(name))
 		}
 	}
 }

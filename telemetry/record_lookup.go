@@ -160,7 +160,7 @@ func (r *Record) StateText(key string) (string, bool) {
 
 // stateAddress returns the address stored in filter state under key. It returns
 // false if key is not an address key or holds no valid address.
-func (r *Record) stateAddress(key string) (netip.AddrPort, bool) {
+func (r *Record) filterStateAddress(key string) (netip.AddrPort, bool) {
 	if !StateIsAddress(key) {
 		return netip.AddrPort{}, false
 	}
@@ -185,7 +185,7 @@ func StateIsAddress(key string) bool {
 // key, as printed by %FILTER_STATE(key:FIELD:name)%, and reports whether the
 // field exists. For the fields of peer objects, use [PeerFieldGetter].
 func (r *Record) StateField(key, name string) (string, bool) {
-	if a, ok := r.stateAddress(key); ok {
+	if a, ok := r.filterStateAddress(key); ok {
 		switch name {
 		case "ip":
 			return a.Addr().String(), true

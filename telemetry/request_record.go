@@ -93,8 +93,8 @@ func (s GRPCStatus) Code() (code int, ok bool) { return int(s) - 1, s > 0 }
 // Millis is a duration that may be absent, as its zero value is. Access logs
 // print the duration in whole milliseconds, as Envoy does.
 type Millis struct {
-	d  time.Duration
-	ok bool
+	duration  time.Duration
+	isPresent bool
 }
 
 // MillisOf returns a Millis that is present and holds d. A negative d is stored
@@ -102,7 +102,7 @@ type Millis struct {
 func MillisOf(d time.Duration) Millis { return Millis{max(d, 0), true} }
 
 // Get returns the duration and reports whether it is present.
-func (m Millis) Get() (time.Duration, bool) { return m.d, m.ok }
+func (m Millis) Get() (time.Duration, bool) { return m.duration, m.isPresent }
 
 // A Record describes one completed HTTP request or TCP connection.
 //
@@ -327,7 +327,7 @@ type Peer struct {
 
 // peerFields lists the fields of a Peer under their filter state names, in the
 // order in which [Peer.AppendText] prints them.
-var peerFields = []struct {
+var peerFieldGetters = []struct {
 	name string
 	get  func(*Peer) string
 }{
@@ -349,7 +349,7 @@ var peerFields = []struct {
 // filter state name, such as "workload" or "service". It is meant to be called
 // once, when a format is compiled. ok is false if there is no such field.
 func PeerFieldGetter(name string) (get func(*Peer) string, ok bool) {
-	for _, f := range peerFields {
+	for _, f := range peerFieldGetters {
 		if f.name == name {
 			return f.get, true
 		}
@@ -362,7 +362,7 @@ func PeerFieldGetter(name string) (get func(*Peer) string, ok bool) {
 // for the non-empty fields. The identity is not included.
 func (p *Peer) AppendText(dst []byte) []byte {
 	first := true
-	for _, f := range peerFields {
+	for _, f := range peerFieldGetters {
 		v := f.get(p)
 		if v == "" || f.name == "identity" {
 			continue
@@ -380,7 +380,7 @@ func (p *Peer) AppendText(dst []byte) []byte {
 // object "downstream_peer". Empty fields are omitted.
 func (p *Peer) Struct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	for _, f := range peerFields {
+	for _, f := range peerFieldGetters {
 		if v := f.get(p); v != "" {
 			s.Fields[f.name] = structpb.NewStringValue(v)
 		}

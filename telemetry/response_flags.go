@@ -96,7 +96,7 @@ func (f Flag) Long() string {
 
 // appendWords appends the flag's long name to dst as lowercase words, for
 // example "no healthy upstream".
-func (f Flag) appendWords(dst []byte) []byte {
+func (f Flag) appendReadableName(dst []byte) []byte {
 	for i, c := range []byte(f.Long()) {
 		if 'A' <= c && c <= 'Z' {
 			if i > 0 {
@@ -213,7 +213,7 @@ func (s Flags) Words() string {
 		if i > 0 {
 			dst = append(dst, ", "...)
 		}
-		dst = append(s.flagAt(i).appendWords(dst), " ("+s.flagAt(i).String()+")"...)
+		dst = append(s.flagAt(i).appendReadableName(dst), " ("+s.flagAt(i).String()+")"...)
 	}
 	return string(dst)
 }

@@ -11,15 +11,15 @@ type RelativeTime time.Duration
 func At(d time.Duration) RelativeTime { return RelativeTime(max(d, 0) + 1) }
 
 // Before returns the RelativeTime that is d before Record.Start.
-func Before(d time.Duration) RelativeTime { return min(startMoment-RelativeTime(d), -1) }
+func Before(d time.Duration) RelativeTime { return min(startRelativeTime-RelativeTime(d), -1) }
 
 // SinceStart returns the time from Record.Start to m. The result is absent if m
 // is unknown or precedes the start.
-func (m RelativeTime) SinceStart() Millis { return m.After(startMoment) }
+func (m RelativeTime) SinceStart() Millis { return m.After(startRelativeTime) }
 
 // Offset returns the time from Record.Start to m. It is negative if m precedes
 // the start.
-func (m RelativeTime) Offset() time.Duration { return time.Duration(m - startMoment) }
+func (m RelativeTime) Offset() time.Duration { return time.Duration(m - startRelativeTime) }
 
 // After returns m minus since, the time that elapsed between two events of a
 // request. The result is absent if either time is unknown or if the difference
@@ -74,7 +74,7 @@ type Timing struct {
 }
 
 // startMoment is Record.Start expressed as a RelativeTime.
-const startMoment RelativeTime = 1
+const startRelativeTime RelativeTime = 1
 
 // A Hop is one named phase of a request, such as connecting to the endpoint.
 // See [Record.Hops].
@@ -97,7 +97,7 @@ func (r *Record) Hops(yield func(Hop) bool) {
 		pooled = t.ConnectStart
 	}
 	for _, h := range [...]Hop{
-		{"tunnel_wait", t.TunnelStart, startMoment}, {"policy", t.PolicyStart, t.PolicyEnd},
+		{"tunnel_wait", t.TunnelStart, startRelativeTime}, {"policy", t.PolicyStart, t.PolicyEnd},
 		{"pool_wait", t.PoolWait, pooled},
 		{"connect", t.ConnectStart, t.ConnectEnd}, {"first_byte", t.UpstreamFirstTx, t.UpstreamFirstRx},
 		{"body", t.UpstreamFirstRx, t.UpstreamLastRx},
@@ -112,11 +112,11 @@ func (r *Record) Hops(yield func(Hop) bool) {
 // access log operator %COMMON_DURATION% can measure. Some of the names are
 // specific to gowaypoint. Envoy accepts those too, because it treats an unknown
 // name as a time point that a filter may set.
-var namedMoments = []struct {
+var commonDurationTimePoints = []struct {
 	name string
 	get  func(*Timing) RelativeTime
 }{
-	{"DS_RX_BEG", func(*Timing) RelativeTime { return startMoment }},
+	{"DS_RX_BEG", func(*Timing) RelativeTime { return startRelativeTime }},
 	{"DS_RX_END", func(t *Timing) RelativeTime { return t.DownstreamLastRx }},
 	{"US_CX_BEG", func(t *Timing) RelativeTime { return t.ConnectStart }},
 	{"US_CX_END", func(t *Timing) RelativeTime { return t.ConnectEnd }},
@@ -129,7 +129,7 @@ var namedMoments = []struct {
 	{"DS_TX_BEG", func(t *Timing) RelativeTime { return t.DownstreamFirstTx }},
 	{"DS_TX_END", func(t *Timing) RelativeTime { return t.DownstreamLastTx }},
 	// Known only for TCP.
-	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, startMoment) }},
+	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, startRelativeTime) }},
 	{"DS_CX_END", func(t *Timing) RelativeTime { return t.SessionEnd }},
 	{"TUNNEL_BEG", func(t *Timing) RelativeTime { return t.TunnelStart }},
 	{"POLICY_BEG", func(t *Timing) RelativeTime { return t.PolicyStart }},
@@ -142,7 +142,7 @@ var namedMoments = []struct {
 // %COMMON_DURATION% name, such as "US_TX_BEG". It is meant to be called once,
 // when a format is compiled. ok is false if there is no such time point.
 func MomentGetter(name string) (get func(*Timing) RelativeTime, ok bool) {
-	for _, m := range namedMoments {
+	for _, m := range commonDurationTimePoints {
 		if m.name == name {
 			return m.get, true
 		}

@@ -25,11 +25,11 @@ func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load(
 
 // SupportReport returns the report that lists the unsupported settings in the
 // active configuration.
-func (s *Server) SupportReport() *config.Report { return s.configUpdater.Report() }
+func (s *Server) SupportReport() *config.Report { return s.configUpdater.UnsupportedConfigReport() }
 
 // Problems returns the list of current operational problems of the proxy, as
 // opposed to failures of individual requests.
-func (s *Server) Problems() *problems.List { return s.problems }
+func (s *Server) Problems() *problems.List { return s.operationalProblems }
 
 // FailureLog returns the log of failed requests and TCP sessions, with their
 // causes.
@@ -50,10 +50,10 @@ func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 
 // Tap returns the live feed of completed requests, to which admin clients can
 // subscribe.
-func (s *Server) Tap() *tap.Tap { return &s.telemetry.tap }
+func (s *Server) Tap() *tap.Tap { return &s.telemetry.liveRequestTap }
 
 // Registry returns the metrics registry.
-func (s *Server) Registry() *metrics.Registry { return s.telemetry.registry }
+func (s *Server) Registry() *metrics.Registry { return s.telemetry.metricsRegistry }
 
 // Node returns the xDS node that identifies this proxy to istiod.
 func (s *Server) Node() *corev3.Node { return s.cfg.Node }
@@ -79,4 +79,4 @@ func (s *Server) ConnectionCounts() (accepted uint64, open int64) {
 }
 
 // Draining reports whether the server has started to drain.
-func (s *Server) Draining() bool { return s.httpEnv.Draining.Load() }
+func (s *Server) Draining() bool { return s.httpProxyDeps.Draining.Load() }

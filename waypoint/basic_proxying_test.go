@@ -30,13 +30,13 @@ import (
 // tests use. The configuration has one Service with four ports, a pod behind
 // HBONE (podV1IP) and a plaintext pod (podV2IP).
 const (
-	sampleServiceIP    = "10.96.244.186"
-	httpServiceAddr    = sampleServiceIP + ":5000"
-	grpcServiceAddr    = sampleServiceIP + ":6000"
-	sniffedServiceAddr = sampleServiceIP + ":7000"
-	tcpServiceAddr     = sampleServiceIP + ":9000"
-	podV1IP            = "10.244.0.2"
-	podV2IP            = "10.244.0.3"
+	sampleServiceIP             = "10.96.244.186"
+	httpServiceAddr             = sampleServiceIP + ":5000"
+	grpcServiceAddr             = sampleServiceIP + ":6000"
+	protocolSniffingServiceAddr = sampleServiceIP + ":7000"
+	tcpServiceAddr              = sampleServiceIP + ":9000"
+	podV1IP                     = "10.244.0.2"
+	podV2IP                     = "10.244.0.3"
 )
 
 // newSampleMesh returns a test mesh with configuration recorded from a real
@@ -45,7 +45,7 @@ const (
 func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 	m := newTestMesh(t)
 	for _, f := range []string{"cds", "eds", "lds"} {
-		m.ads.loadFile("config/testdata/" + f + ".json")
+		m.ads.publishResourcesFromFile("config/testdata/" + f + ".json")
 	}
 	if len(edit) > 0 {
 		m.editMainListener(edit...)
@@ -136,7 +136,7 @@ func helloHandler(version string) http.Handler {
 
 func (m *testMesh) startHelloPods() {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.startPlainPod(podV2IP+":5000", helloHandler("v2"))
+	m.startNonHBONEPod(podV2IP+":5000", helloHandler("v2"))
 }
 
 // TestGetOnlyPolicy verifies an authorization policy that allows only GET. GET
@@ -257,7 +257,7 @@ func TestConnectToUnknownDestination(t *testing.T) {
 // order.
 func TestServerFirstTCP(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, serveGreeter)
+	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
@@ -267,10 +267,10 @@ func TestServerFirstTCP(t *testing.T) {
 			if err != nil {
 				return
 			}
-			go serveGreeter(c)
+			go serveServerFirstGreeting(c)
 		}
 	}()
-	m.mapVirtualAddress(podV2IP+":9000", l.Addr().String())
+	m.mapPodAddrToLoopback(podV2IP+":9000", l.Addr().String())
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
 	for range 8 {
@@ -295,7 +295,7 @@ func TestServerFirstTCP(t *testing.T) {
 
 // serveGreeter implements a server-first protocol on c. It sends a greeting,
 // replies to each line, and sends "bye" when the client closes its side.
-func serveGreeter(c net.Conn) {
+func serveServerFirstGreeting(c net.Conn) {
 	fmt.Fprint(c, "220 who are you?\n")
 	r := bufio.NewReader(c)
 	for {
@@ -314,7 +314,7 @@ func serveGreeter(c net.Conn) {
 // chain an empty ALLOW policy, which denies all clients.
 func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	m := newSampleMesh(t)
-	p := m.startHBONEPod(podV1IP, serveGreeter)
+	p := m.startHBONEPod(podV1IP, serveServerFirstGreeting)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	// The reset follows the 200 so closely that the client may see either one.
 	if conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr); err == nil {
@@ -349,18 +349,18 @@ func TestSniffedPort(t *testing.T) {
 	}
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	if status, body := doRequest(t, c.http1Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x",
+	if status, body := doRequest(t, c.http1Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/1.1: %d %q", status, body)
 	}
-	if status, body := doRequest(t, c.http2Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x",
+	if status, body := doRequest(t, c.http2Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/2: %d %q", status, body)
 	}
 	for range 4 {
-		conn, err := c.openTunnel(sniffedServiceAddr)
+		conn, err := c.openTunnel(protocolSniffingServiceAddr)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(conn, "ping")
 		testutil.NoError(t, err)
@@ -426,7 +426,7 @@ func TestLargeBodies(t *testing.T) {
 		_, _ = io.CopyN(w, bytePatternReader{}, size)
 	})
 	m.startHBONEPod(podV1IP, httpConnHandler(h))
-	m.startPlainPod(podV2IP+":5000", h)
+	m.startNonHBONEPod(podV2IP+":5000", h)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	c.Timeout = time.Minute
@@ -474,7 +474,7 @@ func (bytePatternReader) Read(p []byte) (int, error) { return copy(p, bytePatter
 // when a new policy denies it. Envoy would keep the session open.
 func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, serveGreeter)
+	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
@@ -483,7 +483,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
 		t.Fatalf("%q %v", line, err)
 	}
-	m.ads.loadFile("config/testdata/lds.json") // restores the policy
+	m.ads.publishResourcesFromFile("config/testdata/lds.json") // restores the policy
 	ended := make(chan error, 1)
 	go func() { _, err := r.ReadByte(); ended <- err }()
 	select {

@@ -33,14 +33,14 @@ import (
 // A bodyBufferingCase is a test case with a filter configuration that makes the
 // proxy buffer request or response bodies.
 type bodyBufferingCase struct {
-	name      string
-	configure func(*testMesh)
+	name          string
+	configureMesh func(*testMesh)
 	// buffersResponse is true if the response body is buffered instead of the
 	// request body.
 	buffersResponse bool
 	// continuesOverBudget is true if requests continue when the memory budget
 	// is exhausted.
-	continuesOverBudget bool
+	continuesOverMemoryBudget bool
 	// extraPeerBytes is additional memory that the test's own servers hold. They
 	// share the heap with the proxy.
 	extraPeerBytes int64
@@ -84,45 +84,48 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 		}
 	}
 	return []bodyBufferingCase{
-		{name: "buffer", configure: with(&bufferv3.Buffer{}, `{"max_request_bytes": 4000000}`)},
-		{name: "ext_authz", configure: with(&extauthzv3.ExtAuthz{}, `{"transport_api_version": "V3",
+		{name: "buffer", configureMesh: with(&bufferv3.Buffer{}, `{"max_request_bytes": 4000000}`)},
+		{name: "ext_authz", configureMesh: with(&extauthzv3.ExtAuthz{}, `{"transport_api_version": "V3",
 			"with_request_body": {"max_request_bytes": 2000000}, "grpc_service": {"envoy_grpc": {"cluster_name": "a"}}}`)},
-		{name: "json_to_metadata", configure: with(&jsonv3.JsonToMetadata{},
+		{name: "json_to_metadata", configureMesh: with(&jsonv3.JsonToMetadata{},
 			`{"request_rules": {"rules": [{"selectors": [{"key": "a"}], "on_present": {"key": "a"}}]}}`)},
-		{name: "Lua request", configure: script(`function envoy_on_request(h) h:body() end`)},
-		{name: "Lua chunks", configure: script(`function envoy_on_request(h)
+		{name: "Lua request", configureMesh: script(`function envoy_on_request(h) h:body() end`)},
+		{name: "Lua chunks", configureMesh: script(`function envoy_on_request(h)
 			local t = {}
 			for c in h:bodyChunks() do t[#t+1] = c:getBytes(0, c:length()) end
 		end`)},
-		{name: "Lua response", configure: script(`function envoy_on_response(h) h:body() end`), buffersResponse: true},
-		{name: "Wasm request", configure: plugin},
-		{name: "Wasm response", configure: plugin, buffersResponse: true},
-		{name: "ext_proc request", configure: processor(`"request_body_mode": "BUFFERED"`, "")},
 		{
-			name: "ext_proc response", configure: processor(`"response_body_mode": "BUFFERED"`, ""),
+			name: "Lua response", configureMesh: script(`function envoy_on_response(h) h:body() end`),
+			buffersResponse: true,
+		},
+		{name: "Wasm request", configureMesh: plugin},
+		{name: "Wasm response", configureMesh: plugin, buffersResponse: true},
+		{name: "ext_proc request", configureMesh: processor(`"request_body_mode": "BUFFERED"`, "")},
+		{
+			name: "ext_proc response", configureMesh: processor(`"response_body_mode": "BUFFERED"`, ""),
 			buffersResponse: true,
 		},
 		// The stalled processor holds a 64 KiB window for each of the 64 streams.
 		// After it times out, the pod receives all bodies at once.
-		{name: "ext_proc streamed", continuesOverBudget: true, extraPeerBytes: 8 << 20,
-			configure: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
-		{name: "ext_proc observing", continuesOverBudget: true,
-			configure: processor(`"request_body_mode": "STREAMED"`,
+		{name: "ext_proc streamed", continuesOverMemoryBudget: true, extraPeerBytes: 8 << 20,
+			configureMesh: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
+		{name: "ext_proc observing", continuesOverMemoryBudget: true,
+			configureMesh: processor(`"request_body_mode": "STREAMED"`,
 				`, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
-		{name: "transcoder request", configure: transcoder(false)},
-		{name: "transcoder response", configure: transcoder(false), buffersResponse: true},
-		{name: "transcoder request stream", configure: transcoder(true)},
-		{name: "transcoder response stream", configure: transcoder(true), buffersResponse: true},
-		{name: "Go request", configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		{name: "transcoder request", configureMesh: transcoder(false)},
+		{name: "transcoder response", configureMesh: transcoder(false), buffersResponse: true},
+		{name: "transcoder request stream", configureMesh: transcoder(true)},
+		{name: "transcoder response stream", configureMesh: transcoder(true), buffersResponse: true},
+		{name: "Go request", configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			// Ignoring the error must not let the request through.
 			_, _ = io.ReadAll(r.Body)
 			next.ServeHTTP(w, r)
 		})},
 		{name: "Go response", buffersResponse: true,
-			configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
 			})},
-		{name: "retries", continuesOverBudget: true, configure: func(m *testMesh) {
+		{name: "retries", continuesOverMemoryBudget: true, configureMesh: func(m *testMesh) {
 			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					for _, r := range host.GetRoutes() {
@@ -180,7 +183,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 				}
 			}))
-			holder.configure(m)
+			holder.configureMesh(m)
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			client, before := m.newHBONEClient("sleep"), liveHeapAndStackBytes()
 
@@ -222,7 +225,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().QueuedBytes() == 0
 				if peak = max(peak, liveHeapAndStackBytes()-before); !done ||
-					!holder.continuesOverBudget && failed.Load() < clients/2 {
+					!holder.continuesOverMemoryBudget && failed.Load() < clients/2 {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil
@@ -249,7 +252,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					m.server.BufferBudget().QueuedBytes(); active+queued > 0 {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
-				return checkNoGoroutinesIn(
+				return checkNoGoroutineStackContains(
 					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*pluginBody)",
 					"extension.(*call)")
 			})

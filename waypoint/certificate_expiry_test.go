@@ -46,7 +46,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 			t.Errorf("the log has no %s:\n%s", want, log)
 		}
 	}
-	if m.metricLine("waypoint_certificate_end_timestamp_seconds") == "" {
+	if m.findMetricLine("waypoint_certificate_end_timestamp_seconds") == "" {
 		t.Error("no metric tells when the certificate ends")
 	}
 	replace(time.Hour)

@@ -78,7 +78,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	go func() {
 		defer close(pushed)
 		for i := range 20 {
-			m.editMainListener(denyRequestsEdit(t, fmt.Sprint("/elsewhere/", i)))
+			m.editMainListener(listenerEditDenyingPath(t, fmt.Sprint("/elsewhere/", i)))
 			time.Sleep(100 * time.Millisecond) // time for a few hundred requests
 		}
 	}()
@@ -209,12 +209,12 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	for _, c := range clients {
 		c.conn.Close(nil)
 	}
-	testutil.Eventually(t, "nothing is left of it all", m.checkGaugesZero)
+	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)
 }
 
 // checkGaugesZero returns an error if any gauge of in-flight requests,
 // connections or buffered bytes is not zero.
-func (m *testMesh) checkGaugesZero() error {
+func (m *testMesh) checkInFlightGaugesZero() error {
 	var b strings.Builder
 	if err := m.server.Registry().WriteProxy(&b); err != nil {
 		return err

@@ -102,7 +102,9 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 		},
 		{when: "after some bytes", payload: "bytes", response: ""},
 	} {
-		for _, targetAddr := range []string{httpServiceAddr, grpcServiceAddr, sniffedServiceAddr, tcpServiceAddr} {
+		for _, targetAddr := range []string{
+			httpServiceAddr, grpcServiceAddr, protocolSniffingServiceAddr, tcpServiceAddr,
+		} {
 			if sent.response != "" && targetAddr == tcpServiceAddr && strings.Contains(sent.when, "HTTP/2") {
 				continue // the pod's response is unpredictable
 			}

@@ -21,31 +21,31 @@ func (s *Server) compilerOptions() config.Options {
 	out := s.telemetry
 	baggage := peermetadata.Baggage(s.cfg.Node)
 	return config.Options{
-		WarmChains: !s.cfg.dryRun,
-		Baggage:    baggage,
+		EnableFilterChainWarming: !s.cfg.dryRun,
+		Baggage:                  baggage,
 		CheckSecret: func(name string) error {
 			s.secrets.RequireSecret(name) // reads file-based secrets
 			return s.secrets.SecretError(name)
 		},
-		Filters: builtin.Registry(builtin.Dependencies{
-			Format: out.formatOptions, Stats: out.registry.Stats, Mesh: out.registry.Mesh,
-			Peer:    s.peerResolver.peerByAddr,
-			Network: s.cfg.Network, Audit: out.logFiles.Stdout(),
-			Decisions: out.registry.Decisions, Denials: out.denialLogger, Clusters: s.clusters,
-			Node: s.cfg.Node.GetCluster(), Log: s.log, Outages: &s.calloutOutages,
-			Baggage: baggage, Compression: s.cfg.Compressors, Budget: s.h2Options.Budget,
-			Plugins: wasm.Options{
+		FilterRegistry: builtin.Registry(builtin.Dependencies{
+			FormatOptions: out.formatOptions, Stats: out.metricsRegistry.Stats, MeshMetrics: out.metricsRegistry.Mesh,
+			LookupPeer: s.peerResolver.peerByAddr,
+			Network:    s.cfg.Network, AuditLogWriter: out.logFiles.Stdout(),
+			AuthzDecisionMetrics: out.metricsRegistry.Decisions, DenialLogger: out.denialLogger, Clusters: s.clusters,
+			Node: s.cfg.Node.GetCluster(), Log: s.log, OutageTracker: &s.externalServiceOutages,
+			Baggage: baggage, CompressionLibraries: s.cfg.Compressors, MemoryBudget: s.h2Options.Budget,
+			WasmOptions: wasm.Options{
 				RateLimits: out.callerRateLimits,
-				Extensions: s.cfg.Extensions, Secrets: &s.wasmPullSecrets, Offline: s.cfg.dryRun,
+				Extensions: s.cfg.Extensions, PullSecrets: &s.wasmPullSecrets, SkipModuleFetch: s.cfg.dryRun,
 				MemoryLimit: s.memoryLimit.Load,
 				Fetcher: &fetch.Fetcher{
 					InsecureHosts: s.cfg.InsecureRegistries, BlockedRanges: s.cfg.WasmBlockedRanges,
-					MaxBytes: s.cfg.WasmMaxBytes,
+					MaxModuleBytes: s.cfg.WasmMaxBytes,
 				},
-				OnChange: func() { s.configUpdater.FiltersChanged() },
+				OnChange: func() { s.configUpdater.RecompileForFilterChange() },
 			},
 		}),
-		Routes: route.Options{Format: out.formatOptions, NodeCluster: s.cfg.Node.GetCluster()},
+		RouteOptions: route.Options{Format: out.formatOptions, NodeCluster: s.cfg.Node.GetCluster()},
 		CompileAccessLogs: func(list []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
 			logs, notes := accesslog.Compile(list, accesslog.Outputs{
 				Files: out.logFiles, Services: out.accessLogServices, Reasons: s.cfg.LogDenialReasons,

@@ -32,16 +32,16 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 	defer close(release)
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.startHBONEPod(podV2IP, serveGreeter)
+	m.startHBONEPod(podV2IP, serveServerFirstGreeting)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.setEndpoints(tcpServiceCluster, podV2IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	_, session, _ := readGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
+	_, session, _ := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 
 	m.pushWasmPluginConfig(modules.URL, "one")
 	m.editMainListener(addWasmPluginFilter)
 	<-requested
-	m.editMainListener(denyTCPEdit(t))
+	m.editMainListener(listenerEditDenyingTCP(t))
 	waitForReadError(t, session)
 	if len(m.server.CompiledConfig().WarmingChains) != 1 {
 		t.Error("the policy took effect only after the wait for the module")
@@ -65,9 +65,11 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	m.ads.mu.Lock()
 	cluster := m.ads.resources[xdsclient.TypeCluster][httpClusterName]
 	m.ads.mu.Unlock()
-	m.pushAndWait(t, func() { m.ads.removeResource(xdsclient.TypeCluster, httpClusterName) })
+	m.pushConfigAndWait(t, func() { m.ads.removeResource(xdsclient.TypeCluster, httpClusterName) })
 	m.ads.withholdResource(httpClusterName)
-	m.pushAndWait(t, func() { m.ads.setEncodedResource(httpClusterName, cluster.GetTypeUrl(), cluster.GetValue()) })
+	m.pushConfigAndWait(t, func() {
+		m.ads.setEncodedResource(httpClusterName, cluster.GetTypeUrl(), cluster.GetValue())
+	})
 	if c := m.server.CompiledConfig().Clusters[httpClusterName]; c == nil || c.Warm {
 		t.Fatalf("the cluster is %+v, want it active and warming", c)
 	}
@@ -116,13 +118,13 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	h := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	get := func() int { status, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); return status }
 
-	m.pushAndWait(t, func() {
+	m.pushConfigAndWait(t, func() {
 		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.HttpFilters = h.HttpFilters[1:]
 		}))
 	})
 	m.ads.withholdResource("ext")
-	m.pushAndWait(t, func() { m.editMainListener(withScript) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(withScript) })
 	if status := get(); status != 200 {
 		t.Errorf("got %d before the new script arrived, want 200", status)
 	}

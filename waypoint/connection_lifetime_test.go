@@ -30,7 +30,7 @@ import (
 // waypoint for as long as that connection accepts new tunnels, and then
 // connects to the next waypoint replica. It never resends data.
 type fakeZtunnel struct {
-	replicas []*testMesh
+	waypointReplicas []*testMesh
 
 	mu           sync.Mutex
 	activeClient *hboneClient
@@ -41,7 +41,7 @@ func (n *fakeZtunnel) currentClient() *hboneClient {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.activeClient == nil || !n.activeClient.conn.CanOpen() {
-		n.activeClient = n.replicas[n.dialCount%len(n.replicas)].newHBONEClient("sleep")
+		n.activeClient = n.waypointReplicas[n.dialCount%len(n.waypointReplicas)].newHBONEClient("sleep")
 		n.dialCount++
 	}
 	return n.activeClient
@@ -93,7 +93,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 				})))
 				m.setEndpoints(httpClusterName, podV1IP+":5000")
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-				n.replicas = append(n.replicas, m)
+				n.waypointReplicas = append(n.waypointReplicas, m)
 			}
 			long, err := n.httpClient().Get("http://helloworld:5000/hello/long")
 			testutil.NoError(t, err)

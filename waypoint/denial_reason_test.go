@@ -60,7 +60,7 @@ func editTCPProxy(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
 
 // waitForLines waits until the file at path has at least n lines, and returns
 // its lines.
-func waitForLines(t *testing.T, path string, n int) []string {
+func waitForFileLines(t *testing.T, path string, n int) []string {
 	t.Helper()
 	var lines []string
 	testutil.Eventually(t, fmt.Sprint(n, " lines in ", path), func() error {
@@ -76,20 +76,20 @@ func waitForLines(t *testing.T, path string, n int) []string {
 
 // A syncBuffer is a bytes.Buffer that is safe for concurrent use.
 type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
+	mu  sync.Mutex
+	buf bytes.Buffer
 }
 
 func (s *syncBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.b.Write(p)
+	return s.buf.Write(p)
 }
 
 func (s *syncBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.b.String()
+	return s.buf.String()
 }
 
 // TestDenialReportsPolicyAndReason verifies that the proxy reports which policy
@@ -139,21 +139,21 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		`default/allow-get 0 allowed: ALLOW policy default/allow-get rules[0] matched: method is "GET"`,
 		`none - denied: ` + reason,
 	}
-	if got := waitForLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
+	if got := waitForFileLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if got := waitForLines(t, stock, 2)[1]; !strings.Contains(got,
+	if got := waitForFileLines(t, stock, 2)[1]; !strings.Contains(got,
 		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
 		t.Errorf("the line in Istio's format is %s", got)
 	}
 	// The second request reuses the tunnel and is never forwarded.
 	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} {
-		if got := waitForLines(t, timed, 2)[i]; !regexp.MustCompile(want).MatchString(got) {
+		if got := waitForFileLines(t, timed, 2)[i]; !regexp.MustCompile(want).MatchString(got) {
 			t.Errorf("times %s", got)
 		}
 	}
 	const tcp = `rbac_access_denied_matched_policy[none] none - denied: no ALLOW policy matched: no policy has a rule that can match`
-	if got := waitForLines(t, sessions, 1)[0]; got != tcp {
+	if got := waitForFileLines(t, sessions, 1)[0]; got != tcp {
 		t.Errorf("got %s\nwant %s", got, tcp)
 	}
 	testutil.Eventually(t, "the log of denials", func() error {
@@ -199,7 +199,7 @@ func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
 	}
-	got := waitForLines(t, path, 2)
+	got := waitForFileLines(t, path, 2)
 	if !strings.HasSuffix(got[0], ` default.hello.0 "-"`) ||
 		!strings.HasSuffix(got[1],
 			` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {

@@ -31,19 +31,19 @@ func (s *Server) drain() {
 	grace := s.drainGracePeriod()
 	s.log.Info("Agent draining Proxy for termination", "streams", s.tunnelServer.ActiveStreams())
 	// After POST /drain, SIGTERM ends the process immediately.
-	if s.drained.Load() {
+	if s.drainRequested.Load() {
 		s.log.Info("Agent has successfully terminated")
 		return
 	}
 	s.markDraining()
 	if !s.cfg.Drain.ExitOnZeroStreams {
 		s.log.Info("Graceful termination period is " + grace.String() + ", starting...")
-		s.tunnelServer.Drain(hbone.DrainOptions{Grace: grace, NewConnGrace: grace})
+		s.tunnelServer.Drain(hbone.DrainOptions{StreamGracePeriod: grace, NewConnGoAwayDelay: grace})
 		// Wait for the whole period even if no streams are open, as pilot-agent
 		// does, because endpoints are removed with a delay.
 		time.Sleep(grace)
 	} else {
-		s.tunnelServer.Drain(hbone.DrainOptions{NewConnGrace: s.cfg.Drain.MinDuration})
+		s.tunnelServer.Drain(hbone.DrainOptions{NewConnGoAwayDelay: s.cfg.Drain.MinDuration})
 		time.Sleep(s.cfg.Drain.MinDuration)
 		for n := s.tunnelServer.ActiveStreams(); n > 0; n = s.tunnelServer.ActiveStreams() {
 			s.log.Info("There are still active connections", "streams", n)
@@ -55,7 +55,7 @@ func (s *Server) drain() {
 
 // markDraining makes the readiness check fail and makes responses announce that
 // the connection will close.
-func (s *Server) markDraining() { s.httpEnv.Draining.Store(true) }
+func (s *Server) markDraining() { s.httpProxyDeps.Draining.Store(true) }
 
 // StartDrain starts draining connections while the process keeps running. It
 // implements POST /drain_listeners and POST /drain. If skipExit is true, a
@@ -64,7 +64,7 @@ func (s *Server) markDraining() { s.httpEnv.Draining.Store(true) }
 func (s *Server) StartDrain(skipExit bool) {
 	s.markDraining()
 	if skipExit {
-		s.drained.Store(true)
+		s.drainRequested.Store(true)
 	}
-	s.tunnelServer.Drain(hbone.DrainOptions{NewConnGrace: s.drainGracePeriod()})
+	s.tunnelServer.Drain(hbone.DrainOptions{NewConnGoAwayDelay: s.drainGracePeriod()})
 }

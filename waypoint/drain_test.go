@@ -83,11 +83,11 @@ func TestDrain(t *testing.T) {
 		t.Errorf("the request in flight: %+v", a)
 	}
 	select {
-	case err := <-m.runResult:
+	case err := <-m.waypointExitErr:
 		if err != nil {
 			t.Errorf("Run: %v", err)
 		}
-		m.runResult <- nil
+		m.waypointExitErr <- nil
 	case <-time.After(grace + 5*time.Second):
 		t.Error("the server does not end")
 	}
@@ -100,9 +100,9 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.beforeCertificateHook = func() {
+	m.beforeCertIssuedHook = func() {
 		testutil.Eventually(t, "the configuration is in force", func() error {
-			if m.metricLine("waypoint_config_age_seconds") == "" {
+			if m.findMetricLine("waypoint_config_age_seconds") == "" {
 				return errConditionNotMet
 			}
 			return nil

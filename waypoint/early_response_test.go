@@ -124,7 +124,7 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 			cl.conn.Close(nil)
 		}
 	}
-	testutil.Eventually(t, "nothing is left of it all", m.checkGaugesZero)
+	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)
 }
 
 // TestDeniedUploadReceivesResponse verifies that a client can read the error
@@ -152,7 +152,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 				return err
 			})
 			done := make(chan struct{})
-			bridgeTunnel(conn.(message.Conn), func(c net.Conn) {
+			connectTunnelToApp(conn.(message.Conn), func(c net.Conn) {
 				defer close(done)
 				defer func() { _ = c.Close() }()
 				_ = c.SetDeadline(time.Now().Add(20 * time.Second))

@@ -19,9 +19,9 @@ type echoSession struct {
 	r     *bufio.Reader
 	close func()
 
-	requestID               string // the X-Id header; empty for TCP
-	awaitingResponseHeaders bool   // the response headers have not arrived yet
-	configAtOpen            configFeatureList
+	requestID                string // the X-Id header; empty for TCP
+	awaitingResponseHeaders  bool   // the response headers have not arrived yet
+	configFeaturesWhenOpened configFeatureList
 }
 
 // A sessionAdmissionResult describes whether a waypoint accepted a new session,
@@ -39,7 +39,7 @@ const sessionKindAwaitingResponse = "POST awaiting its response"
 // sessionOpeners holds, for each kind of session, a function that opens such a
 // session to a Service. The function returns a nil session unless the waypoint
 // admits it.
-var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult){
+var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult){
 	"TCP": func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":9000")
 		if err != nil {
@@ -47,7 +47,7 @@ var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession,
 		}
 		return (&echoSession{
 			w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() },
-		}).checkAdmissionByEcho()
+		}).probeWhetherAllowed()
 	},
 	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
 	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
@@ -78,12 +78,12 @@ func http1SessionOpener(
 		defer func() { _ = resp.Body.Close() }()
 		if resp.StatusCode != want {
 			defer s.closeIfOpen()
-			return nil, classifyLocalReply(resp)
+			return nil, admissionResultFromLocalReply(resp)
 		}
 		if s.awaitingResponseHeaders = want == http.StatusContinue; s.awaitingResponseHeaders {
 			return s, sessionAdmitted
 		}
-		return s.checkAdmissionByEcho()
+		return s.probeWhetherAllowed()
 	}
 }
 
@@ -108,15 +108,15 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 		s.close = func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }
 		if resp.StatusCode != http.StatusOK {
 			defer s.closeIfOpen()
-			return nil, classifyLocalReply(resp)
+			return nil, admissionResultFromLocalReply(resp)
 		}
-		return s.checkAdmissionByEcho()
+		return s.probeWhetherAllowed()
 	}
 }
 
 // classifyLocalReply returns the admission result for a response that the
 // waypoint generated itself.
-func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
+func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
 	}
@@ -126,7 +126,7 @@ func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 // checkAdmissionByEcho determines whether the waypoint allowed the session s by
 // sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
-func (s *echoSession) checkAdmissionByEcho() (*echoSession, sessionAdmissionResult) {
+func (s *echoSession) probeWhetherAllowed() (*echoSession, sessionAdmissionResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()
 		return nil, sessionDenied

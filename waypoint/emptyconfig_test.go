@@ -49,7 +49,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			was := m.ads.removeAllOfType(typeURL)
 			series := `waypoint_config_behind_seconds{part="` + what + `",serves="last_good"}`
 			testutil.Eventually(t, "the metric", func() error {
-				if m.metricLine(series) == "" {
+				if m.findMetricLine(series) == "" {
 					return errConditionNotMet
 				}
 				return nil
@@ -64,7 +64,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 				m.ads.setEncodedResource(name, typeURL, r.GetValue())
 			}
 			testutil.Eventually(t, "nothing behind", func() error {
-				if m.metricLine(series) != "" {
+				if m.findMetricLine(series) != "" {
 					return errConditionNotMet
 				}
 				return nil
@@ -73,7 +73,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 
 			m.ads.removeAllOfType(typeURL)
 			testutil.Eventually(t, "the metric", func() error {
-				if m.metricLine(series) == "" {
+				if m.findMetricLine(series) == "" {
 					return errConditionNotMet
 				}
 				return nil

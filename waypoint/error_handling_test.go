@@ -29,8 +29,8 @@ import (
 )
 
 const (
-	httpChainName   = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
-	httpClusterName = httpChainName
+	httpFilterChainName = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
+	httpClusterName     = httpFilterChainName
 )
 
 // editHTTPConnManager returns a function that modifies a listener. That
@@ -39,7 +39,7 @@ const (
 func editHTTPConnManager(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
-			if c.GetName() != httpChainName {
+			if c.GetName() != httpFilterChainName {
 				continue
 			}
 			for _, f := range c.GetFilters() {
@@ -98,7 +98,7 @@ func TestBadConfiguration(t *testing.T) {
 	}
 	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 		m := newSampleMesh(t, append(edit, removeRBACFilters)...)
-		m.startHBONEPod(podV1IP, serveGreeter)
+		m.startHBONEPod(podV1IP, serveServerFirstGreeting)
 		m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
 		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 		return m
@@ -121,7 +121,8 @@ func TestBadConfiguration(t *testing.T) {
 		}
 		found := false
 		for _, r := range m.server.SupportReport().FailClosedResources {
-			found = found || strings.Contains(r.Resource, httpChainName) && strings.Contains(r.Reason, "my.processor")
+			found = found ||
+				strings.Contains(r.Resource, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
 			t.Errorf("the census does not name it: %v", m.server.SupportReport().FailClosedResources)

@@ -4,7 +4,7 @@ package waypoint
 // configuration, and returns when it is done. The server normally does this in
 // the background after an xDS push. Tests call Recheck so that they do not have
 // to wait.
-func (s *Server) Recheck() { s.tunnelServer.Recheck() }
+func (s *Server) RecheckActiveStreams() { s.tunnelServer.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.
-func (s *Server) ActiveRequests() int64 { return s.httpEnv.Stats.Active.Load() }
+func (s *Server) ActiveRequests() int64 { return s.httpProxyDeps.Stats.Active.Load() }

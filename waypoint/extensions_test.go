@@ -117,13 +117,13 @@ func TestExtensionIsConfiguredOnce(t *testing.T) {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
 	}), `{"status": 201}`)
 	runtime.GC()
-	m.pushAndWait(t, func() { m.editMainListener(disableRouteTimeouts) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(disableRouteTimeouts) })
 	if got := request(); got != 201 || calls.Load() != 1 {
 		t.Fatalf("got status %d after %d calls of configure, want 201 and 1", got, calls.Load())
 	}
 
-	m.pushAndWait(t, func() { m.pushWasmPluginConfig("oci://gowaypoint.invalid/status", `{"status": 202}`) })
-	m.pushAndWait(t, func() { m.editMainListener(denyTCPEdit(t)) })
+	m.pushConfigAndWait(t, func() { m.pushWasmPluginConfig("oci://gowaypoint.invalid/status", `{"status": 202}`) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingTCP(t)) })
 	if got := request(); got != 201 {
 		t.Errorf("got status %d while the next version starts, want 201", got)
 	}
@@ -229,8 +229,8 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	m.pushAndWait(t, func() { m.editMainListener(setPlugin(grpcClusterName, "other", "/first")) })
-	m.pushAndWait(t, func() { m.editMainListener(setPlugin(httpClusterName, "guard", "/stalled")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(setPlugin(grpcClusterName, "other", "/first")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(setPlugin(httpClusterName, "guard", "/stalled")) })
 	<-requested
 	req, err := http.NewRequest(http.MethodGet, "http://"+httpServiceAddr+"/hello/world", nil)
 	testutil.NoError(t, err)
@@ -273,7 +273,8 @@ func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	var called atomic.Bool
-	m.startPlainPod("10.244.0.79:80", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
+	m.startNonHBONEPod("10.244.0.79:80",
+		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
 	m.ads.setResource("service", &clusterv3.Cluster{
 		Name: "service", LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80),
 	})

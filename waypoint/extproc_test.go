@@ -69,7 +69,7 @@ func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
 	procv3.RegisterExternalProcessorServer(server, p)
 	go func() { _ = server.Serve(l) }()
 	m.t.Cleanup(server.Stop)
-	m.mapVirtualAddress("10.244.0.78:9000", l.Addr().String())
+	m.mapPodAddrToLoopback("10.244.0.78:9000", l.Addr().String())
 	m.ads.setResource("processor", &clusterv3.Cluster{
 		Name: "processor", LoadAssignment: newLoadAssignment("processor", "10.244.0.78", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
@@ -80,7 +80,7 @@ func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
 
 // checkNoGoroutinesIn returns an error if the stack of any goroutine contains
 // one of the substrings.
-func checkNoGoroutinesIn(substrings ...string) error {
+func checkNoGoroutineStackContains(substrings ...string) error {
 	var stacks strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
@@ -153,7 +153,7 @@ func TestExternalProcessor(t *testing.T) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 			testutil.Eventually(t, "the end of the conversation", func() error {
-				return checkNoGoroutinesIn("filters/extproc.")
+				return checkNoGoroutineStackContains("filters/extproc.")
 			})
 		})
 	}

@@ -48,7 +48,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			}
 
 			const reason = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
-			got := waitForLines(t, logPath, 3)
+			got := waitForFileLines(t, logPath, 3)
 			if got[0] != "200 - -, -" || got[1] != "403 - -, -" ||
 				!strings.HasPrefix(got[2],
 					"503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {

@@ -262,7 +262,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 			}
 		}))
 	copies := make(chan string, 10)
-	m.startPlainPod("10.244.0.9:80", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startNonHBONEPod("10.244.0.9:80", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hello/stuck" {
 			<-r.Context().Done()
 			return

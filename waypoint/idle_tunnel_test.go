@@ -45,7 +45,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 		}
 		return nil
 	})
-	waitUntilTunnelsParked(t)
+	waitForIdleTunnelGoroutinesExit(t)
 	for round := range 3 {
 		for _, h := range clients {
 			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 ||
@@ -54,7 +54,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 			}
 		}
 		if round == 1 {
-			waitUntilTunnelsParked(t)
+			waitForIdleTunnelGoroutinesExit(t)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestParkedTunnelsKeepState(t *testing.T) {
 		}
 		fmt.Fprint(conn, cases[i].before)
 	}
-	waitUntilTunnelsParked(t)
+	waitForIdleTunnelGoroutinesExit(t)
 	for i, c := range cases {
 		if status, last := send(i, c.after); status != c.status || !last {
 			t.Errorf("%q, then %q: %d, last %t; want %d, and the last", c.before, c.after, status, last, c.status)
@@ -117,7 +117,7 @@ func countHTTP1Goroutines() int {
 
 // waitUntilTunnelsParked waits until all HTTP/1.1 tunnels are idle and have
 // released their goroutines.
-func waitUntilTunnelsParked(t *testing.T) {
+func waitForIdleTunnelGoroutinesExit(t *testing.T) {
 	t.Helper()
 	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
 		if got := countHTTP1Goroutines(); got != 0 {
@@ -148,7 +148,7 @@ func TestParkedTunnelDetectsClose(t *testing.T) {
 		testutil.NoError(t, err)
 		conns = append(conns, conn)
 	}
-	waitUntilTunnelsParked(t)
+	waitForIdleTunnelGoroutinesExit(t)
 	for i, conn := range conns {
 		leave[i](conn)
 		testutil.Eventually(t, "the stream's end", func() error {

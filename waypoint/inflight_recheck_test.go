@@ -44,14 +44,14 @@ func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*aut
 
 // serveAuthorizer runs an authorization service behind the cluster
 // "authorizer".
-func (m *testMesh) serveAuthorizer(check authzCheckFunc) {
+func (m *testMesh) startExtAuthzServer(check authzCheckFunc) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	server := grpc.NewServer()
 	authv3.RegisterAuthorizationServer(server, check)
 	go func() { _ = server.Serve(l) }()
 	m.t.Cleanup(server.Stop)
-	m.mapVirtualAddress("10.244.0.77:9000", l.Addr().String())
+	m.mapPodAddrToLoopback("10.244.0.77:9000", l.Addr().String())
 	m.ads.setResource("authorizer", &clusterv3.Cluster{
 		Name: "authorizer", LoadAssignment: newLoadAssignment("authorizer", "10.244.0.77", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
@@ -80,18 +80,18 @@ func luaScript(source string) *luav3.Lua {
 
 // addUnrelatedRouteEdit returns a function that adds a route to a listener. No
 // request in these tests matches the route.
-func addUnrelatedRouteEdit() func(*listenerv3.Listener) {
-	return editHTTPConnManager(addRouteEdit("/elsewhere", directResponseRoute(http.StatusOK)))
+func listenerEditAddingUnrelatedRoute() func(*listenerv3.Listener) {
+	return editHTTPConnManager(hcmEditAddingRoute("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
 // denyTCPEdit returns a function that modifies a listener so that it denies all
 // connections to the test Service's TCP port.
-func denyTCPEdit(t *testing.T) func(*listenerv3.Listener) {
+func listenerEditDenyingTCP(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
 			return c.GetName() == tcpServiceCluster
 		})
-		denyConnectionsEdit(t)(&listenerv3.Listener{FilterChains: l.GetFilterChains()[i : i+1]})
+		listenerEditDenyingConnections(t)(&listenerv3.Listener{FilterChains: l.GetFilterChains()[i : i+1]})
 	}
 }
 
@@ -118,13 +118,13 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
-		"a redirect":    editHTTPConnManager(addRouteEdit("/hello/order", redirect)),
-		"a DENY policy": denyRequestsEdit(t, "/hello/order"),
+		"a redirect":    editHTTPConnManager(hcmEditAddingRoute("/hello/order", redirect)),
+		"a DENY policy": listenerEditDenyingPath(t, "/hello/order"),
 		"no route": editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.GetRouteConfig().VirtualHosts = nil
 		}),
-		"no Service":            removeServiceEdit(t),
-		"an unsupported filter": editHTTPConnManager(addHTTPFilterEdit(emptyTypedStruct("example.com.Filter"))),
+		"no Service":            listenerEditRemovingService(t),
+		"an unsupported filter": editHTTPConnManager(hcmEditAddingHTTPFilter(emptyTypedStruct("example.com.Filter"))),
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
@@ -139,8 +139,8 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 			go func() {
 				defer close(release)
 				<-arrived
-				m.pushAndWait(t, func() { m.editMainListener(edit) })
-				m.server.Recheck()
+				m.pushConfigAndWait(t, func() { m.editMainListener(edit) })
+				m.server.RecheckActiveStreams()
 			}()
 			status, body := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "POST",
 				"http://helloworld/hello/order", "one piano")
@@ -159,18 +159,18 @@ func TestPushDuringAuthorization(t *testing.T) {
 		edit func(*listenerv3.Listener)
 		want int
 	}{
-		"an unrelated route": {addUnrelatedRouteEdit(), 200},
-		"a DENY policy":      {denyRequestsEdit(t, "/hello/pay"), 403},
+		"an unrelated route": {listenerEditAddingUnrelatedRoute(), 200},
+		"a DENY policy":      {listenerEditDenyingPath(t, "/hello/pay"), 403},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-				editHTTPConnManager(addHTTPFilterEdit(extAuthzFilter())))
+				editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())))
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			var calls atomic.Int64
-			m.serveAuthorizer(func(context.Context, *authv3.AttributeContext_HttpRequest) {
+			m.startExtAuthzServer(func(context.Context, *authv3.AttributeContext_HttpRequest) {
 				if calls.Add(1) == 1 {
-					m.pushAndWait(t, func() { m.editMainListener(c.edit) })
+					m.pushConfigAndWait(t, func() { m.editMainListener(c.edit) })
 				}
 			})
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -192,13 +192,13 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 		streams = 200
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-		editHTTPConnManager(addHTTPFilterEdit(extAuthzFilter())))
+		editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())))
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.startHBONEPod(podV2IP, serveGreeter)
+	m.startHBONEPod(podV2IP, serveServerFirstGreeting)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.setEndpoints(tcpServiceCluster, podV2IP+":9000")
 	var calls atomic.Int64
-	m.serveAuthorizer(func(ctx context.Context, _ *authv3.AttributeContext_HttpRequest) {
+	m.startExtAuthzServer(func(ctx context.Context, _ *authv3.AttributeContext_HttpRequest) {
 		if calls.Add(1) > int64(streams) {
 			<-ctx.Done()
 		}
@@ -212,11 +212,11 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 		}
 		sockets[i] = c.openWebSocket(t, fmt.Sprint("/hello/", i))
 	}
-	_, session, _ := readGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
+	_, session, _ := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 
-	m.pushAndWait(t, func() { m.editMainListener(addUnrelatedRouteEdit()) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditAddingUnrelatedRoute()) })
 	start := time.Now()
-	m.editMainListener(denyTCPEdit(t), denyRequestsEdit(t, "/hello/0"))
+	m.editMainListener(listenerEditDenyingTCP(t), listenerEditDenyingPath(t, "/hello/0"))
 	waitForReadError(t, session)
 	waitForReadError(t, sockets[0].reader)
 	t.Logf("with %d open streams, the denied session and WebSocket were reset after %v", streams, time.Since(start))
@@ -241,20 +241,22 @@ func TestPerRouteGuardChange(t *testing.T) {
 		})
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-		editHTTPConnManager(addHTTPFilterEdit(extAuthzFilter())), disable("/"))
+		editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())), disable("/"))
 	m.drainTime = time.Nanosecond
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.serveAuthorizer(func(context.Context, *authv3.AttributeContext_HttpRequest) {})
+	m.startExtAuthzServer(func(context.Context, *authv3.AttributeContext_HttpRequest) {})
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
 	socket, sentinel := c.openWebSocket(t, "/hello/socket"), c.openWebSocket(t, "/hello/sentinel")
 
-	m.pushAndWait(t, func() { m.editMainListener(addUnrelatedRouteEdit(), denyRequestsEdit(t, "/hello/sentinel")) })
+	m.pushConfigAndWait(t, func() {
+		m.editMainListener(listenerEditAddingUnrelatedRoute(), listenerEditDenyingPath(t, "/hello/sentinel"))
+	})
 	waitForReadError(t, sentinel.reader)
-	m.server.Recheck()
+	m.server.RecheckActiveStreams()
 	socket.checkEcho(t)
-	m.pushAndWait(t, func() { m.editMainListener(disable("/public")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(disable("/public")) })
 	waitForReadError(t, socket.reader)
 }
 
@@ -277,7 +279,7 @@ func TestMatcherChangeDrains(t *testing.T) {
 			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
 				return f.GetName() == "ExtensionWithMatcher"
 			})
-			addHTTPFilterEdit(&wrapper)(h)
+			hcmEditAddingHTTPFilter(&wrapper)(h)
 		})
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, skipping("/"))
@@ -287,10 +289,10 @@ func TestMatcherChangeDrains(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 
-	m.pushAndWait(t, func() { m.editMainListener(addUnrelatedRouteEdit()) })
-	m.server.Recheck()
+	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditAddingUnrelatedRoute()) })
+	m.server.RecheckActiveStreams()
 	socket.checkEcho(t)
-	m.pushAndWait(t, func() { m.editMainListener(skipping("/public")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(skipping("/public")) })
 	waitForReadError(t, socket.reader)
 }
 
@@ -307,8 +309,10 @@ func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
-			guard := configFeatureList{{editHCM: addHTTPFilterEdit(luaScript(`function envoy_on_request(h) end`))}}
-			m.pushAndWait(t, func() {
+			guard := configFeatureList{
+				{editHCM: hcmEditAddingHTTPFilter(luaScript(`function envoy_on_request(h) end`))},
+			}
+			m.pushConfigAndWait(t, func() {
 				m.editListener("connect_terminate", func(l *listenerv3.Listener) {
 					l.FilterChains[0] = guard.buildHTTPChain(t, l.FilterChains[0], false)
 				})
@@ -330,7 +334,7 @@ func TestRejectedClientIsDrained(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	accepted, rejected := m.newHBONEClient("sleep"), m.newHBONEClient("other")
 	kept, drained := accepted.openWebSocket(t, "/hello/socket"), rejected.openWebSocket(t, "/hello/socket")
-	m.pushAndWait(t, func() {
+	m.pushConfigAndWait(t, func() {
 		m.editListener("connect_terminate", func(l *listenerv3.Listener) {
 			config := l.GetFilterChains()[0].GetTransportSocket().GetTypedConfig()
 			var tls tlsv3.DownstreamTlsContext

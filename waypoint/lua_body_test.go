@@ -48,8 +48,8 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 		return status
 	}
 	allowed := post("/hello/allowed")
-	m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/other")) })
-	m.server.Recheck()
+	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingPath(t, "/hello/other")) })
+	m.server.RecheckActiveStreams()
 	close(pushed)
 	if status := <-allowed; status != http.StatusOK {
 		t.Errorf("a push that has nothing against it ends a request with %d", status)

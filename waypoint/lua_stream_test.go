@@ -75,8 +75,8 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 		}
 	}
 	old, oldResponse := post("/hello/old", "a")
-	m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/one")) })
-	m.pushAndWait(t, func() { use("lower") })
+	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingPath(t, "/hello/one")) })
+	m.pushConfigAndWait(t, func() { use("lower") })
 	fresh, freshResponse := post("/hello/new", "C")
 	finish(old, oldResponse, "b", "1A2B")
 	finish(fresh, freshResponse, "D", "1c2d")

@@ -52,7 +52,7 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 // dialInnerHTTP2 opens a low-level HTTP/2 connection inside a new tunnel to
 // authority. Tests use it to send requests that an ordinary client would not
 // send.
-func (c *hboneClient) dialInnerHTTP2(t *testing.T, authority string) *h2.Conn {
+func (c *hboneClient) dialHTTP2InsideTunnel(t *testing.T, authority string) *h2.Conn {
 	t.Helper()
 	raw, err := c.openTunnel(authority)
 	testutil.NoError(t, err)
@@ -73,7 +73,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 	c := m.newHBONEClient("sleep")
 
 	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
-		s, err := c.dialInnerHTTP2(t, httpServiceAddr).Open()
+		s, err := c.dialHTTP2InsideTunnel(t, httpServiceAddr).Open()
 		testutil.NoError(t, err)
 		testutil.NoError(t, s.WriteHead(&message.Head{
 			Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff",
@@ -101,7 +101,7 @@ func wantErrorOrReset(t *testing.T, s *h2.Stream) {
 	var h message.Head
 	_, err := s.ReadHead(&h)
 	var r *message.ResetError
-	if errors.As(err, &r) && r.Remote {
+	if errors.As(err, &r) && r.ResetByPeer {
 		return
 	}
 	testutil.NoError(t, err)
@@ -120,7 +120,7 @@ func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	m.setEndpoints("inbound-vip|7000|http|helloworld.default.svc.cluster.local", podV1IP+":7000")
 	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1IP+":7000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newHBONEClient("sleep").openTunnel(sniffedServiceAddr)
+	conn, err := m.newHBONEClient("sleep").openTunnel(protocolSniffingServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "\r\nPOST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
 	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))

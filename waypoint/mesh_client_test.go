@@ -33,7 +33,7 @@ func (m *testMesh) newDirectPodClient(pod string) *hboneClient {
 	m.t.Helper()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.dialHBONE("sleep", m.loopbackAddrs[pod+":15008"])
+	return m.dialHBONE("sleep", m.loopbackAddrByPodAddr[pod+":15008"])
 }
 
 func (m *testMesh) dialHBONE(sa, addr string) *hboneClient {

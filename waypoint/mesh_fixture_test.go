@@ -62,17 +62,20 @@ type testMesh struct {
 	// beforeCertificateHook, if non-nil, runs concurrently with the waypoint,
 	// which gets its certificate only after the function returns. If it is nil,
 	// the waypoint starts with a certificate.
-	beforeCertificateHook func()
-	stopWaypoint          context.CancelFunc
-	runResult             chan error
+	beforeCertIssuedHook func()
+	stopWaypoint         context.CancelFunc
+	waypointExitErr      chan error
 
-	hboneAddr     atomic.Pointer[string] // address of the waypoint's HBONE port
-	mu            sync.Mutex
-	loopbackAddrs map[string]string // "10.244.0.2:15008" → loopback address
+	hboneAddr             atomic.Pointer[string] // address of the waypoint's HBONE port
+	mu                    sync.Mutex
+	loopbackAddrByPodAddr map[string]string // "10.244.0.2:15008" → loopback address
 }
 
 func newTestMesh(t *testing.T) *testMesh {
-	m := &testMesh{t: t, ca: testpki.NewCA("test"), loopbackAddrs: map[string]string{}, runResult: make(chan error, 1)}
+	m := &testMesh{
+		t: t, ca: testpki.NewCA("test"), loopbackAddrByPodAddr: map[string]string{},
+		waypointExitErr: make(chan error, 1),
+	}
 	m.ads = newFakeADS(t)
 	return m
 }
@@ -84,9 +87,9 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 	store := identity.NewStore(identity.StoreOptions{})
 	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
 	certify := func() error {
-		return errors.Join(store.SetWorkloadCertificate(cert, key), store.SetAnchors(m.ca.PEM()))
+		return errors.Join(store.SetWorkloadCertificate(cert, key), store.SetTrustAnchors(m.ca.PEM()))
 	}
-	if m.beforeCertificateHook == nil {
+	if m.beforeCertIssuedHook == nil {
 		testutil.NoError(m.t, certify())
 	}
 	level := slog.LevelWarn
@@ -119,10 +122,10 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 	m.server = s
 	ctx, stop := context.WithCancel(context.Background())
 	m.stopWaypoint = stop
-	go func() { m.runResult <- s.Run(ctx) }()
-	if m.beforeCertificateHook != nil {
+	go func() { m.waypointExitErr <- s.Run(ctx) }()
+	if m.beforeCertIssuedHook != nil {
 		go func() {
-			m.beforeCertificateHook()
+			m.beforeCertIssuedHook()
 			if err := certify(); err != nil {
 				m.t.Error(err)
 			}
@@ -131,7 +134,7 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 	m.t.Cleanup(func() {
 		stop()
 		select {
-		case err := <-m.runResult:
+		case err := <-m.waypointExitErr:
 			if err != nil {
 				m.t.Error("the server:", err)
 			}
@@ -146,7 +149,7 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 // mapped to.
 func (m *testMesh) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	m.mu.Lock()
-	real, ok := m.loopbackAddrs[address]
+	real, ok := m.loopbackAddrByPodAddr[address]
 	m.mu.Unlock()
 	if !ok {
 		return nil, fmt.Errorf("connect: no route to host %s", address)
@@ -181,14 +184,14 @@ func (m *testMesh) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
 			if s.WriteHead(&ok, false) != nil || s.Flush() != nil {
 				return
 			}
-			bridgeTunnel(s.Tunnel(), app)
+			connectTunnelToApp(s.Tunnel(), app)
 		},
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.t.Cleanup(cancel)
 	go func() { _ = a.Serve(ctx, l) }()
 	p.acceptor = a
-	m.mapVirtualAddress(ip+":15008", l.Addr().String())
+	m.mapPodAddrToLoopback(ip+":15008", l.Addr().String())
 	return p
 }
 
@@ -197,26 +200,26 @@ type hbonePod struct {
 	connectionCount, tunnelCount atomic.Int64
 }
 
-func (m *testMesh) mapVirtualAddress(virtual, real string) {
+func (m *testMesh) mapPodAddrToLoopback(virtual, real string) {
 	m.mu.Lock()
-	m.loopbackAddrs[virtual] = real
+	m.loopbackAddrByPodAddr[virtual] = real
 	m.mu.Unlock()
 }
 
 // startPlainPod serves h at the virtual pod address addr, without HBONE.
-func (m *testMesh) startPlainPod(addr string, h http.Handler) {
+func (m *testMesh) startNonHBONEPod(addr string, h http.Handler) {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	s := &http.Server{Handler: h}
 	go func() { _ = s.Serve(l) }()
 	m.t.Cleanup(func() { _ = s.Close() })
-	m.mapVirtualAddress(addr, l.Addr().String())
+	m.mapPodAddrToLoopback(addr, l.Addr().String())
 }
 
 // bridgeTunnel connects the tunnel t to app over a TCP connection, and
 // propagates half-closes.
-func bridgeTunnel(t message.Conn, app func(net.Conn)) {
+func connectTunnelToApp(t message.Conn, app func(net.Conn)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return
@@ -340,7 +343,7 @@ func (a *fakeADS) restart() {
 }
 
 // loadFile publishes the resources in the JSON file at path.
-func (a *fakeADS) loadFile(path string) {
+func (a *fakeADS) publishResourcesFromFile(path string) {
 	a.t.Helper()
 	b, err := os.ReadFile(path)
 	testutil.NoError(a.t, err)

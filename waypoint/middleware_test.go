@@ -70,10 +70,10 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			}
 			deniedStreams, allowed := begin("/hello/refused"), begin("/hello/allowed")
 
-			m.pushAndWait(t, func() {
+			m.pushConfigAndWait(t, func() {
 				m.pushWasmPluginConfig("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`)
 			})
-			m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/refused")) })
+			m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingPath(t, "/hello/refused")) })
 			for i, o := range deniedStreams {
 				if _, err := o.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
 					t.Errorf("request %d ends as if it were whole: %v", i, err)

@@ -62,7 +62,7 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				authv3.RegisterAuthorizationServer(server, a)
 				go func() { _ = server.Serve(l) }()
 				t.Cleanup(server.Stop)
-				m.mapVirtualAddress("10.244.0.77:9000", l.Addr().String())
+				m.mapPodAddrToLoopback("10.244.0.77:9000", l.Addr().String())
 				m.ads.setResource("authorizer", &clusterv3.Cluster{Name: "authorizer",
 					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
 					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // The deprecated form is shorter.
@@ -92,7 +92,7 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 							EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"},
 						}}})
 				testutil.NoError(t, err)
-				m.pushAndWait(t, func() {
+				m.pushConfigAndWait(t, func() {
 					m.editListener(listener, func(l *listenerv3.Listener) {
 						for _, c := range l.GetFilterChains() {
 							c.Filters = append([]*listenerv3.Filter{
@@ -107,7 +107,7 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				if denies {
 					return
 				}
-				m.pushAndWait(t, func() { m.editListener(listener, denyRequestsEdit(t, "/elsewhere")) })
+				m.pushConfigAndWait(t, func() { m.editListener(listener, listenerEditDenyingPath(t, "/elsewhere")) })
 				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
 					t.Errorf("after another push %d; asked %d times about %d tunnels", s,
 						a.checkCount.Load(), tunnels.Load())

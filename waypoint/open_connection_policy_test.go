@@ -34,7 +34,7 @@ import (
 
 // pushAndWait calls edit, which must change the configuration, and waits until
 // a new configuration is active.
-func (m *testMesh) pushAndWait(t *testing.T, edit func()) {
+func (m *testMesh) pushConfigAndWait(t *testing.T, edit func()) {
 	t.Helper()
 	before := m.server.CompiledConfig().Version
 	edit()
@@ -56,7 +56,7 @@ func denyRules(path string) *rbacv3.RBAC {
 
 // denyRequestsEdit returns a function that modifies a listener so that every
 // HTTP connection manager denies requests for the given path.
-func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
+func listenerEditDenyingPath(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			for _, f := range c.GetFilters() {
@@ -77,7 +77,7 @@ func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
 
 // denyConnectionsEdit returns a function that modifies a listener so that it
 // denies all connections, including those to HTTP filter chains.
-func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
+func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
@@ -91,7 +91,7 @@ func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
 
 // removeServiceEdit returns a function that removes the sample Service from a
 // listener, by replacing the Service's virtual IP with another address.
-func removeServiceEdit(t *testing.T) func(*listenerv3.Listener) {
+func listenerEditRemovingService(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)
 		testutil.NoError(t, err)
@@ -201,7 +201,7 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 		deniedStreams[kind], allowed[kind] = begin("/hello/refused"), begin("/hello/allowed")
 		deniedStreams[kind].checkEcho(t)
 	}
-	m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/refused")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingPath(t, "/hello/refused")) })
 	for kind, o := range deniedStreams {
 		ended := make(chan error, 1)
 		go func() { _, err := o.reader.Read(make([]byte, 1)); ended <- err }()
@@ -226,13 +226,13 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 	for what, deny := range map[string]func(m *testMesh){
 		"on the CONNECT": func(m *testMesh) {
-			m.editListener("connect_terminate", denyRequestsEdit(t, ""))
+			m.editListener("connect_terminate", listenerEditDenyingPath(t, ""))
 		},
 		"for connections to the port": func(m *testMesh) {
-			m.editListener("connect_terminate", denyConnectionsEdit(t))
+			m.editListener("connect_terminate", listenerEditDenyingConnections(t))
 		},
-		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(denyConnectionsEdit(t)) },
-		"none: the service has left":   func(m *testMesh) { m.editMainListener(removeServiceEdit(t)) },
+		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(listenerEditDenyingConnections(t)) },
+		"none: the service has left":   func(m *testMesh) { m.editMainListener(listenerEditRemovingService(t)) },
 	} {
 		t.Run(what, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)
@@ -252,8 +252,8 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			}
 			silent, err := c.openTunnel(httpServiceAddr) // no data is sent before the push
 			testutil.NoError(t, err)
-			waitUntilTunnelsParked(t)
-			m.pushAndWait(t, func() { deny(m) })
+			waitForIdleTunnelGoroutinesExit(t)
+			m.pushConfigAndWait(t, func() { deny(m) })
 			before := served.Load()
 			// The read below reveals an error.
 			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n")
@@ -320,7 +320,7 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 		return fmt.Sprint(resp.StatusCode, " ", strings.ToLower(string(body)))
 	}
 	set := func(a corev3.HttpProtocolOptions_HeadersWithUnderscoresAction) {
-		m.pushAndWait(t, func() {
+		m.pushConfigAndWait(t, func() {
 			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 				h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{HeadersWithUnderscoresAction: a}
 			}))
@@ -374,8 +374,8 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 			}
 		}
 	}
-	m.startHBONEPod(podV1IP, serveGreeter)
-	conn, r, line := readGreeting(t, client, tcpServiceAddr)
+	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	conn, r, line := dialAndReadServerGreeting(t, client, tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
 		t.Fatalf("%q", line)
 	}
@@ -383,5 +383,5 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	_, err = io.ReadAll(r)
 	testutil.NoError(t, err)
 	client.conn.Close(nil)
-	testutil.Eventually(t, "nothing is left", m.checkGaugesZero)
+	testutil.Eventually(t, "nothing is left", m.checkInFlightGaugesZero)
 }

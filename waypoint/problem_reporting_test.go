@@ -19,7 +19,7 @@ import (
 // waitForProblem waits until the proxy reports an operational problem with the
 // given kind and reason in three places: its list of current problems, its
 // metrics and its log.
-func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
+func (m *testMesh) waitForReportedProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
 		all := m.server.Problems().Current()
@@ -29,7 +29,7 @@ func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.K
 		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
 			return fmt.Errorf("%+v", all)
 		}
-		if line := m.metricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" ||
+		if line := m.findMetricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" ||
 			strings.HasSuffix(line, " 0") {
 			return fmt.Errorf("metric %q", line)
 		}
@@ -63,15 +63,15 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	theirs := stranger.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
 	theirs.InsecureSkipVerify = true
 	dial(theirs)
-	m.waitForProblem(t, log, problems.CertificateRejected, "rejects the certificates of clients")
+	m.waitForReportedProblem(t, log, problems.CertificateRejected, "rejects the certificates of clients")
 
 	ours := m.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
 	ours.InsecureSkipVerify, ours.RootCAs, ours.ServerName = false, x509.NewCertPool(), "waypoint"
 	dial(ours)
-	m.waitForProblem(t, log, problems.CertificateRejected, "clients reject the waypoint's certificate")
+	m.waitForReportedProblem(t, log, problems.CertificateRejected, "clients reject the waypoint's certificate")
 
 	m.ads.stop()
-	m.waitForProblem(t, log, problems.IstiodUnreachable, "istiod is unreachable")
+	m.waitForReportedProblem(t, log, problems.IstiodUnreachable, "istiod is unreachable")
 }
 
 // TestMissingCertificateIsReported verifies that the proxy logs a problem while
@@ -83,7 +83,7 @@ func TestMissingCertificateIsReported(t *testing.T) {
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	done := make(chan struct{})
-	m.beforeCertificateHook = func() { <-done }
+	m.beforeCertIssuedHook = func() { <-done }
 	go func() {
 		defer close(done)
 		for !strings.Contains(log.String(), "no workload certificate has been issued") {

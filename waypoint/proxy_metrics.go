@@ -24,7 +24,7 @@ import (
 // telemetry that was dropped to avoid blocking. Their names get the prefix
 // waypoint_.
 func (s *Server) proxyMetrics() []promfunc.Metric {
-	x, tcp, t, out := &s.httpEnv.Stats, &s.tcpEnv.Stats, s.tunnelServer, s.telemetry
+	x, tcp, t, out := &s.httpProxyDeps.Stats, &s.tcpProxyDeps.Stats, s.tunnelServer, s.telemetry
 	return []promfunc.Metric{
 		{
 			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldSupportCounts, Type: gauge,
@@ -50,7 +50,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		}, "Duration of the last configuration compilation."),
 		{Name: "config_age_seconds", Type: gauge, Help: "Seconds since the active configuration was applied.",
 			Collect: func(emit promfunc.EmitFunc) {
-				if at := s.configUpdater.LastActivated.Load(); at != 0 {
+				if at := s.configUpdater.LastActivatedUnixNanos.Load(); at != 0 {
 					emit(time.Since(time.Unix(0, at)).Seconds())
 				}
 			}},
@@ -89,8 +89,8 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 					emit(float64(n), failures.Cause(cause).String()) // cause is less than NumCauses
 				}
 			}},
-		promfunc.Counter("tcp_sessions_total", tcp.Sessions.Load, "TCP sessions started."),
-		promfunc.Gauge("tcp_sessions_active", tcp.Active.Load, "Open TCP sessions."),
+		promfunc.Counter("tcp_sessions_total", tcp.TotalSessions.Load, "TCP sessions started."),
+		promfunc.Gauge("tcp_sessions_active", tcp.ActiveSessions.Load, "Open TCP sessions."),
 		promfunc.Counter("tcp_sessions_denied_total", tcp.Denied.Load,
 			"TCP sessions denied by a policy or rejected because of the configuration."),
 		promfunc.Counter("tcp_sessions_failed_total", tcp.Failed.Load,
@@ -108,17 +108,17 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			"Downstream connections that failed the TLS handshake."),
 		promfunc.Counter("hbone_connections_refused_total", t.ConnLimit.Rejected.Load,
 			"Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
-		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.Evicted.Load,
+		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
 			"Connections closed before their first tunnel because one client had too many such connections."),
 		promfunc.Counter("tunnels_ended_for_memory_total", t.FairShare.EvictedTunnels.Load,
 			"Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is "+
 				"not reading are reset first."),
-		promfunc.Counter("hbone_streams_overload_total", t.ShedTunnels.Load,
+		promfunc.Counter("hbone_streams_overload_total", t.OverloadRejectedTunnels.Load,
 			"Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
 		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
 		promfunc.Gauge("window_budget_bytes", s.h2Options.Budget.Limit,
 			"Memory budget for receive windows and queued data."),
-		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.Grown,
+		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.WindowGrowthBytes,
 			"Total growth of receive windows beyond their initial size."),
 		promfunc.Gauge("window_queued_bytes", func() int64 {
 			return s.h2Options.Budget.QueuedBytes() + s.h2Options.Budget.HeldBytes()
@@ -169,12 +169,12 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 					}
 				}
 			}},
-		promfunc.Counter("connections_without_descriptor_total", s.fdReserve.RejectedConns.Load,
+		promfunc.Counter("connections_without_descriptor_total", s.fileDescriptorReserve.RejectedConns.Load,
 			"Downstream and upstream connections rejected because the process is close to its open file limit."),
 		{Name: "certificate_end_timestamp_seconds", Type: gauge,
 			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway " +
 				"through its lifetime.", Collect: func(emit promfunc.EmitFunc) {
-				if end, ok := s.secrets.Status(identity.WorkloadCertificate).Expiry(); ok {
+				if end, ok := s.secrets.Status(identity.WorkloadCertSecretName).Expiry(); ok {
 					emit(float64(end.Unix()))
 				}
 			}},
@@ -249,16 +249,16 @@ func (s *Server) collectXDSFieldSupportCounts(emit promfunc.EmitFunc) {
 	}
 }
 
-func (s *Server) countProblems() map[problems.Kind]float64 {
+func (s *Server) countProblemsByKind() map[problems.Kind]float64 {
 	count := map[problems.Kind]float64{}
-	for _, p := range s.problems.Current() {
+	for _, p := range s.operationalProblems.Current() {
 		count[p.Kind]++
 	}
 	return count
 }
 
 func (s *Server) collectProblemsByKind(emit promfunc.EmitFunc) {
-	count := s.countProblems()
+	count := s.countProblemsByKind()
 	// Export zero counts too, so that an alert can see that there is no
 	// problem.
 	for _, kind := range problems.AllKinds {
@@ -267,8 +267,8 @@ func (s *Server) collectProblemsByKind(emit promfunc.EmitFunc) {
 }
 
 func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
-	count := s.countProblems()
-	emit(count[problems.ConfigStale], string(problems.ServesLastGood))
+	count := s.countProblemsByKind()
+	emit(count[problems.ConfigStale], string(problems.ServesLastGoodConfig))
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
@@ -279,8 +279,8 @@ const maxUnappliedConfigSeries = 100
 
 func (s *Server) collectUnappliedConfigAge(emit promfunc.EmitFunc) {
 	emitted := map[[2]string]bool{}
-	for _, p := range s.problems.Current() {
-		part := [2]string{p.Affects, string(p.Serves)}
+	for _, p := range s.operationalProblems.Current() {
+		part := [2]string{p.AffectedScope, string(p.ServingState)}
 		if (p.Kind == problems.ConfigStale || p.Kind == problems.ConfigFailsClosed) &&
 			// One resource can have several errors, but it gets only one
 			// series.

@@ -42,33 +42,33 @@ const (
 // port and the TCP port of a test Service. Other features apply only to the
 // HTTP port.
 type configFeature struct {
-	name             string
-	kind             featureSupportKind
-	editHCM          func(*hcmv3.HttpConnectionManager)
-	newNetworkFilter func() *listenerv3.Filter
-	effect           inFlightEffect
+	name                  string
+	supportKind           featureSupportKind
+	editHCM               func(*hcmv3.HttpConnectionManager)
+	newNetworkFilter      func() *listenerv3.Filter
+	inFlightRequestEffect inFlightRequestEffect
 }
 
 // An inFlightEffect describes how adding a configFeature affects in-flight
 // requests.
-type inFlightEffect uint8
+type inFlightRequestEffect uint8
 
 const (
-	effectOther inFlightEffect = iota
+	inFlightEffectOther inFlightRequestEffect = iota
 	// effectAccessControl marks a filter that could reject requests.
 	// filterCallCounts counts its calls.
-	effectAccessControl
-	effectRewrite // a filter that changes request headers
+	inFlightEffectAccessControl
+	inFlightEffectRewrite // a filter that changes request headers
 	// effectRouteOnly marks an unsupported route, which fails closed only for
 	// the requests that match it.
-	effectRouteOnly
+	inFlightEffectRouteOnly
 )
 
 // namesWithEffect returns the names of the features in s whose effect on
 // in-flight requests is one of the given effects.
-func (s configFeatureList) namesWithEffect(effects ...inFlightEffect) (names []string) {
+func (s configFeatureList) namesWithInFlightEffect(effects ...inFlightRequestEffect) (names []string) {
 	for _, p := range s {
-		if slices.Contains(effects, p.effect) {
+		if slices.Contains(effects, p.inFlightRequestEffect) {
 			names = append(names, p.name)
 		}
 	}
@@ -85,7 +85,7 @@ func (s configFeatureList) names(exclude []featureSupportKind) (names []string) 
 next:
 	for _, p := range s {
 		for _, k := range exclude {
-			if p.kind == k {
+			if p.supportKind == k {
 				continue next
 			}
 		}
@@ -97,90 +97,99 @@ next:
 // responseBehaviorKey returns a string that identifies the features in s that
 // can affect a response. It joins their names, and omits ignored and invalid
 // features.
-func (s configFeatureList) responseBehaviorKey() string {
+func (s configFeatureList) responseAffectingFeaturesKey() string {
 	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
 }
 
 func (s configFeatureList) hasSupportKind(kind featureSupportKind) bool {
 	for _, p := range s {
-		if p.kind == kind {
+		if p.supportKind == kind {
 			return true
 		}
 	}
 	return false
 }
 
-var serviceFeatures = []configFeature{
+var candidateServiceConfigFeatures = []configFeature{
 	{"DENY /a", featureSupported,
-		addHTTPFilterEdit(denyFilter(&rbacv3.Permission{
+		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(&rbacv3.Permission{
 			Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
 				Rule: &matcherv3.PathMatcher_Path{
 					Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
 				}}},
-		})), nil, effectOther},
+		})), nil, inFlightEffectOther},
 	{
-		"DENY POST", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))),
-		nil, effectOther,
+		"DENY POST", featureSupported,
+		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerEqualsPermission(":method", "POST"))),
+		nil, inFlightEffectOther,
 	},
 	{
-		"DENY who=one", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))),
-		nil, effectOther,
+		"DENY who=one", featureSupported,
+		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerEqualsPermission("x-who", "one"))),
+		nil, inFlightEffectOther,
 	},
 	{
-		"DENY who=two", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))),
-		nil, effectOther,
+		"DENY who=two", featureSupported,
+		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerEqualsPermission("x-who", "two"))),
+		nil, inFlightEffectOther,
 	},
-	{"who=one", featureSupported, addHTTPFilterEdit(setXWhoHeaderFilter("one")), nil, effectRewrite},
-	{"who=two", featureSupported, addHTTPFilterEdit(setXWhoHeaderFilter("two")), nil, effectRewrite},
-	{"ext_authz", featureSupported, addHTTPFilterEdit(extAuthzFilter()), nil, effectAccessControl},
-	{"first counter", featureSupported, addHTTPFilterEdit(countingFilter("first counter")), nil, effectAccessControl},
-	{"second counter", featureSupported, addHTTPFilterEdit(countingFilter("second counter")), nil, effectAccessControl},
+	{"who=one", featureSupported, hcmEditAddingHTTPFilter(setXWhoHeaderFilter("one")), nil, inFlightEffectRewrite},
+	{"who=two", featureSupported, hcmEditAddingHTTPFilter(setXWhoHeaderFilter("two")), nil, inFlightEffectRewrite},
+	{"ext_authz", featureSupported, hcmEditAddingHTTPFilter(extAuthzFilter()), nil, inFlightEffectAccessControl},
+	{
+		"first counter", featureSupported, hcmEditAddingHTTPFilter(callCountingFilterConfig("first counter")), nil,
+		inFlightEffectAccessControl,
+	},
+	{
+		"second counter", featureSupported, hcmEditAddingHTTPFilter(callCountingFilterConfig("second counter")), nil,
+		inFlightEffectAccessControl,
+	},
 	{
 		"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes },
-		nil, effectOther,
+		nil, inFlightEffectOther,
 	},
-	{"403 for /b", featureSupported, addRouteEdit("/b", directResponseRoute(403)), nil, effectOther},
+	{"403 for /b", featureSupported, hcmEditAddingRoute("/b", directResponseRoute(403)), nil, inFlightEffectOther},
 	{
-		"redirect of /a", featureSupported, addRouteEdit("/a",
+		"redirect of /a", featureSupported, hcmEditAddingRoute("/a",
 			&routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}),
-		nil, effectOther,
+		nil, inFlightEffectOther,
 	},
-	{"403 for all", featureSupported, addRouteEdit("/", directResponseRoute(403)), nil, effectOther},
+	{"403 for all", featureSupported, hcmEditAddingRoute("/", directResponseRoute(403)), nil, inFlightEffectOther},
 	{
 		"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{
 			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
-		}), effectOther,
+		}), inFlightEffectOther,
 	},
 
 	{
-		"a transcoder", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct(
-			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectOther,
+		"a transcoder", featureUnsupported, hcmEditAddingHTTPFilter(emptyTypedStruct(
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, inFlightEffectOther,
 	},
 	{
-		"an external processor", featureUnsupported, addHTTPFilterEdit(
-			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther,
+		"an external processor", featureUnsupported, hcmEditAddingHTTPFilter(
+			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, inFlightEffectOther,
 	},
 	{
-		"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")),
-		nil, effectOther,
+		"an unknown filter", featureUnsupported, hcmEditAddingHTTPFilter(emptyTypedStruct("example.com.Filter")),
+		nil, inFlightEffectOther,
 	},
 	{
 		"OAuth", featureUnsupported,
-		addHTTPFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
-		nil, effectOther,
+		hcmEditAddingHTTPFilter(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
+		nil, inFlightEffectOther,
 	},
 	{
 		"an unknown network filter", featureUnsupported, nil,
-		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectOther,
+		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), inFlightEffectOther,
 	},
 	{"another authority", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
-	}, nil, effectOther},
+	}, nil, inFlightEffectOther},
 	{
-		"an unknown action for /odd", featureUnsupported, addRouteEdit("/odd",
+		"an unknown action for /odd", featureUnsupported, hcmEditAddingRoute("/odd",
 			&routev3.Route{
 				Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}},
-			}), nil, effectRouteOnly,
+			}), nil, inFlightEffectRouteOnly,
 	},
 	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1])
@@ -188,48 +197,50 @@ var serviceFeatures = []configFeature{
 			r.Match, r.GetRoute().MetadataMatch = prefixMatch("/b"), &corev3.Metadata{}
 			prependRoute(h, r)
 		}
-	}, nil, effectRouteOnly},
+	}, nil, inFlightEffectRouteOnly},
 
-	{"gRPC statistics", featureIgnored, addHTTPFilterEdit(&grpcstatsv3.FilterConfig{}), nil, effectOther},
+	{"gRPC statistics", featureIgnored, hcmEditAddingHTTPFilter(&grpcstatsv3.FilterConfig{}), nil, inFlightEffectOther},
 	{
-		"peer metadata", featureIgnored, addHTTPFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
-		nil, effectOther,
+		"peer metadata", featureIgnored,
+		hcmEditAddingHTTPFilter(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
+		nil, inFlightEffectOther,
 	},
-	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, inFlightEffectOther},
 	{
 		"delayed close", featureIgnored,
-		func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, effectOther,
+		func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, inFlightEffectOther,
 	},
 	{
 		"metadata exchange", featureIgnored, nil,
-		networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")), effectOther,
+		networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")),
+		inFlightEffectOther,
 	},
 
 	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch,
 			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
 				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpClusterName}}}})
-	}, nil, effectOther},
+	}, nil, inFlightEffectOther},
 	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstVirtualHostRoutes(h)[0])
 		r.Match = invalidRegexMatch
 		firstVirtualHostRoutes(h)[0] = r
-	}, nil, effectOther},
+	}, nil, inFlightEffectOther},
 }
 
 // connectListenerFeatures lists the filters and settings that the tests may add
 // to the connect_terminate listener, which all tunnels pass through.
-var connectListenerFeatures = []configFeature{
+var connectTerminateConfigFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
-		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
-			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectOther},
+		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, inFlightEffectOther},
 	{"DENY of tunnels to port 9000", featureSupported,
-		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
-			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
-	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
+		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, inFlightEffectOther},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, inFlightEffectOther},
 	{
-		"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")),
-		nil, effectOther,
+		"an unknown filter", featureUnsupported, hcmEditAddingHTTPFilter(emptyTypedStruct("example.com.Filter")),
+		nil, inFlightEffectOther,
 	},
 }
 
@@ -249,7 +260,7 @@ func prependRoute(h *hcmv3.HttpConnectionManager, r *routev3.Route) {
 	h.GetRouteConfig().VirtualHosts[0].Routes = append([]*routev3.Route{r}, firstVirtualHostRoutes(h)...)
 }
 
-func addRouteEdit(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
+func hcmEditAddingRoute(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(r)
 		r.Name, r.Match = path, prefixMatch(path)
@@ -273,7 +284,7 @@ func mustPackAny(m proto.Message) *anypb.Any {
 	return a
 }
 
-func addHTTPFilterEdit(config proto.Message) func(*hcmv3.HttpConnectionManager) {
+func hcmEditAddingHTTPFilter(config proto.Message) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		f := &hcmv3.HttpFilter{
 			Name:       string(config.ProtoReflect().Descriptor().Name()),
@@ -304,7 +315,7 @@ func matchAllPolicies() map[string]*rbacv3.Policy {
 	}}
 }
 
-func denyFilter(permission *rbacv3.Permission) proto.Message {
+func rbacDenyFilterConfig(permission *rbacv3.Permission) proto.Message {
 	p := matchAllPolicies()
 	p["p"].Permissions[0] = permission
 	return &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: p}}
@@ -332,7 +343,7 @@ func setXWhoHeaderFilter(who string) proto.Message {
 
 // countingFilter returns the configuration of a Go filter that counts its calls
 // under the given name.
-func countingFilter(name string) proto.Message {
+func callCountingFilterConfig(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: "count", Configuration: mustPackAny(wrapperspb.String(`{"Part": "` + name + `"}`)),
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{

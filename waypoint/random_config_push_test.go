@@ -64,7 +64,7 @@ func TestPushMatchesFreshProxy(t *testing.T) {
 	total := map[string]int{}
 	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			x := &pushSimulation{
+			x := &configPushSimulation{
 				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), testedCaseCounts: total,
 				hasShortDrainTime: seed%2 == 1,
 			}
@@ -73,7 +73,7 @@ func TestPushMatchesFreshProxy(t *testing.T) {
 	}
 	t.Log("pairs and answers:", total)
 	kinds := []string{"served", "refused", "harmless", "mistake"}
-	for kind := range sessionOpeners {
+	for kind := range sessionOpenFuncsByKind {
 		kinds = append(kinds, kind+" "+string(sessionContinues), kind+" "+string(sessionIsReset))
 	}
 	for _, kind := range kinds {
@@ -86,7 +86,7 @@ func TestPushMatchesFreshProxy(t *testing.T) {
 
 // A pushSimulation holds the state of one waypoint that receives a sequence of
 // random configurations.
-type pushSimulation struct {
+type configPushSimulation struct {
 	t                 *testing.T
 	rng               *rand.Rand
 	testedCaseCounts  map[string]int
@@ -96,52 +96,52 @@ type pushSimulation struct {
 	// connectConfig is the current configuration of the connect_terminate
 	// listener, which all tunnels pass through. prevConnectConfig is its
 	// configuration before the last push.
-	connectConfig, prevConnectConfig configFeatureList
+	connectTerminateFeatures, prevConnectTerminateFeatures configFeatureList
 }
 
 // A simulatedService is a service with an HTTP port and a TCP port, together
 // with its clients.
 type simulatedService struct {
-	features, prevFeatures configFeatureList
-	httpClients            map[string]*http.Client // by protocol; connections are reused
-	lastResponses          map[string]string       // by probe request
-	sessions               map[string]*echoSession // by kind; nil if not admitted
+	configFeatures, prevConfigFeatures configFeatureList
+	httpClients                        map[string]*http.Client // by protocol; connections are reused
+	lastProbeResponses                 map[string]string       // by probe request
+	echoSessionsByKind                 map[string]*echoSession // by kind; nil if not admitted
 }
 
-func (x *pushSimulation) run() {
-	m := x.newEchoMesh()
+func (x *configPushSimulation) run() {
+	m := x.newMeshWithEchoBackends()
 	if m.drainTime = time.Hour; x.hasShortDrainTime {
 		m.drainTime = time.Nanosecond
 	}
 	for range servicesPerSeed {
-		x.services = append(x.services, &simulatedService{features: x.randomFeatures()})
+		x.services = append(x.services, &simulatedService{configFeatures: x.randomServiceConfigFeatures()})
 	}
 	x.pushConfig(m, false)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	h1, h2, long := m.newHBONEClient("sleep"), m.newHBONEClient("sleep"), map[string]*hboneClient{}
-	for kind := range sessionOpeners {
+	for kind := range sessionOpenFuncsByKind {
 		long[kind] = m.newHBONEClient("sleep")
 	}
 	for i, s := range x.services {
 		s.httpClients = map[string]*http.Client{
 			"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000"),
 		}
-		s.lastResponses = s.sendProbes(x.t)
-		s.sessions = map[string]*echoSession{}
-		for kind := range sessionOpeners {
+		s.lastProbeResponses = s.sendProbes(x.t)
+		s.echoSessionsByKind = map[string]*echoSession{}
+		for kind := range sessionOpenFuncsByKind {
 			s.openSession(kind, long[kind], i)
 		}
 	}
 	for push := range pushesPerSeed {
 		for _, s := range x.services {
-			s.prevFeatures, s.features = s.features, x.mutateFeatures(s.features)
+			s.prevConfigFeatures, s.configFeatures = s.configFeatures, x.mutateConfigFeatures(s.configFeatures)
 		}
-		x.prevConnectConfig = x.connectConfig
+		x.prevConnectTerminateFeatures = x.connectTerminateFeatures
 		if x.rng.IntN(3) == 0 {
-			x.connectConfig = x.randomConnectFeatures()
+			x.connectTerminateFeatures = x.randomConnectTerminateFeatures()
 		}
 		x.pushConfig(m, false)
-		m.server.Recheck()
+		m.server.RecheckActiveStreams()
 		x.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { x.compareWithFreshProxy(t, long) })
 		if x.t.Failed() {
 			return
@@ -152,8 +152,8 @@ func (x *pushSimulation) run() {
 // compareWithFreshProxy starts a second waypoint with the new configuration. It
 // verifies that the clients that connected before the push get the same results
 // as new clients of that waypoint.
-func (x *pushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hboneClient) {
-	fresh := (&pushSimulation{t: t}).newEchoMesh()
+func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hboneClient) {
+	fresh := (&configPushSimulation{t: t}).newMeshWithEchoBackends()
 	x.pushConfig(fresh, true)
 	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	c := fresh.newHBONEClient("sleep")
@@ -164,34 +164,35 @@ func (x *pushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hb
 			},
 		}
 		want, got := fresh.sendProbes(t), s.sendProbes(t)
-		mistake, same := s.features.hasSupportKind(featureInvalid),
-			s.features.responseBehaviorKey() == s.prevFeatures.responseBehaviorKey() &&
-				!s.prevFeatures.hasSupportKind(featureInvalid) &&
-				x.connectConfig.responseBehaviorKey() == x.prevConnectConfig.responseBehaviorKey()
+		mistake, same := s.configFeatures.hasSupportKind(featureInvalid),
+			s.configFeatures.responseAffectingFeaturesKey() == s.prevConfigFeatures.responseAffectingFeaturesKey() &&
+				!s.prevConfigFeatures.hasSupportKind(featureInvalid) &&
+				x.connectTerminateFeatures.responseAffectingFeaturesKey() ==
+					x.prevConnectTerminateFeatures.responseAffectingFeaturesKey()
 		for q, w := range want {
 			switch g := got[q]; {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
 			case g != w:
 				t.Errorf("service %d, %s: %s, and from a fresh waypoint %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
-					w, s.prevFeatures, s.features, x.connectConfig)
-			case same && g != s.lastResponses[q]:
+					w, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
+			case same && g != s.lastProbeResponses[q]:
 				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
-					s.lastResponses[q], s.prevFeatures, s.features, x.connectConfig)
+					s.lastProbeResponses[q], s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			}
 			x.testedCaseCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
 		}
-		s.lastResponses = got
+		s.lastProbeResponses = got
 		x.testedCaseCounts["pairs"]++
 		x.testedCaseCounts["mistake"] += map[bool]int{true: 1}[mistake]
 		x.testedCaseCounts["harmless"] += map[bool]int{true: 1}[same]
 
-		x.checkSessions(t, i, c, long)
+		x.checkSessionsAfterPush(t, i, c, long)
 	}
 }
 
 // pushConfig sends the current configuration to m. If the waypoint is running,
 // pushConfig waits until the configuration is active.
-func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
+func (x *configPushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 	x.t.Helper()
 	put := func(name string, l *listenerv3.Listener) {
 		if m.server == nil {
@@ -202,9 +203,9 @@ func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 		m.ads.setResource(name, l)
 		m.waitForNewConfig(x.t, version)
 	}
-	if m.server == nil || x.connectConfig.String() != x.prevConnectConfig.String() {
+	if m.server == nil || x.connectTerminateFeatures.String() != x.prevConnectTerminateFeatures.String() {
 		l := m.sampleListener("connect_terminate")
-		l.FilterChains[0] = x.connectConfig.buildHTTPChain(x.t, l.FilterChains[0], false)
+		l.FilterChains[0] = x.connectTerminateFeatures.buildHTTPChain(x.t, l.FilterChains[0], false)
 		put("connect_terminate", l)
 	}
 	put("main_internal", x.buildMainListener(m, skipInvalid))
@@ -250,7 +251,7 @@ func (s *simulatedService) sendProbes(t *testing.T) map[string]string {
 func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
 	m.t.Helper()
 	samples := newFakeADS(m.t)
-	samples.loadFile("config/testdata/lds.json")
+	samples.publishResourcesFromFile("config/testdata/lds.json")
 	var l listenerv3.Listener
 	testutil.NoError(m.t, samples.resources[xdsclient.TypeListener][name].UnmarshalTo(&l))
 	return &l
@@ -258,7 +259,7 @@ func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
 
 // newEchoMesh returns a test mesh with the sample clusters, whose endpoints
 // echo requests and data.
-func (x *pushSimulation) newEchoMesh() *testMesh {
+func (x *configPushSimulation) newMeshWithEchoBackends() *testMesh {
 	m := newSampleMesh(x.t)
 	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
 	x.filterCalls = m.countFilterCalls()
@@ -304,12 +305,12 @@ func serviceVIP(service int) string { return fmt.Sprint("10.97.0.", service+1) }
 // buildMainListener returns the main_internal listener with filter chains for
 // all services. If skipInvalid is true, it omits the features that Envoy would
 // reject.
-func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *listenerv3.Listener {
+func (x *configPushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *listenerv3.Listener {
 	l := m.sampleListener("main_internal")
 	var web, tcp *listenerv3.FilterChain
 	for _, c := range l.GetFilterChains() {
 		switch {
-		case c.GetName() == httpChainName:
+		case c.GetName() == httpFilterChainName:
 			web = c
 		case strings.HasPrefix(c.GetName(), "inbound-vip|9000|"):
 			tcp = c
@@ -324,7 +325,8 @@ func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *liste
 		r.Ranges[0].AddressPrefix = serviceVIP(i)
 		ports := r.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
 		for port, c := range map[string]*listenerv3.FilterChain{
-			"5000": s.features.buildHTTPChain(x.t, web, skipInvalid), "9000": s.features.buildTCPChain(x.t, tcp),
+			"5000": s.configFeatures.buildHTTPChain(x.t, web, skipInvalid),
+			"9000": s.configFeatures.buildTCPChain(x.t, tcp),
 		} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
 			name, err := anypb.New(wrapperspb.String(c.Name))
@@ -340,16 +342,16 @@ func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *liste
 
 // mutateFeatures returns a random configuration to push after the configuration
 // s. The result often differs only slightly from s.
-func (x *pushSimulation) mutateFeatures(s configFeatureList) configFeatureList {
+func (x *configPushSimulation) mutateConfigFeatures(s configFeatureList) configFeatureList {
 	s = slices.Clone(s)
 	at := x.rng.IntN(len(s) + 1)
 	switch x.rng.IntN(8) {
 	case 0, 1:
-		return x.randomFeatures()
+		return x.randomServiceConfigFeatures()
 	case 2:
-		return slices.Insert(s, at, x.randomFeature(featureIgnored))
+		return slices.Insert(s, at, x.randomConfigFeature(featureIgnored))
 	case 3:
-		return slices.Insert(s, at, x.randomFeature(featureInvalid))
+		return slices.Insert(s, at, x.randomConfigFeature(featureInvalid))
 	case 4:
 		x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
 		return s
@@ -359,18 +361,18 @@ func (x *pushSimulation) mutateFeatures(s configFeatureList) configFeatureList {
 		}
 		return s
 	case 6:
-		return slices.Insert(s, at, x.randomFeature(featureUnsupported))
+		return slices.Insert(s, at, x.randomConfigFeature(featureUnsupported))
 	default:
-		return slices.Insert(s, at, x.randomFeature(featureSupported))
+		return slices.Insert(s, at, x.randomConfigFeature(featureSupported))
 	}
 }
 
-func (x *pushSimulation) randomFeatures() (s configFeatureList) {
+func (x *configPushSimulation) randomServiceConfigFeatures() (s configFeatureList) {
 	for range x.rng.IntN(5) {
-		s = append(s, x.randomFeature(featureSupported))
+		s = append(s, x.randomConfigFeature(featureSupported))
 	}
 	if x.rng.IntN(4) == 0 {
-		s = append(s, x.randomFeature(featureSupportKind(x.rng.IntN(int(featureInvalid)+1))))
+		s = append(s, x.randomConfigFeature(featureSupportKind(x.rng.IntN(int(featureInvalid)+1))))
 	}
 	x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
 	return s
@@ -378,20 +380,21 @@ func (x *pushSimulation) randomFeatures() (s configFeatureList) {
 
 // randomConnectFeatures returns a random configuration for the
 // connect_terminate listener.
-func (x *pushSimulation) randomConnectFeatures() (s configFeatureList) {
-	for i := range connectListenerFeatures {
-		if p := &connectListenerFeatures[i]; p.kind != featureUnsupported && x.rng.IntN(3) == 0 || x.rng.IntN(20) == 0 {
+func (x *configPushSimulation) randomConnectTerminateFeatures() (s configFeatureList) {
+	for i := range connectTerminateConfigFeatures {
+		if p := &connectTerminateConfigFeatures[i]; p.supportKind != featureUnsupported && x.rng.IntN(3) == 0 ||
+			x.rng.IntN(20) == 0 {
 			s = append(s, p)
 		}
 	}
 	return s
 }
 
-func (x *pushSimulation) randomFeature(kind featureSupportKind) *configFeature {
+func (x *configPushSimulation) randomConfigFeature(kind featureSupportKind) *configFeature {
 	var all []*configFeature
-	for i := range serviceFeatures {
-		if serviceFeatures[i].kind == kind {
-			all = append(all, &serviceFeatures[i])
+	for i := range candidateServiceConfigFeatures {
+		if candidateServiceConfigFeatures[i].supportKind == kind {
+			all = append(all, &candidateServiceConfigFeatures[i])
 		}
 	}
 	return all[x.rng.IntN(len(all))]
@@ -414,7 +417,7 @@ func (s configFeatureList) buildHTTPChain(
 		first.Match = prefixMatch("/")
 	}
 	for _, p := range s {
-		if p.editHCM != nil && (!skipInvalid || p.kind != featureInvalid) {
+		if p.editHCM != nil && (!skipInvalid || p.supportKind != featureInvalid) {
 			p.editHCM(&h)
 		}
 	}

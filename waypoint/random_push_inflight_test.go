@@ -22,7 +22,7 @@ type filterCallCounts struct {
 	byRequestID map[string]map[string]int
 }
 
-func (c *filterCallCounts) add(id, part string) {
+func (c *filterCallCounts) recordCall(id, part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byRequestID[id] == nil {
@@ -35,14 +35,14 @@ func (c *filterCallCounts) add(id, part string) {
 // count the requests that they see. It returns the counts.
 func (m *testMesh) countFilterCalls() *filterCallCounts {
 	c := &filterCallCounts{byRequestID: map[string]map[string]int{}}
-	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
-		c.add(r.GetHeaders()["x-id"], "ext_authz")
+	m.startExtAuthzServer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
+		c.recordCall(r.GetHeaders()["x-id"], "ext_authz")
 	})
 	m.extensions = append(m.extensions,
 		extend.Middleware("count", func(config struct{ Part string }) func(http.Handler) http.Handler {
 			return func(next http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					c.add(r.Header.Get("X-Id"), config.Part)
+					c.recordCall(r.Header.Get("X-Id"), config.Part)
 					next.ServeHTTP(w, r)
 				})
 			}
@@ -54,10 +54,10 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 // session s. It returns an error if a filter of the configuration under which s
 // started saw s more or less than once, or if any other access control filter
 // saw s.
-func (c *filterCallCounts) checkGuardCalls(s *echoSession) error {
+func (c *filterCallCounts) checkAccessFiltersRanOnce(s *echoSession) error {
 	want := map[string]int{}
-	for _, p := range s.configAtOpen {
-		if p.effect == effectAccessControl && s.requestID != "" {
+	for _, p := range s.configFeaturesWhenOpened {
+		if p.inFlightRequestEffect == inFlightEffectAccessControl && s.requestID != "" {
 			want[p.name]++
 		}
 	}
@@ -83,24 +83,26 @@ const (
 // the open session of the given kind to the Service s. freshResult is the
 // result of the same request on a waypoint that started with the new
 // configuration.
-func (x *pushSimulation) expectedOutcome(
+func (x *configPushSimulation) expectedSessionOutcome(
 	kind string, s *simulatedService, freshResult sessionAdmissionResult,
 ) sessionOutcome {
 	isHTTP := kind != "TCP"
-	before, now := s.prevFeatures.namesWithEffect(effectAccessControl, effectRewrite),
-		s.features.namesWithEffect(effectAccessControl, effectRewrite)
+	before, now := s.prevConfigFeatures.namesWithInFlightEffect(inFlightEffectAccessControl, inFlightEffectRewrite),
+		s.configFeatures.namesWithInFlightEffect(inFlightEffectAccessControl, inFlightEffectRewrite)
 	sameStages := !isHTTP || slices.Equal(before, now)
-	newGuard := isHTTP && slices.ContainsFunc(s.features.namesWithEffect(effectAccessControl), func(name string) bool {
-		return !slices.Contains(before, name)
-	})
-	failsClosed := x.connectConfig.hasSupportKind(featureUnsupported) ||
-		slices.ContainsFunc(s.features, func(p *configFeature) bool {
-			return p.kind == featureUnsupported && p.effect != effectRouteOnly && (isHTTP || p.newNetworkFilter != nil)
+	newGuard := isHTTP && slices.ContainsFunc(s.configFeatures.namesWithInFlightEffect(inFlightEffectAccessControl),
+		func(name string) bool {
+			return !slices.Contains(before, name)
+		})
+	failsClosed := x.connectTerminateFeatures.hasSupportKind(featureUnsupported) ||
+		slices.ContainsFunc(s.configFeatures, func(p *configFeature) bool {
+			return p.supportKind == featureUnsupported && p.inFlightRequestEffect != inFlightEffectRouteOnly &&
+				(isHTTP || p.newNetworkFilter != nil)
 		})
 	switch {
 	case freshResult == sessionAdmitted && !x.hasShortDrainTime:
 		return sessionContinues
-	case isHTTP && s.features.hasSupportKind(featureInvalid):
+	case isHTTP && s.configFeatures.hasSupportKind(featureInvalid):
 		// The chain either fails closed or keeps its last valid routes.
 		return sessionMayDrain
 	case x.hasShortDrainTime && (failsClosed || newGuard || freshResult == sessionDenied):
@@ -124,15 +126,15 @@ func (x *pushSimulation) expectedOutcome(
 // during the push, and then opens the missing sessions. c is a client of a
 // freshly started waypoint. existingClients holds the clients of the waypoint
 // that received the push, by session kind.
-func (x *pushSimulation) checkSessions(
+func (x *configPushSimulation) checkSessionsAfterPush(
 	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
 ) {
 	s := x.services[service]
-	for kind, open := range sessionOpeners {
+	for kind, open := range sessionOpenFuncsByKind {
 		reference, freshResult := open(c, service)
 		reference.closeIfOpen()
-		if old := s.sessions[kind]; old != nil {
-			want := x.expectedOutcome(kind, s, freshResult)
+		if old := s.echoSessionsByKind[kind]; old != nil {
+			want := x.expectedSessionOutcome(kind, s, freshResult)
 			x.testedCaseCounts[kind+" "+string(want)]++
 			var err error
 			switch want {
@@ -142,16 +144,17 @@ func (x *pushSimulation) checkSessions(
 				err = old.waitForReset()
 			case sessionMayDrain:
 			}
-			if err = errors.Join(err, x.filterCalls.checkGuardCalls(old)); err != nil {
+			if err = errors.Join(err, x.filterCalls.checkAccessFiltersRanOnce(old)); err != nil {
 				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
-					service, kind, want, err, s.prevFeatures, s.features, x.connectConfig)
+					service, kind, want, err, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			}
 			// Keep a session for the next push only if this one has not
 			// affected it.
 			unaffected := want == sessionContinues && freshResult == sessionAdmitted &&
 				kind != sessionKindAwaitingResponse &&
-				slices.Equal(s.prevFeatures.namesWithEffect(effectAccessControl, effectRewrite),
-					s.features.namesWithEffect(effectAccessControl, effectRewrite))
+				slices.Equal(s.prevConfigFeatures.namesWithInFlightEffect(inFlightEffectAccessControl,
+					inFlightEffectRewrite),
+					s.configFeatures.namesWithInFlightEffect(inFlightEffectAccessControl, inFlightEffectRewrite))
 			if unaffected {
 				continue
 			}
@@ -159,9 +162,9 @@ func (x *pushSimulation) checkSessions(
 		}
 		got := s.openSession(kind, existingClients[kind], service)
 		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
-			(!s.features.hasSupportKind(featureInvalid) || got == sessionAdmitted) {
+			(!s.configFeatures.hasSupportKind(featureInvalid) || got == sessionAdmitted) {
 			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got,
-				freshResult, s.features)
+				freshResult, s.configFeatures)
 		}
 	}
 }
@@ -169,9 +172,9 @@ func (x *pushSimulation) checkSessions(
 // openSession opens the Service's session of the given kind, stores it in
 // s.sessions and returns the admission result.
 func (s *simulatedService) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
-	opened, result := sessionOpeners[kind](c, service)
-	if s.sessions[kind] = opened; opened != nil {
-		opened.configAtOpen = s.features
+	opened, result := sessionOpenFuncsByKind[kind](c, service)
+	if s.echoSessionsByKind[kind] = opened; opened != nil {
+		opened.configFeaturesWhenOpened = s.configFeatures
 	}
 	return result
 }

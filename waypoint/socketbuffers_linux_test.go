@@ -61,7 +61,7 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	})}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
-	m.mapVirtualAddress("10.244.0.50:5000", l.Addr().String())
+	m.mapPodAddrToLoopback("10.244.0.50:5000", l.Addr().String())
 	m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, "10.244.0.50", 5000))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	var clients sync.WaitGroup

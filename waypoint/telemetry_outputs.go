@@ -32,16 +32,16 @@ import (
 // access logs, spans, the log of denials and failures, and the tap for live
 // requests.
 type telemetryOutputs struct {
-	formatOptions     format.Options // for operators such as %REQ(...)%
-	registry          *metrics.Registry
-	logFiles          *accesslog.Files
-	accessLogServices *accesslog.Services
-	tracing           *tracing.Provider
-	callerRateLimits  *callerlimit.Registry
-	eventLog          *eventlog.Log // denials and failures
-	denialLogger      *rbac.DenialLogger
-	failureLog        *diagnosis.Log
-	tap               tap.Tap
+	formatOptions       format.Options // for operators such as %REQ(...)%
+	metricsRegistry     *metrics.Registry
+	logFiles            *accesslog.Files
+	accessLogServices   *accesslog.Services
+	tracing             *tracing.Provider
+	callerRateLimits    *callerlimit.Registry
+	denialAndFailureLog *eventlog.Log // denials and failures
+	denialLogger        *rbac.DenialLogger
+	failureLog          *diagnosis.Log
+	liveRequestTap      tap.Tap
 }
 
 // newTelemetryOutputs creates the telemetry outputs for cfg. The exporters for
@@ -52,12 +52,12 @@ func newTelemetryOutputs(cfg *Config, clusters *cluster.Manager) *telemetryOutpu
 		formatOptions: format.Options{
 			Env: os.LookupEnv, Hostname: host, CEL: cel.NewEnv(cfg.Node), Find: exchange.HeaderGetter,
 		},
-		registry: cfg.Registry, logFiles: cfg.LogFiles, eventLog: eventlog.New(cfg.Logger),
+		metricsRegistry: cfg.Registry, logFiles: cfg.LogFiles, denialAndFailureLog: eventlog.New(cfg.Logger),
 	}
-	o.denialLogger, o.failureLog = rbac.NewDenialLogger(o.eventLog), diagnosis.NewLog(o.eventLog)
-	o.callerRateLimits = callerlimit.NewRegistry(o.eventLog)
-	if o.registry == nil {
-		o.registry = NewRegistry(cfg.Node, metrics.MeshOptions{}, cfg.Logger)
+	o.denialLogger, o.failureLog = rbac.NewDenialLogger(o.denialAndFailureLog), diagnosis.NewLog(o.denialAndFailureLog)
+	o.callerRateLimits = callerlimit.NewRegistry(o.denialAndFailureLog)
+	if o.metricsRegistry == nil {
+		o.metricsRegistry = NewRegistry(cfg.Node, metrics.MeshOptions{}, cfg.Logger)
 	}
 	if o.logFiles == nil {
 		o.logFiles = accesslog.NewFiles(accesslog.FileOptions{})

@@ -87,7 +87,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	m.ads.setResource("zipkin", &clusterv3.Cluster{Name: "zipkin",
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("zipkin", "10.9.9.9", 9411)})
-	m.startPlainPod("10.9.9.9:9411", collector)
+	m.startNonHBONEPod("10.9.9.9:9411", collector)
 	m.ads.setEncodedResource("c//Pod/default/sleep", workloadTypeURL,
 		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
 	m.ads.setEncodedResource("c//Pod/default/hw", workloadTypeURL,

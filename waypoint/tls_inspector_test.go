@@ -39,7 +39,7 @@ func addTLSInspector(l *listenerv3.Listener) {
 // denySNIEdit returns a function that modifies a listener by adding a DENY
 // policy to each TCP filter chain. The policy matches connections whose SNI is
 // name.
-func denySNIEdit(t *testing.T, name string) func(*listenerv3.Listener) {
+func listenerEditDenyingSNI(t *testing.T, name string) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
 		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
@@ -88,13 +88,13 @@ func clientHelloFor(name string) string {
 	return h.written.String() + "\n"
 }
 
-const sniffedTCPCluster, declaredTCPCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",
+const protocolSniffingTCPCluster, explicitTCPPortCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",
 	"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
 // readGreeting opens a tunnel to targetAddr, where the backend sends a greeting
 // line first, and reads that line. It returns the connection, a reader for the
 // connection and the line. The line is empty if no greeting arrives.
-func readGreeting(t *testing.T, c *hboneClient, targetAddr string) (net.Conn, *bufio.Reader, string) {
+func dialAndReadServerGreeting(t *testing.T, c *hboneClient, targetAddr string) (net.Conn, *bufio.Reader, string) {
 	t.Helper()
 	conn, err := c.openTunnel(targetAddr)
 	if err != nil { // the reset arrived before the 200 was read
@@ -115,8 +115,8 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, log, "%REQUESTED_SERVER_NAME%\n")}
 	})
 	m := newSampleMesh(t, removeRBACFilters, addTLSInspector, logged)
-	m.startHBONEPod(podV1IP, serveGreeter)
-	m.setEndpoints(declaredTCPCluster, podV1IP+":9000")
+	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.setEndpoints(explicitTCPPortCluster, podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
 	sendHello := func(conn net.Conn, r *bufio.Reader, name string) error {
@@ -126,7 +126,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		_, err := r.ReadString('\n')
 		return err
 	}
-	conn, r, line := readGreeting(t, c, tcpServiceAddr)
+	conn, r, line := dialAndReadServerGreeting(t, c, tcpServiceAddr)
 	if line != "220 who are you?\n" {
 		t.Fatalf("without a policy: %q", line)
 	}
@@ -136,7 +136,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 
 	// A new policy that denies the SNI of an open session ends that session.
 	// Sessions with other names are not affected.
-	m.editMainListener(denySNIEdit(t, "open.example"))
+	m.editMainListener(listenerEditDenyingSNI(t, "open.example"))
 	testutil.Eventually(t, "the end of the session", func() error {
 		if err := sendHello(conn, r, "x.example"); err == nil {
 			return errors.New("it goes on")
@@ -173,21 +173,22 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 // is still checked against the policy.
 func TestListenerFiltersTimeout(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, withListenerFiltersTimeout(200*time.Millisecond, false))
-	m.startHBONEPod(podV1IP, serveGreeter)
-	m.setEndpoints(sniffedTCPCluster, podV1IP+":7000")
+	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.setEndpoints(protocolSniffingTCPCluster, podV1IP+":7000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	if _, _, line := readGreeting(t, c, sniffedServiceAddr); line != "" {
+	if _, _, line := dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr); line != "" {
 		t.Errorf("the server was heard: %q", line)
 	}
 	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
-		denySNIEdit(t, "late.example"))
+		listenerEditDenyingSNI(t, "late.example"))
 	for name, passes := range map[string]bool{"late.example": false, "other.example": true, "": true} {
 		var conn net.Conn
 		var r *bufio.Reader
 		testutil.Eventually(t, "a greeting", func() error {
 			var line string
-			if conn, r, line = readGreeting(t, c, sniffedServiceAddr); line != "220 who are you?\n" {
+			if conn, r, line = dialAndReadServerGreeting(t, c,
+				protocolSniffingServiceAddr); line != "220 who are you?\n" {
 				return fmt.Errorf("%q", line)
 			}
 			return nil

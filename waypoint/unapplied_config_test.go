@@ -31,7 +31,7 @@ func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilt
 
 // metricLine returns the first line of the server's metrics that starts with
 // prefix, or "" if there is none.
-func (m *testMesh) metricLine(prefix string) string {
+func (m *testMesh) findMetricLine(prefix string) string {
 	m.t.Helper()
 	var b strings.Builder
 	testutil.NoError(m.t, m.server.Registry().WriteProxy(&b))
@@ -75,10 +75,10 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 			h.HttpFilters...)
 	}))
 	m.waitForNewConfig(t, before)
-	m.waitForNACK(t, "main_internal", httpChainName, "my.processor", "it fails closed")
+	m.waitForNACK(t, "main_internal", httpFilterChainName, "my.processor", "it fails closed")
 	get("/hello", 500)
-	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
-		httpChainName +
+	if line := m.findMetricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
+		httpFilterChainName +
 		`",serves="nobody"}`); line == "" {
 		t.Error("no metric tells")
 	}
@@ -103,15 +103,15 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 	}))
 	m.waitForNewConfig(t, before)
-	m.waitForNACK(t, httpChainName, "regex", "last valid")
+	m.waitForNACK(t, httpFilterChainName, "regex", "last valid")
 	get("/hello", 200)
 	get("/hello/secret", 403)
-	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChainName +
+	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpFilterChainName +
 		`",serves="last_good"}`
-	if line := m.metricLine(series); line == "" {
+	if line := m.findMetricLine(series); line == "" {
 		t.Error("no metric tells")
 	}
-	if line := m.metricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 1") {
+	if line := m.findMetricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 1") {
 		t.Errorf("the metric says %q", line)
 	}
 
@@ -121,7 +121,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		}
 	}))
 	testutil.Eventually(t, "the mistake is taken back", func() error {
-		if line := m.metricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 0") {
+		if line := m.findMetricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 0") {
 			return fmt.Errorf("%q", line)
 		}
 		return nil
@@ -132,7 +132,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		}
 		return nil
 	})
-	if line := m.metricLine(series); line != "" {
+	if line := m.findMetricLine(series); line != "" {
 		t.Errorf("the metric still has %s", line)
 	}
 }
@@ -167,7 +167,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	if s := get(); s != 200 {
 		t.Fatal(s)
 	}
-	m.pushAndWait(t, func() { m.editMainListener(discovered("comes")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("comes")) })
 	if s := get(); s != 200 || len(m.server.SupportReport().FailClosedResources) > 0 {
 		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.SupportReport().FailClosedResources)
 	}
@@ -184,7 +184,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	if s := get(); s != 200 {
 		t.Errorf("%d after it has come", s)
 	}
-	m.pushAndWait(t, func() { m.editMainListener(discovered("does not come")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("does not come")) })
 	testutil.Eventually(t, "the timeout", warm)
 	if s := get(); s != 500 {
 		t.Errorf("%d without a filter that could deny", s)

@@ -79,7 +79,7 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 			go app(c)
 		}
 	}()
-	m.mapVirtualAddress(podV2IP+":5000", l.Addr().String())
+	m.mapPodAddrToLoopback(podV2IP+":5000", l.Addr().String())
 	m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, podV2IP, 5000))
 	return plain
 }
@@ -173,7 +173,7 @@ func TestEnablingTLSUnderLoad(t *testing.T) {
 	ws := c.openWebSocket(t, "/hello")
 	var afterPush atomic.Bool
 	stop := startRequestLoad(t, c, &afterPush)
-	m.pushAndWait(t, func() { m.enableUpstreamTLS(httpClusterName, nil) })
+	m.pushConfigAndWait(t, func() { m.enableUpstreamTLS(httpClusterName, nil) })
 	afterPush.Store(true)
 	h := c.http1Client(httpServiceAddr)
 	for range 200 {
@@ -197,14 +197,14 @@ func TestEnablingTLSUnderLoad(t *testing.T) {
 func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, serveGreeter)
+	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
 	m.setEndpoints(tcpCluster, podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	_, r, line := readGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
+	_, r, line := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
 		t.Fatal(line)
 	}
-	m.pushAndWait(t, func() { m.enableUpstreamTLS(tcpCluster, nil) })
+	m.pushConfigAndWait(t, func() { m.enableUpstreamTLS(tcpCluster, nil) })
 	if _, err := r.ReadByte(); err == nil || err == io.EOF {
 		t.Errorf("it ended with %v", err)
 	}
@@ -227,7 +227,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	c := m.newHBONEClient("sleep")
 	var afterPush atomic.Bool
 	stop := startRequestLoad(t, c, &afterPush)
-	m.pushAndWait(t, func() {
+	m.pushConfigAndWait(t, func() {
 		m.enableUpstreamTLS(httpClusterName, func(o *tlsv3.UpstreamTlsContext) {
 			o.GetCommonTlsContext().GetValidationContext().MatchTypedSubjectAltNames = []*tlsv3.SubjectAltNameMatcher{{
 				SanType: tlsv3.SubjectAltNameMatcher_URI,

@@ -127,7 +127,7 @@ func (m *stateMachine) acceptedResource(typeURL, name string) (*Resource, bool) 
 // type in [Config.DigestOnly], the cache stores a SHA-256 digest in Value, so
 // it returns a copy with Value unset.
 func (s *subscription) withoutDigest(r *Resource) *Resource {
-	if r == nil || !s.digestOnly {
+	if r == nil || !s.cachesDigestOnly {
 		return r
 	}
 	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version}

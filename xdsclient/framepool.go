@@ -21,21 +21,21 @@ import (
 // to the operating system after blockIdleTimeout. Short frames use a small heap
 // block, which is never released.
 type framePool struct {
-	mu               sync.Mutex
-	buffersInUse     int       // held by gRPC or a pooledResponse
-	currentBlock     *memBlock // the block for the next buffer
-	unallocatedSpace []byte    // the unallocated rest of current
-	atMessageEnd     bool      // the last buffer ended a message
-	heapBlock        *memBlock
-	largeBlocks      *memBlockList
-	trimTimer        *time.Timer
+	mu                     sync.Mutex
+	buffersInUse           int       // held by gRPC or a pooledResponse
+	currentBlock           *memBlock // the block for the next buffer
+	unallocatedSpace       []byte    // the unallocated rest of current
+	lastBufferEndedMessage bool      // the last buffer ended a message
+	heapBlock              *memBlock
+	offHeapBlocks          *memBlockList
+	idleBlockReleaseTimer  *time.Timer
 }
 
 const (
 	heapBlockSize = 64 << 10
 	// fullFrameSize is the size of all frames of a long message except the
 	// last. It is HTTP/2's default maximum frame size.
-	fullFrameSize = 16 << 10
+	fullDataFrameSize = 16 << 10
 	// largeBlockSize is only reserved address space. Pages that are never
 	// touched use no memory.
 	largeBlockSize = 128 << 20
@@ -66,12 +66,12 @@ func (b *memBlock) contains(part []byte) bool {
 
 // A memBlockList holds the large blocks of a framePool, which are allocated
 // outside the Go heap.
-type memBlockList struct{ list []*memBlock }
+type memBlockList struct{ blocks []*memBlock }
 
 // releaseUnused unmaps the blocks that have no buffers in use and removes them
 // from the list.
 func (b *memBlockList) releaseUnused() {
-	b.list = slices.DeleteFunc(b.list, func(blk *memBlock) bool {
+	b.blocks = slices.DeleteFunc(b.blocks, func(blk *memBlock) bool {
 		if blk.buffersInUse > 0 {
 			return false
 		}
@@ -81,16 +81,16 @@ func (b *memBlockList) releaseUnused() {
 }
 
 func newFramePool() *framePool {
-	f := &framePool{heapBlock: &memBlock{memory: make([]byte, heapBlockSize)}, largeBlocks: &memBlockList{}}
+	f := &framePool{heapBlock: &memBlock{memory: make([]byte, heapBlockSize)}, offHeapBlocks: &memBlockList{}}
 	// When a connection breaks, gRPC drops undelivered buffers without
 	// returning them, so unmap the blocks once the pool is unreachable. This is
 	// safe because every holder of a buffer also references the pool in order
 	// to return the buffer.
 	runtime.AddCleanup(f, func(b *memBlockList) {
-		for _, blk := range b.list {
+		for _, blk := range b.blocks {
 			unmapMemory(blk.memory)
 		}
-	}, f.largeBlocks)
+	}, f.offHeapBlocks)
 	return f
 }
 
@@ -103,12 +103,12 @@ func (f *framePool) Get(n int) *[]byte {
 	if f.buffersInUse == 0 {
 		f.switchToBlock(f.heapBlock)
 	}
-	long := n >= fullFrameSize
-	full := f.atMessageEnd && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockSwitchThresholdBytes
+	long := n >= fullDataFrameSize
+	full := f.lastBufferEndedMessage && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockSwitchThresholdBytes
 	if n >= len(f.unallocatedSpace) || long && (f.currentBlock == f.heapBlock || full) {
 		f.switchToBlock(f.unusedLargeBlock(n))
 	}
-	f.atMessageEnd = !long
+	f.lastBufferEndedMessage = !long
 	return f.allocate(n)
 }
 
@@ -117,13 +117,13 @@ func (f *framePool) switchToBlock(b *memBlock) { f.currentBlock, f.unallocatedSp
 // unusedLargeBlock returns a large block that has no buffers in use and can
 // hold n bytes. It maps a new block if necessary. The caller must hold f.mu.
 func (f *framePool) unusedLargeBlock(n int) *memBlock {
-	for _, b := range f.largeBlocks.list {
+	for _, b := range f.offHeapBlocks.blocks {
 		if b.buffersInUse == 0 && n < len(b.memory) {
 			return b
 		}
 	}
 	b := &memBlock{memory: mapMemory(max(n+1, largeBlockSize))}
-	f.largeBlocks.list = append(f.largeBlocks.list, b)
+	f.offHeapBlocks.blocks = append(f.offHeapBlocks.blocks, b)
 	return b
 }
 
@@ -149,7 +149,7 @@ func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free f
 		return b, nil, message.Free
 	}
 	last = rest.Materialize()
-	if tail := f.allocateAfter(b, len(last)); tail != nil {
+	if tail := f.allocateAdjacentTo(b, len(last)); tail != nil {
 		copy(*tail, last)
 		return b[:len(b)+len(last)], nil, func() { f.Put(tail); message.Free() }
 	}
@@ -158,7 +158,7 @@ func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free f
 
 // allocateAfter allocates the n bytes that directly follow b in the current
 // block. It returns nil if those bytes are not available.
-func (f *framePool) allocateAfter(b []byte, n int) *[]byte {
+func (f *framePool) allocateAdjacentTo(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if n > len(f.unallocatedSpace) || !isAdjacent(b, f.unallocatedSpace[:n]) {
@@ -199,7 +199,7 @@ func (f *framePool) Put(part *[]byte) {
 		f.heapBlock.buffersInUse--
 		return
 	}
-	for _, b := range f.largeBlocks.list {
+	for _, b := range f.offHeapBlocks.blocks {
 		if !b.contains(*part) {
 			continue
 		}
@@ -213,10 +213,10 @@ func (f *framePool) Put(part *[]byte) {
 // scheduleIdleBlockRelease arranges for releaseIdleBlocks to run after
 // blockIdleTimeout, replacing any earlier schedule. The caller must hold f.mu.
 func (f *framePool) scheduleIdleBlockRelease() {
-	if f.trimTimer == nil {
-		f.trimTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
+	if f.idleBlockReleaseTimer == nil {
+		f.idleBlockReleaseTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
 	} else {
-		f.trimTimer.Reset(blockIdleTimeout)
+		f.idleBlockReleaseTimer.Reset(blockIdleTimeout)
 	}
 }
 
@@ -230,5 +230,5 @@ func (f *framePool) releaseIdleBlocks() {
 		// unknown while some of its buffers are in use.
 		f.currentBlock, f.unallocatedSpace = f.heapBlock, nil
 	}
-	f.largeBlocks.releaseUnused()
+	f.offHeapBlocks.releaseUnused()
 }

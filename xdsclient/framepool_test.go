@@ -23,7 +23,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 	for round := range 3 {
 		var parts []*[]byte
 		for i := range 12000 {
-			n := fullFrameSize
+			n := fullDataFrameSize
 			if i%7 == 0 {
 				n = 1 + i
 			}
@@ -34,7 +34,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			(*p)[0], (*p)[n-1] = byte(i), byte(i)
 			parts = append(parts, p)
 		}
-		if n := len(f.largeBlocks.list); n > 170/(blockSwitchThresholdBytes>>20)+1 {
+		if n := len(f.offHeapBlocks.blocks); n > 170/(blockSwitchThresholdBytes>>20)+1 {
 			t.Fatalf("round %d: %d blocks for 170 MB", round, n)
 		}
 		f.releaseIdleBlocks() // all buffers are still in use
@@ -46,7 +46,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 		}
 	}
 	f.releaseIdleBlocks()
-	if len(f.largeBlocks.list) > 0 {
+	if len(f.offHeapBlocks.blocks) > 0 {
 		t.Error("blocks are kept by a connection that is quiet")
 	}
 	if p := f.Get(largeBlockSize + 1); len(*p) != largeBlockSize+1 {
@@ -62,16 +62,16 @@ func TestBackToBackMessagesReuseBlocks(t *testing.T) {
 	var before []*[]byte
 	for push := range 100 {
 		var now []*[]byte
-		for range 40 << 20 / fullFrameSize {
-			now = append(now, f.Get(fullFrameSize))
+		for range 40 << 20 / fullDataFrameSize {
+			now = append(now, f.Get(fullDataFrameSize))
 		}
 		now = append(now, f.Get(5000))
 		for _, p := range before {
 			f.Put(p)
 		}
 		before = now
-		if len(f.largeBlocks.list) > 2 {
-			t.Fatalf("push %d: %d blocks, and only two pushes are in memory", push, len(f.largeBlocks.list))
+		if len(f.offHeapBlocks.blocks) > 2 {
+			t.Fatalf("push %d: %d blocks, and only two pushes are in memory", push, len(f.offHeapBlocks.blocks))
 		}
 		if used := len(f.currentBlock.memory) - len(f.unallocatedSpace); used > 41<<20 {
 			t.Fatalf("push %d: %d bytes of a block have been touched", push, used)
@@ -100,16 +100,16 @@ func TestMessagesAreReadInPlace(t *testing.T) {
 		after  int // bytes allocated for the next message
 		last   int // expected number of copied bytes
 	}{
-		{what: "long", sizes: []int{fullFrameSize, fullFrameSize, 5000}, after: fullFrameSize},
+		{what: "long", sizes: []int{fullDataFrameSize, fullDataFrameSize, 5000}, after: fullDataFrameSize},
 		{what: "short", sizes: []int{300}},
-		{what: "a short end, and room for it", sizes: []int{fullFrameSize, fullFrameSize, 700}},
+		{what: "a short end, and room for it", sizes: []int{fullDataFrameSize, fullDataFrameSize, 700}},
 		{
-			what: "a short end, and no room", sizes: []int{fullFrameSize, fullFrameSize, 700},
-			after: fullFrameSize, last: 700,
+			what: "a short end, and no room", sizes: []int{fullDataFrameSize, fullDataFrameSize, 700},
+			after: fullDataFrameSize, last: 700,
 		},
 		{
-			what: "the end of a block", before: largeBlockSize - fullFrameSize - 9,
-			sizes: []int{fullFrameSize, fullFrameSize, fullFrameSize}, last: 2 * fullFrameSize,
+			what: "the end of a block", before: largeBlockSize - fullDataFrameSize - 9,
+			sizes: []int{fullDataFrameSize, fullDataFrameSize, fullDataFrameSize}, last: 2 * fullDataFrameSize,
 		},
 	} {
 		f := newFramePool()
@@ -202,8 +202,8 @@ func BenchmarkFramePoolPushes(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			f, size := newFramePool(), n*4300 // istiod sends about 4,300 bytes per service
 			message := func() (m mem.BufferSlice) {
-				for left := size; left > 0; left -= fullFrameSize {
-					m = append(m, mem.NewBuffer(f.Get(min(left, fullFrameSize)), f))
+				for left := size; left > 0; left -= fullDataFrameSize {
+					m = append(m, mem.NewBuffer(f.Get(min(left, fullDataFrameSize)), f))
 				}
 				return m
 			}
@@ -212,7 +212,7 @@ func BenchmarkFramePoolPushes(b *testing.B) {
 				next := message()
 				_, _, free := f.readMessage(before)
 				before.Free()
-				blocks = max(blocks, len(f.largeBlocks.list))
+				blocks = max(blocks, len(f.offHeapBlocks.blocks))
 				free()
 				before = next
 			}

@@ -26,8 +26,8 @@ const (
 // pilot_xds_*_reject.
 func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 	noun, separator := ShortType(typeURL), ", "
-	if i := pushOrderIndex(typeURL); i < len(pushOrder) {
-		noun, separator = pushOrder[i].noun, pushOrder[i].separator
+	if i := pushOrderIndex(typeURL); i < len(typesInPushOrder) {
+		noun, separator = typesInPushOrder[i].noun, typesInPushOrder[i].separator
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "Error adding/updating %s(s) ", noun)

@@ -27,7 +27,7 @@ const (
 // noun is the type's name in a NACK message; "cluster" and "listener" are
 // Envoy's words, which tools and operators search for. separator is placed
 // between two rejections in that message.
-var pushOrder = []struct{ url, short, noun, separator string }{
+var typesInPushOrder = []struct{ url, short, noun, separator string }{
 	{TypeCluster, "CDS", "cluster", ", "},
 	{TypeEndpoint, "EDS", "endpoint", ", "},
 	{TypeListener, "LDS", "listener", "\n"},
@@ -40,7 +40,7 @@ var pushOrder = []struct{ url, short, noun, separator string }{
 // ShortType returns the common abbreviation for a type URL, such as "CDS". For
 // an unknown type it returns the last component of the message name.
 func ShortType(typeURL string) string {
-	for _, t := range pushOrder {
+	for _, t := range typesInPushOrder {
 		if t.url == typeURL {
 			return t.short
 		}
@@ -51,12 +51,12 @@ func ShortType(typeURL string) string {
 // pushOrderIndex returns the position of typeURL in pushOrder, or
 // len(pushOrder) if it is not listed.
 func pushOrderIndex(typeURL string) int {
-	for i, t := range pushOrder {
+	for i, t := range typesInPushOrder {
 		if t.url == typeURL {
 			return i
 		}
 	}
-	return len(pushOrder)
+	return len(typesInPushOrder)
 }
 
 // A Resource is one xDS resource as it was received. It is immutable and safe
@@ -79,8 +79,8 @@ type Resource struct {
 	//
 	// Callers must not modify the bytes of Value or Fields. They may be shared
 	// by several versions and live as long as any of those.
-	Fields  [][]byte
-	backing backingBlock // the allocation that Fields points into
+	Fields           [][]byte
+	fieldsAllocation fieldsAllocation // the allocation that Fields points into
 }
 
 // Any returns the resource as a protobuf Any, for example for a config dump.

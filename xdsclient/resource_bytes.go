@@ -14,11 +14,11 @@ import (
 const (
 	// largeValueBytes is the size at or above which a message is stored as
 	// separate fields in Resource.Fields.
-	largeValueBytes = 1 << 20
+	largeResourceThresholdBytes = 1 << 20
 	// fieldMatchLookahead is the number of the previous version's fields that
 	// reuseUnchangedFields searches for a match. If that many consecutive
 	// fields were removed, the fields after them are treated as new.
-	fieldMatchLookahead = 8
+	unchangedFieldSearchWindow = 8
 )
 
 // Bytes returns the serialized message, which the caller must not modify. For a
@@ -60,7 +60,7 @@ func (r *Resource) equalsBytes(value []byte) bool {
 // the fields that are unchanged from the accepted version in the given cache
 // entry are shared instead of copied. The cache entry may be nil.
 func (r *Resource) setValue(value []byte, cached *cacheEntry) {
-	if len(value) >= largeValueBytes {
+	if len(value) >= largeResourceThresholdBytes {
 		if cached != nil && cached.accepted != nil {
 			r.reuseUnchangedFields(value, cached.accepted)
 		}
@@ -76,9 +76,9 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 // A backingBlock describes the single allocation that holds the copy of a large
 // serialized xDS resource. The entire allocation stays in memory as long as any
 // protobuf field in it is in use.
-type backingBlock struct {
-	size       int
-	holdsField []bool // whether Fields[i] is in the allocation
+type fieldsAllocation struct {
+	size                 int
+	containsFieldByIndex []bool // whether Fields[i] is in the allocation
 }
 
 // copyFields copies the given serialized message into a single allocation,
@@ -90,7 +90,7 @@ func (r *Resource) copyFields(value []byte) {
 		out = append(out, field[:len(field):len(field)])
 		return nil
 	}) == nil {
-		r.Fields, r.backing = out, backingBlock{len(value), slices.Repeat([]bool{true}, len(out))}
+		r.Fields, r.fieldsAllocation = out, fieldsAllocation{len(value), slices.Repeat([]bool{true}, len(out))}
 	}
 }
 
@@ -104,21 +104,21 @@ func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0
 	err := forEachField(value, func(_ protowire.Number, field, _ []byte) error {
-		ahead := old.Fields[next:min(next+fieldMatchLookahead, len(old.Fields))]
+		ahead := old.Fields[next:min(next+unchangedFieldSearchWindow, len(old.Fields))]
 		k := slices.IndexFunc(ahead, func(o []byte) bool { return bytes.Equal(o, field) })
 		if k < 0 {
 			out, in = append(out, bytes.Clone(field)), append(in, false)
 			return nil
 		}
 		next += k
-		out, in = append(out, old.Fields[next]), append(in, old.backing.holdsField[next])
-		if old.backing.holdsField[next] {
+		out, in = append(out, old.Fields[next]), append(in, old.fieldsAllocation.containsFieldByIndex[next])
+		if old.fieldsAllocation.containsFieldByIndex[next] {
 			used += len(field)
 		}
 		next++
 		return nil
 	})
-	if err == nil && used > old.backing.size/2 {
-		r.Fields, r.backing = out, backingBlock{old.backing.size, in}
+	if err == nil && used > old.fieldsAllocation.size/2 {
+		r.Fields, r.fieldsAllocation = out, fieldsAllocation{old.fieldsAllocation.size, in}
 	}
 }

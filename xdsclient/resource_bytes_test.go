@@ -80,7 +80,7 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
 	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] ||
-		res.backing.size != len(rest) {
+		res.fieldsAllocation.size != len(rest) {
 		t.Error("what has gone is kept by what has stayed")
 	}
 	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||
@@ -93,7 +93,7 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 // that are not valid protobuf, are copied into Value unchanged. The handler
 // needs to see an invalid value in order to reject it.
 func TestSmallAndInvalidValuesAreCopied(t *testing.T) {
-	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeValueBytes), randomField(1, 100), {}} {
+	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeResourceThresholdBytes), randomField(1, 100), {}} {
 		want := bytes.Clone(value)
 		r := &Resource{}
 		r.setValue(value, nil)

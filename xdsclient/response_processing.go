@@ -71,7 +71,7 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		f.classifyResource(r, ambiguous[name])
 	}
 	removed := resp.GetRemovedResources()
-	if s.wildcard && s.versionsOmitted && !s.gotResponse {
+	if s.wildcard && s.initialVersionsOmitted && !s.gotResponse {
 		removed = sortedNames(s.entries)
 	}
 	alreadyRemoved := make(map[string]bool, len(removed))
@@ -269,7 +269,7 @@ func (s *subscription) dropNeverAcceptedEntries() {
 // toCachedForm returns the form in which the accepted resource r is cached: r
 // itself, or a copy whose Value is the SHA-256 digest for a digest-only type.
 func (s *subscription) toCachedForm(r *Resource) *Resource {
-	if !s.digestOnly {
+	if !s.cachesDigestOnly {
 		return r
 	}
 	sum := sha256.Sum256(r.Bytes())
@@ -279,7 +279,7 @@ func (s *subscription) toCachedForm(r *Resource) *Resource {
 // isUnchanged reports whether the serialized message value equals the given
 // cached resource. For a type in [Config.DigestOnly] it compares digests.
 func (s *subscription) isUnchanged(kept *Resource, value []byte) bool {
-	if s.digestOnly {
+	if s.cachesDigestOnly {
 		sum := sha256.Sum256(value)
 		return bytes.Equal(kept.Value, sum[:])
 	}

@@ -45,7 +45,7 @@ func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMac
 		m.getOrCreateSubscription(url).wildcard = true
 	}
 	for _, url := range digestOnly {
-		m.getOrCreateSubscription(url).digestOnly = true
+		m.getOrCreateSubscription(url).cachesDigestOnly = true
 	}
 	return m
 }

@@ -62,10 +62,10 @@ func replayScript(t *testing.T, text string) string {
 		case isInput:
 			out.WriteString(line)
 			w.runCommand(strings.TrimSpace(command))
-			for _, o := range w.out {
+			for _, o := range w.outputLines {
 				out.WriteString("  " + o + "\n")
 			}
-			w.out = nil
+			w.outputLines = nil
 		case strings.HasPrefix(line, "  "): // skip the old output
 		default:
 			out.WriteString(line)
@@ -75,14 +75,14 @@ func replayScript(t *testing.T, text string) string {
 }
 
 type scriptRunner struct {
-	t       *testing.T
-	machine *stateMachine
-	now     time.Time
-	out     []string
+	t           *testing.T
+	machine     *stateMachine
+	now         time.Time
+	outputLines []string
 }
 
 func (w *scriptRunner) printf(format string, args ...any) {
-	w.out = append(w.out, strings.Split(fmt.Sprintf(format, args...), "\n")...)
+	w.outputLines = append(w.outputLines, strings.Split(fmt.Sprintf(format, args...), "\n")...)
 }
 
 // runCommand executes one script input and prints the resulting requests. A
@@ -246,7 +246,7 @@ func (w *scriptRunner) printSnapshot(s TypeSnapshot) {
 }
 
 func typeURLFor(t *testing.T, short string) string {
-	for _, p := range pushOrder {
+	for _, p := range typesInPushOrder {
 		if p.short == short {
 			return p.url
 		}

@@ -17,9 +17,9 @@ import (
 // notified. toUnsubscribe holds the names whose removal has not been sent yet,
 // and is a subset of knownToServer.
 type subscription struct {
-	typeURL    string
-	wildcard   bool
-	digestOnly bool
+	typeURL          string
+	wildcard         bool
+	cachesDigestOnly bool
 
 	wantedNames map[string]bool
 
@@ -28,8 +28,8 @@ type subscription struct {
 	gotResponse        bool // a response has been received
 	// versionsOmitted is true if the initial request omitted the cached
 	// versions; see maxInitialVersionsBytes.
-	versionsOmitted            bool
-	knownToServer              map[string]bool
+	initialVersionsOmitted     bool
+	namesKnownToServer         map[string]bool
 	toSubscribe, toUnsubscribe map[string]bool
 
 	entries map[string]*cacheEntry
@@ -46,12 +46,12 @@ type cacheEntry struct {
 
 func newSubscription(typeURL string) *subscription {
 	return &subscription{
-		typeURL:       typeURL,
-		wantedNames:   make(map[string]bool),
-		knownToServer: make(map[string]bool),
-		toSubscribe:   make(map[string]bool),
-		toUnsubscribe: make(map[string]bool),
-		entries:       make(map[string]*cacheEntry),
+		typeURL:            typeURL,
+		wantedNames:        make(map[string]bool),
+		namesKnownToServer: make(map[string]bool),
+		toSubscribe:        make(map[string]bool),
+		toUnsubscribe:      make(map[string]bool),
+		entries:            make(map[string]*cacheEntry),
 	}
 }
 
@@ -78,14 +78,14 @@ func (s *subscription) remove(name string) {
 	delete(s.wantedNames, name)
 	delete(s.toSubscribe, name)
 	delete(s.entries, name)
-	if s.knownToServer[name] {
+	if s.namesKnownToServer[name] {
 		s.toUnsubscribe[name] = true
 	}
 }
 
 func (s *subscription) resetStreamState() {
-	s.initialRequestSent, s.gotResponse, s.versionsOmitted = false, false, false
-	clear(s.knownToServer)
+	s.initialRequestSent, s.gotResponse, s.initialVersionsOmitted = false, false, false
+	clear(s.namesKnownToServer)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)
 }
@@ -125,9 +125,9 @@ func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 		}
 	}
 	for name := range s.toUnsubscribe {
-		delete(s.knownToServer, name)
+		delete(s.namesKnownToServer, name)
 	}
-	maps.Copy(s.knownToServer, s.toSubscribe)
+	maps.Copy(s.namesKnownToServer, s.toSubscribe)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)
 	return out
@@ -156,12 +156,12 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 			size += len(name) + len(e.accepted.Version) + 8 // 8 bytes of encoding overhead
 		}
 	}
-	s.versionsOmitted = size > maxInitialVersionsBytes
-	if !s.versionsOmitted {
+	s.initialVersionsOmitted = size > maxInitialVersionsBytes
+	if !s.initialVersionsOmitted {
 		req.InitialResourceVersions = versions
 	}
 	s.initialRequestSent = true
-	maps.Copy(s.knownToServer, s.wantedNames)
+	maps.Copy(s.namesKnownToServer, s.wantedNames)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)
 	s.stats.Attempts++

@@ -23,14 +23,14 @@ import (
 // [Resource.setValue].
 type pooledResponse struct {
 	discoveryv3.DeltaDiscoveryResponse
-	free func()
+	freeBuffers func()
 }
 
 // release returns the response's buffers to the pool. No slice of them may be
 // used afterward.
 func (r *pooledResponse) release() {
 	r.Resources = nil
-	r.free()
+	r.freeBuffers()
 }
 
 // A zeroCopyCodec wraps gRPC's protobuf codec and decodes a [pooledResponse]
@@ -46,7 +46,7 @@ func (c zeroCopyCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return c.CodecV2.Unmarshal(data, v)
 	}
 	raw, last, free := c.pool.readMessage(data)
-	r.free = free
+	r.freeBuffers = free
 	err := decodeResponse(raw, last, &r.DeltaDiscoveryResponse)
 	if err != nil {
 		r.release()

@@ -57,7 +57,7 @@ func Run(t *testing.T, dir, casesFile string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := policytest.Environment{Set: set, PathOptions: paths}
+	against := policytest.Environment{Manifests: set, PathOptions: paths}
 	result, err := against.Run(cases)
 	if err != nil {
 		t.Fatal(err)
@@ -73,8 +73,8 @@ func Run(t *testing.T, dir, casesFile string) {
 	}
 	c := result.Coverage
 	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%); an alternative is one \"from\" entry of a rule "+
-		"combined with one of its \"to\" entries", c.HitCount, c.AlternativeCount, c.Percent())
-	for _, missed := range c.Missed {
+		"combined with one of its \"to\" entries", c.CoveredAlternativeCount, c.RuleAlternativeCount, c.Percent())
+	for _, missed := range c.UncoveredAlternatives {
 		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].FieldLocation(missed.FieldPath),
 			missed.Policy, missed.LocationInPolicy)
 	}

@@ -137,7 +137,7 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 			o.sendDenial(w, r, http.StatusForbidden, v)
 			return
 		}
-		next.ServeHTTP(w, read.forwardRequest)
+		next.ServeHTTP(w, read.nextHandlerRequest)
 	})
 }
 
@@ -154,7 +154,7 @@ func (o Options) Request(r *http.Request) (*authz.Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	return read.attributes, nil
+	return read.authzRequest, nil
 }
 
 func (o *Options) logDenial(r *http.Request, v guard.Decision) {

@@ -60,7 +60,7 @@ func (l *syncLogBuffer) Write(p []byte) (int, error) {
 	return l.Buffer.Write(p)
 }
 
-func (l *syncLogBuffer) drain() string {
+func (l *syncLogBuffer) readAndReset() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.Reset()
@@ -95,7 +95,9 @@ func startServer(
 
 // sendRequestAs sends a request with a client certificate for the given URIs,
 // and returns the response status and body.
-func sendRequestAs(t testing.TB, ca *testpki.Certificate, method, target string, uris ...string) (int, string) {
+func sendRequestWithClientCert(
+	t testing.TB, ca *testpki.Certificate, method, target string, uris ...string,
+) (int, string) {
 	t.Helper()
 	client := &http.Client{
 		Transport: &http.Transport{TLSClientConfig: ca.ClientConfig(uris...), DisableKeepAlives: true},
@@ -147,8 +149,8 @@ func TestIdentityFromCertificate(t *testing.T) {
 		},
 	} {
 		s, log := startServer(t, ca, httpauthz.Options{}, loadPolicies(t, c.policy))
-		got, body := sendRequestAs(t, ca, "GET", s.URL+"/x", c.uris...)
-		if text := log.drain(); got != c.want || !strings.Contains(text, c.log) || got == 200 && text != "" {
+		got, body := sendRequestWithClientCert(t, ca, "GET", s.URL+"/x", c.uris...)
+		if text := log.readAndReset(); got != c.want || !strings.Contains(text, c.log) || got == 200 && text != "" {
 			t.Errorf("%s for %v: %d, want %d; log %s", c.policy, c.uris, got, c.want, text)
 		}
 		if got == 403 && body != "RBAC: access denied\n" {
@@ -178,7 +180,8 @@ func TestUnverifiedCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = response.Body.Close() }()
-	if text := log.drain(); response.StatusCode != http.StatusForbidden || !strings.Contains(text, "Options.Identity") {
+	if text := log.readAndReset(); response.StatusCode != http.StatusForbidden ||
+		!strings.Contains(text, "Options.Identity") {
 		t.Errorf("%d %s", response.StatusCode, text)
 	}
 }
@@ -221,7 +224,7 @@ func TestAmbiguousRequests(t *testing.T) {
 	} {
 		status, body := sendRawRequest(t, s.Listener.Addr().String(), c.request)
 		if !strings.HasPrefix(status, c.status) || c.body != "" && body != c.body {
-			t.Errorf("%q: %s %q, want %s %q; log %s", c.request, status, body, c.status, c.body, log.drain())
+			t.Errorf("%q: %s %q, want %s %q; log %s", c.request, status, body, c.status, c.body, log.readAndReset())
 		}
 	}
 }
@@ -294,7 +297,8 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 		w, log := httptest.NewRecorder(), &syncLogBuffer{}
 		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler,
 			c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
-		if text := log.drain(); w.Code != c.want || !strings.Contains(text, c.log) || w.Code == 200 && text != "" {
+		if text := log.readAndReset(); w.Code != c.want || !strings.Contains(text, c.log) ||
+			w.Code == 200 && text != "" {
 			t.Errorf("%v %s: %d, want %d; log %s", c.source, c.path, w.Code, c.want, text)
 		}
 	}

@@ -31,20 +31,20 @@ func badRequestf(format string, args ...any) *requestError {
 // A parsedRequest is an HTTP request that has been validated and converted for
 // policy evaluation.
 type parsedRequest struct {
-	attributes *authz.Request // input to the policies
+	authzRequest *authz.Request // input to the policies
 	// otherTargets lists additional request targets that policies must allow.
 	// See pathInterpretations.
-	otherTargets   []string
-	forwardRequest *http.Request // passed to the next handler
+	alternateRequestTargets []string
+	nextHandlerRequest      *http.Request // passed to the next handler
 }
 
 // requestsToAuthorize returns the request as it was sent, plus one variant for
 // each other path that a handler might derive from it (r.otherTargets). The
 // policies must allow all of them.
 func (r *parsedRequest) requestsToAuthorize() []*authz.Request {
-	all := []*authz.Request{r.attributes}
-	for _, target := range r.otherTargets {
-		other := *r.attributes
+	all := []*authz.Request{r.authzRequest}
+	for _, target := range r.alternateRequestTargets {
+		other := *r.authzRequest
 		other.Path, other.OtherPaths = target, nil
 		all = append(all, &other)
 	}
@@ -56,7 +56,7 @@ func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) 
 		return nil, err
 	}
 	r = stripUnsafeUpgrades(r)
-	out := &parsedRequest{forwardRequest: r, attributes: &authz.Request{
+	out := &parsedRequest{nextHandlerRequest: r, authzRequest: &authz.Request{
 		HTTP: true, Method: r.Method, Scheme: "http", Authority: r.Host, PathNormalized: true,
 		Headers: httpHeaders(r.Header), Destination: o.destinationAddr(r),
 	}}
@@ -64,18 +64,18 @@ func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) 
 		return nil, err
 	}
 	if r.TLS != nil {
-		out.attributes.Scheme, out.attributes.ServerName = "https", strings.ToLower(r.TLS.ServerName)
+		out.authzRequest.Scheme, out.authzRequest.ServerName = "https", strings.ToLower(r.TLS.ServerName)
 	}
-	o.setClientAddresses(r, out.attributes)
+	o.setClientAddresses(r, out.authzRequest)
 	identity, callbackErr := o.clientIdentity(r)
 	if callbackErr != nil {
 		return nil, &requestError{http.StatusForbidden, callbackErr.Error()}
 	}
-	guard.SetPeerIdentity(out.attributes, identity)
+	guard.SetPeerIdentity(out.authzRequest, identity)
 	if o.Claims != nil {
 		claims, callbackErr := o.Claims(r)
 		if callbackErr == nil {
-			out.attributes.Metadata, callbackErr = guard.ClaimsMetadata(claims)
+			out.authzRequest.Metadata, callbackErr = guard.ClaimsMetadata(claims)
 		}
 		if callbackErr != nil {
 			return nil, &requestError{http.StatusForbidden, callbackErr.Error()}
@@ -138,24 +138,24 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 		return badRequestf("the path %q contains a NUL byte", sent)
 	}
 	if path != "*" {
-		others, ok := interpretPath(path)
+		others, ok := derivePathInterpretations(path)
 		if !ok {
 			return badRequestf("the path is ambiguous and cannot be checked because it contains a NUL byte or is "+
 				"longer than %d bytes", maxAmbiguousPathLength)
 		}
 		for _, resolved := range others.resolvedPaths {
-			out.otherTargets = append(out.otherTargets, resolved+query)
+			out.alternateRequestTargets = append(out.alternateRequestTargets, resolved+query)
 		}
-		out.attributes.OtherPaths = others.pathSpellings
+		out.authzRequest.OtherPaths = others.encodingVariants
 	}
 	if path != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
 		forward, err := withPath(r, path, query)
 		if err != nil {
 			return err
 		}
-		out.forwardRequest = forward
+		out.nextHandlerRequest = forward
 	}
-	out.attributes.Path = path + query
+	out.authzRequest.Path = path + query
 	return nil
 }
 

@@ -24,7 +24,7 @@ type pathInterpretations struct {
 	// pathSpellings lists every interpretation in every spelling that a policy
 	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
 	// denied.
-	pathSpellings []string
+	encodingVariants []string
 }
 
 // maxAmbiguousPathLength is the maximum length in bytes of a path that has more
@@ -36,7 +36,7 @@ const maxAmbiguousPathLength = 8 << 10
 // normalizedPath, for example by decoding or cleaning it. The mesh's path
 // normalization must already have been applied. interpretPath returns false if
 // the path is ambiguous and too long, or if a derived path is invalid.
-func interpretPath(normalizedPath string) (pathInterpretations, bool) {
+func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool) {
 	var r pathInterpretations
 	if isUnambiguousPath(normalizedPath) {
 		return r, true
@@ -58,8 +58,8 @@ func interpretPath(normalizedPath string) (pathInterpretations, bool) {
 			r.resolvedPaths = append(r.resolvedPaths, resolved)
 		}
 		for _, variant := range []string{text, percentDecode(resolved)} {
-			r.addSpellings(normalizedPath, variant)
-			r.addSpellings(normalizedPath, path.Clean("/"+variant))
+			r.addEncodingVariants(normalizedPath, variant)
+			r.addEncodingVariants(normalizedPath, path.Clean("/"+variant))
 		}
 	}
 	return r, true
@@ -90,10 +90,10 @@ func isUnreserved(c byte) bool {
 // produce. Code that escapes whole URLs leaves reserved characters unescaped,
 // and code that escapes single segments escapes them too. A form that equals
 // normalizedPath is skipped.
-func (r *pathInterpretations) addSpellings(normalizedPath, text string) {
+func (r *pathInterpretations) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
-		if s != normalizedPath && !slices.Contains(r.pathSpellings, s) {
-			r.pathSpellings = append(r.pathSpellings, s)
+		if s != normalizedPath && !slices.Contains(r.encodingVariants, s) {
+			r.encodingVariants = append(r.encodingVariants, s)
 		}
 	}
 	add(text)

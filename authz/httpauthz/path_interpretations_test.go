@@ -54,11 +54,11 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 		except := loadPolicies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {notPaths: [%q]}}]}`, c.denied))
 		for target := range strings.FieldsSeq(c.targets) {
 			for how, chain := range map[string]httpauthz.Source{"DENY of": deny, "ALLOW but": except} {
-				if code, _ := serveTarget(t, chain, target); code != http.StatusForbidden {
+				if code, _ := serveRequestTarget(t, chain, target); code != http.StatusForbidden {
 					t.Errorf("%s %s: %s gets %d", how, c.denied, target, code)
 				}
 			}
-			if code, _ := serveTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`),
+			if code, _ := serveRequestTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`),
 				target); code != http.StatusOK {
 				t.Errorf("%s gets %d where nothing denies it", target, code)
 			}
@@ -91,7 +91,7 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
-		if got, body := serveTarget(t, loadPolicies(t,
+		if got, body := serveRequestTarget(t, loadPolicies(t,
 			fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
 		}
@@ -124,13 +124,13 @@ func TestOtherPathSpellings(t *testing.T) {
 // TestBadRequestBodyRevealsNoReason verifies that the response to an ambiguous
 // request contains only the status text.
 func TestBadRequestBodyRevealsNoReason(t *testing.T) {
-	if code, body := serveTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest ||
+	if code, body := serveRequestTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest ||
 		body != "Bad Request\n" {
 		t.Errorf("%d %q", code, body)
 	}
 }
 
-func serveTarget(t *testing.T, source httpauthz.Source, target string) (int, string) {
+func serveRequestTarget(t *testing.T, source httpauthz.Source, target string) (int, string) {
 	t.Helper()
 	u, err := url.ParseRequestURI(target)
 	if err != nil {

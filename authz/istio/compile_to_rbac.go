@@ -137,7 +137,7 @@ type Rules struct {
 	Skipped []Skipped
 	Notes   []Note
 
-	tcp        bool
+	forTCP     bool
 	forZtunnel bool
 	version    Version
 }
@@ -147,21 +147,21 @@ type Rules struct {
 // [errors.Join].
 func Compile(policies []Policy, t Target) (*Rules, error) {
 	t = t.withDefaults()
-	out := &Rules{tcp: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
+	out := &Rules{forTCP: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
 	var custom []*Policy
 	var errs []error
 	for i := range policies {
 		p := &policies[i]
-		if problems := t.attachmentErrors(p); len(problems) > 0 {
+		if problems := t.policyAttachmentErrors(p); len(problems) > 0 {
 			errs = append(errs, problems...)
 			continue
 		}
-		reason := t.exclusionReason("AuthorizationPolicy", p.Namespace, p.Spec)
+		reason := t.policyNotApplicableReason("AuthorizationPolicy", p.Namespace, p.Spec)
 		if reason == "" {
 			reason = t.ztunnelExclusionReason(p)
 		}
 		if reason != "" {
-			out.addSkipped(p, reason)
+			out.recordSkippedPolicy(p, reason)
 			continue
 		}
 		if !t.Unvalidated {
@@ -178,7 +178,7 @@ func Compile(policies []Policy, t Target) (*Rules, error) {
 			errs = append(errs, p.wrapError(err))
 		}
 	}
-	errs = append(errs, out.addCustom(custom, &t))
+	errs = append(errs, out.addCustomActionPolicies(custom, &t))
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
@@ -203,13 +203,13 @@ func (t Target) withDefaults() Target {
 
 // attachmentErrors returns the errors that make it impossible to determine
 // whether p applies to the target, such as invalid UTF-8 or invalid targetRefs.
-func (t *Target) attachmentErrors(p *Policy) []error {
+func (t *Target) policyAttachmentErrors(p *Policy) []error {
 	if _, err := proto.Marshal(p.Spec); err != nil || !utf8.ValidString(p.Namespace+p.Name) {
 		return []error{p.wrapError(errors.New("contains invalid UTF-8"))}
 	}
 	c := policyValidator{version: t.Version, wrapError: p.wrapError}
 	if !t.Unvalidated {
-		c.checkAttachment(p.Spec)
+		c.checkSelectorAndTargetRefs(p.Spec)
 	}
 	return c.errs
 }
@@ -218,7 +218,7 @@ func (p *Policy) wrapError(err error) error {
 	return fmt.Errorf("AuthorizationPolicy %s/%s: %w", p.Namespace, p.Name, err)
 }
 
-func (r *Rules) addSkipped(p *Policy, reason string) {
+func (r *Rules) recordSkippedPolicy(p *Policy, reason string) {
 	r.Skipped = append(r.Skipped, Skipped{p.Namespace, p.Name, reason})
 }
 
@@ -242,7 +242,7 @@ func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	default:
 		return unknownActionError(p)
 	}
-	return r.translatePolicy(p, t, pair.ensureRuleSet(r.isDryRun(p), action), "")
+	return r.translatePolicy(p, t, pair.getOrCreateRBAC(r.isDryRun(p), action), "")
 }
 
 // isDryRun reports whether p is a dry run according to its annotation. If the
@@ -263,7 +263,7 @@ func (r *Rules) isDryRun(p *Policy) bool {
 // ensureRuleSet returns the shadow rules of p if dryRun is set, and the
 // enforced rules otherwise. It creates them with the given action if they are
 // nil.
-func (p *Pair) ensureRuleSet(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
+func (p *Pair) getOrCreateRBAC(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
 		rules = &p.Shadow
@@ -279,15 +279,17 @@ func (p *Pair) ensureRuleSet(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBA
 // istiod's name for the rule; see Policy.ruleKey.
 func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, prefix string) error {
 	if len(p.Spec.GetRules()) == 0 {
-		ruleSet.Policies[prefix+p.ruleKey(0)] = neverMatchingPolicy()
+		ruleSet.Policies[prefix+p.rbacPolicyNameForRule(0)] = neverMatchingPolicy()
 		return nil
 	}
 	for i, rule := range p.Spec.GetRules() {
-		tr := ruleTranslator{target: t, policyNamespace: p.Namespace, isAllow: ruleSet.Action == rbacv3.RBAC_ALLOW}
+		tr := ruleTranslator{
+			target: t, policyNamespace: p.Namespace, isAllowPolicy: ruleSet.Action == rbacv3.RBAC_ALLOW,
+		}
 		if t.isZtunnel() {
 			var reason string
-			if rule, reason = reduceRuleForZtunnel(rule, tr.isAllow); reason != "" {
-				r.addSkipped(p, fmt.Sprintf("rules[%d]: %s", i, reason))
+			if rule, reason = rulePartEnforcedByZtunnel(rule, tr.isAllowPolicy); reason != "" {
+				r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 			}
 			if rule == nil {
 				continue
@@ -297,14 +299,14 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 		if err != nil {
 			return fmt.Errorf("rules[%d].%w", i, err)
 		}
-		for _, reason := range tr.dropReasons {
-			r.addSkipped(p, fmt.Sprintf("rules[%d]: %s", i, reason))
+		for _, reason := range tr.droppedPartReasons {
+			r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 		}
-		for _, text := range tr.overmatchNotes {
+		for _, text := range tr.overlyBroadValueNotes {
 			r.addNote(p, fmt.Sprintf("rules[%d]: %s", i, text))
 		}
 		if policy != nil {
-			ruleSet.Policies[prefix+p.ruleKey(i)] = policy
+			ruleSet.Policies[prefix+p.rbacPolicyNameForRule(i)] = policy
 		}
 	}
 	return nil
@@ -312,7 +314,7 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 
 // ruleKey returns the name of the given rule of p in Envoy's configuration,
 // logs and response code details.
-func (p *Policy) ruleKey(rule int) string {
+func (p *Policy) rbacPolicyNameForRule(rule int) string {
 	return fmt.Sprintf("ns[%s]-policy[%s]-rule[%d]", p.Namespace, p.Name, rule)
 }
 

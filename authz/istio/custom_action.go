@@ -18,15 +18,15 @@ import (
 // ext_authz calls its provider only if that key starts with the provider's
 // prefix.
 const (
-	customPolicyPrefix      = "istio-ext-authz"
-	customStatPrefix        = "istio_ext_authz_"
-	customMetadataKey       = customStatPrefix + "shadow_effective_policy_id"
-	unusableProviderSuffix  = "-deny-due-to-bad-CUSTOM-action"
-	httpRBACFilter          = "envoy.filters.http.rbac"
-	tcpRBACFilter           = "envoy.filters.network.rbac"
-	httpExtAuthzFilter      = "envoy.filters.http.ext_authz"
-	networkExtAuthzFilter   = "envoy.filters.network.ext_authz"
-	multipleProvidersEnvVar = "PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS"
+	extAuthzPolicyNamePrefix    = "istio-ext-authz"
+	extAuthzStatPrefix          = "istio_ext_authz_"
+	extAuthzPolicyIDMetadataKey = extAuthzStatPrefix + "shadow_effective_policy_id"
+	badProviderPolicyNameSuffix = "-deny-due-to-bad-CUSTOM-action"
+	httpRBACFilter              = "envoy.filters.http.rbac"
+	tcpRBACFilter               = "envoy.filters.network.rbac"
+	httpExtAuthzFilter          = "envoy.filters.http.ext_authz"
+	networkExtAuthzFilter       = "envoy.filters.network.ext_authz"
+	multipleProvidersEnvVar     = "PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS"
 )
 
 // Custom is the configuration generated for the CUSTOM policies of one
@@ -53,13 +53,13 @@ type Custom struct {
 
 // addCustom translates policies, the CUSTOM policies that apply to t, and
 // appends the result to r.Custom.
-func (r *Rules) addCustom(policies []*Policy, t *Target) error {
+func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 	groups := map[string]*customPolicyGroup{}
 	for _, p := range policies {
 		// Before 1.30, all policies form one group, which supports only one
 		// provider.
-		name, key, prefix := p.Spec.GetProvider().GetName(), "", customPolicyPrefix+"-"
-		if t.Version.groupsCustomByProvider() {
+		name, key, prefix := p.Spec.GetProvider().GetName(), "", extAuthzPolicyNamePrefix+"-"
+		if t.Version.groupsCustomPoliciesByProvider() {
 			key = name
 			if name != "" {
 				prefix += name + "-"
@@ -72,13 +72,13 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 		}
 		g.providerNames = insertSorted(g.providerNames, name)
 		dry := r.isDryRun(p)
-		if dry && t.Version.groupsCustomByProvider() {
+		if dry && t.Version.groupsCustomPoliciesByProvider() {
 			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
 		} else if dry {
 			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
 				"provider nor logged")
 		}
-		if err := r.translatePolicy(p, t, g.rules.ensureRuleSet(dry, rbacv3.RBAC_DENY), prefix); err != nil {
+		if err := r.translatePolicy(p, t, g.rules.getOrCreateRBAC(dry, rbacv3.RBAC_DENY), prefix); err != nil {
 			return p.wrapError(err)
 		}
 	}
@@ -136,9 +136,9 @@ func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider,
 		c.Enforced = denyRulesForBadProvider(g.rules.Enforced)
 		return c
 	}
-	prefix := customPolicyPrefix
+	prefix := extAuthzPolicyNamePrefix
 	c.Shadow = g.rules.Enforced
-	if t.Version.groupsCustomByProvider() {
+	if t.Version.groupsCustomPoliciesByProvider() {
 		prefix += "-" + c.Provider
 		if c.Shadow == nil {
 			c.Shadow = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}
@@ -163,7 +163,7 @@ func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 	name := p.Spec.GetProvider().GetName()
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		if c.Bad != "" && (c.Provider == name || !t.Version.groupsCustomByProvider()) {
+		if c.Bad != "" && (c.Provider == name || !t.Version.groupsCustomPoliciesByProvider()) {
 			r.addNote(p, "all requests that match its rules are denied: "+c.Bad)
 			return
 		}
@@ -172,7 +172,8 @@ func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 		}
 	}
 	// Only an HTTP provider on a TCP port has no entry in r.Custom.
-	r.addSkipped(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
+	r.recordSkippedPolicy(p,
+		fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
 }
 
 // denyRulesForBadProvider returns the DENY rules that istiod substitutes for
@@ -182,7 +183,7 @@ func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	for key, p := range rules.GetPolicies() {
-		out.Policies[key+unusableProviderSuffix] = p
+		out.Policies[key+badProviderPolicyNameSuffix] = p
 	}
 	return out
 }
@@ -191,5 +192,6 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 // filter. It matches if the named RBAC filter matched a policy whose key starts
 // with policyPrefix.
 func extAuthzEnableMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {
-	return metadataMatcher(filter, []string{customMetadataKey}, stringValueMatcher(prefixMatcher(policyPrefix)))
+	return metadataMatcher(filter, []string{extAuthzPolicyIDMetadataKey},
+		stringValueMatcher(prefixMatcher(policyPrefix)))
 }

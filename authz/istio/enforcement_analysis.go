@@ -74,7 +74,7 @@ func (e *enforcementQuery) action() securityv1beta1.AuthorizationPolicy_Action {
 	return e.policy.Spec.GetAction()
 }
 
-func (e *enforcementQuery) isAllow() bool {
+func (e *enforcementQuery) isAllowPolicy() bool {
 	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
@@ -92,7 +92,7 @@ func (e *enforcementQuery) addEnforcer(enforcer Enforcer, name, guards Object, l
 	}
 }
 
-func (e *enforcementQuery) addUnknownObject(o Object) {
+func (e *enforcementQuery) recordMissingObject(o Object) {
 	if !slices.Contains(e.result.Unknown, o) {
 		e.result.Unknown = append(e.result.Unknown, o)
 	}
@@ -126,7 +126,7 @@ func (g *Gateway) Takes(traffic string) bool {
 
 // identity returns the namespace and service account of the gateway's SPIFFE
 // identity.
-func (g *Gateway) identity() (namespace, account string) {
+func (g *Gateway) namespaceAndServiceAccount() (namespace, account string) {
 	if g.ServiceAccount == "" {
 		return g.Namespace, g.Name
 	}
@@ -136,7 +136,7 @@ func (g *Gateway) identity() (namespace, account string) {
 // principal returns the gateway's identity as it is written in a policy, using
 // the default trust domain cluster.local.
 func (g *Gateway) principal() string {
-	ns, sa := g.identity()
+	ns, sa := g.namespaceAndServiceAccount()
 	return fmt.Sprintf("cluster.local/ns/%s/sa/%s", ns, sa)
 }
 

@@ -93,7 +93,7 @@ func TestWhoEnforces(t *testing.T) {
 				out.WriteString("\n-- answer --\n" + strings.TrimSuffix(formatEnforcement(e), "\n"))
 			}
 			out.WriteString("\n")
-			fixture.Check(t, file, string(raw), out.String())
+			fixture.CheckGoldenFile(t, file, string(raw), out.String())
 		})
 	}
 	if ran < len(files) {

@@ -24,7 +24,7 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 	covered := e.selectedWorkloads()
 	for _, w := range covered {
 		found = true
-		switch g := e.gatewayOf(w); {
+		switch g := e.gatewayOfWorkload(w); {
 		case g != nil && g.IsWaypoint():
 			if e.policy.Spec.GetSelector() != nil {
 				e.addPitfall(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
@@ -38,7 +38,7 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 		case w.Mode == Ambient:
 			ambient = append(ambient, w)
 		case w.Mode == ModeUnknown:
-			e.addUnknownObject(namespaceObject(w.Namespace))
+			e.recordMissingObject(namespaceObject(w.Namespace))
 		default:
 			outside = append(outside, w)
 		}
@@ -53,12 +53,12 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 		if where == e.rootNamespace {
 			where = "" // the policy is mesh-wide
 		}
-		e.addUnknownObject(Object{Kind: "Workload", Namespace: where})
+		e.recordMissingObject(Object{Kind: "Workload", Namespace: where})
 	case e.policy.Spec.GetSelector() != nil:
-		e.addPitfall(pitfallSelectsNothing, "selector", e.policy.Namespace)
+		e.addPitfall(pitfallSelectorMatchesNothing, "selector", e.policy.Namespace)
 	}
 	if len(outside) > 0 && e.policy.Spec.GetSelector() != nil {
-		e.addPitfall(pitfallNotInMesh, "selector", joinWorkloadNames(outside))
+		e.addPitfall(pitfallWorkloadNotInMesh, "selector", joinWorkloadNames(outside))
 	}
 	if len(ambient) > 0 {
 		e.analyzeZtunnelEnforcement(ambient)
@@ -73,12 +73,12 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 func (e *enforcementQuery) addGatewayEnforcers() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
-		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.isInScope(g.Namespace) {
+		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.appliesToNamespace(g.Namespace) {
 			continue
 		}
 		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
 		for j, r := range e.policy.Spec.GetRules() {
-			if fields := clientFieldPaths(r); e.isAllow() && len(fields) > 0 {
+			if fields := clientIdentityFieldPaths(r); e.isAllowPolicy() && len(fields) > 0 {
 				e.addPitfall(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
 					g.toObject(), g.Name)
 				break
@@ -88,18 +88,18 @@ func (e *enforcementQuery) addGatewayEnforcers() {
 }
 
 // isInScope reports whether the policy can apply to workloads in namespace.
-func (e *enforcementQuery) isInScope(namespace string) bool {
+func (e *enforcementQuery) appliesToNamespace(namespace string) bool {
 	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
 }
 
 // selectsWorkload reports whether the policy applies to w.
 func (e *enforcementQuery) selectsWorkload(w *Workload) bool {
-	return e.isInScope(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
+	return e.appliesToNamespace(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
 }
 
 // gatewayOf returns the Gateway that the workload w belongs to, or nil if w is
 // not the pod of a Gateway.
-func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
+func (e *enforcementQuery) gatewayOfWorkload(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
 		return nil
@@ -115,8 +115,8 @@ func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
 		return
 	}
 	if e.isDryRun() {
-		if e.version.withholdsZtunnelDryRuns() {
-			e.addPitfall(pitfallDryRunNotSent, "")
+		if e.version.checksDryRunForZtunnel() {
+			e.addPitfall(pitfallDryRunNotSentToZtunnel, "")
 			return
 		}
 		e.addPitfall(pitfallDryRunEnforced, "", e.version)
@@ -126,18 +126,19 @@ func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
 	}
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
-		effect := ruleEffectAtZtunnel(r, e.isAllow())
-		if len(effect.httpFields) > 0 {
+		effect := analyzeRuleForZtunnel(r, e.isAllowPolicy())
+		if len(effect.httpOnlyFields) > 0 {
 			id := pitfallL7AllowAtZtunnel
-			if !e.isAllow() {
+			if !e.isAllowPolicy() {
 				id = pitfallL7DenyAtZtunnel
 				if effect.neverMatches {
 					id = pitfallL7DenyNeverMatches
 				}
 			}
-			e.addPitfall(id, path+"."+effect.httpFields[0], joinNames(effect.httpFields), joinWorkloadNames(workloads))
+			e.addPitfall(id, path+"."+effect.httpOnlyFields[0], joinNames(effect.httpOnlyFields),
+				joinWorkloadNames(workloads))
 		}
-		for _, f := range effect.droppedFields {
+		for _, f := range effect.silentlyDroppedFields {
 			id := pitfallTrustDomainAtZtunnel
 			if effect.neverMatches {
 				id = pitfallTrustDomainNeverMatches
@@ -171,12 +172,14 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 			covered[s] = append(covered[s], w)
 		}
 	}
-	slices.SortFunc(guarded, func(a, b *Service) int { return e.mesh.serviceOrder[a] - e.mesh.serviceOrder[b] })
+	slices.SortFunc(guarded, func(a, b *Service) int {
+		return e.mesh.positionByService[a] - e.mesh.positionByService[b]
+	})
 	if e.policy.Spec.GetSelector() == nil {
 		guarded = e.servicesInScope()
 	}
 	for _, s := range guarded {
-		g := e.mesh.waypointOf(s)
+		g := e.mesh.waypointOfService(s)
 		if g == nil {
 			continue
 		}
@@ -206,8 +209,8 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 		}
 		e.addPitfall(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
 		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
-			(!e.isDryRun() || !e.version.withholdsZtunnelDryRuns()) {
-			e.checkWaypointAsClient(g, ambient[g])
+			(!e.isDryRun() || !e.version.checksDryRunForZtunnel()) {
+			e.checkSourceRulesBehindWaypoint(g, ambient[g])
 		}
 	}
 }
@@ -215,16 +218,16 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 // checkWaypointAsClient reports pitfalls in policy rules that test the client,
 // for workloads behind the waypoint g. The ztunnels that enforce the policy for
 // these workloads see g as the client, not the original caller.
-func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Workload) {
-	if e.isAllow() {
+func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads []*Workload) {
+	if e.isAllowPolicy() {
 		if !e.allWorkloadsAllowGateway(g, workloads) {
-			e.addPitfall(pitfallWaypointDenied, "rules", g.toObject(), g.principal())
+			e.addPitfall(pitfallWaypointDeniedAsClient, "rules", g.toObject(), g.principal())
 		}
 		return
 	}
 	for i, r := range e.policy.Spec.GetRules() {
-		by := clientFieldPaths(r)
-		if len(by) == 0 || ruleEffectAtZtunnel(r, false).neverMatches {
+		by := clientIdentityFieldPaths(r)
+		if len(by) == 0 || analyzeRuleForZtunnel(r, false).neverMatches {
 			continue
 		}
 		field := fmt.Sprintf("rules[%d].%s", i, by[0])
@@ -237,16 +240,16 @@ func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Worklo
 }
 
 // allowsGateway reports whether a rule of the policy may allow g as a client.
-func (e *enforcementQuery) allowsGateway(g *Gateway) bool {
+func (e *enforcementQuery) allowsGatewayAsSource(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return !ruleEffectAtZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
+		return !analyzeRuleForZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
 // allWorkloadsAllowGateway reports whether g is allowed as a client of every
 // one of workloads, either by this policy or by another ALLOW policy.
 func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Workload) bool {
-	if e.allowsGateway(g) {
+	if e.allowsGatewayAsSource(g) {
 		return true
 	}
 	for _, w := range workloads {
@@ -260,7 +263,9 @@ func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Wor
 // workloadAllowsGateway reports whether some ALLOW policy for the workload w
 // allows g as a client.
 func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
-	admits := func(p *Policy) bool { return e.withPolicy(p).isEnforcedAllowFor(w) && e.withPolicy(p).allowsGateway(g) }
+	admits := func(p *Policy) bool {
+		return e.withPolicy(p).isAllowEnforcedOnWorkload(w) && e.withPolicy(p).allowsGatewayAsSource(g)
+	}
 	selecting, plain := e.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {
 		return true
@@ -269,11 +274,11 @@ func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 		// A policy without selector labels applies to all workloads in the
 		// namespace, except that an empty selector matches no ambient workload.
 		// The cache key therefore includes the mode.
-		key := gatewayAllowedKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
-		found, known := e.mesh.gatewayAllowedCache[key]
+		key := gatewayAndNamespaceKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
+		found, known := e.mesh.gatewayAllowedAsSourceCache[key]
 		if !known {
 			found = slices.ContainsFunc(list, admits)
-			e.mesh.gatewayAllowedCache[key] = found
+			e.mesh.gatewayAllowedAsSourceCache[key] = found
 		}
 		if found {
 			return true
@@ -290,6 +295,6 @@ func (e *enforcementQuery) withPolicy(p *Policy) *enforcementQuery {
 // isEnforcedAllowFor reports whether e.policy is an ALLOW policy that the
 // ztunnel or sidecar of the workload w enforces. The policy must not have
 // targetRefs.
-func (e *enforcementQuery) isEnforcedAllowFor(w *Workload) bool {
-	return e.isAllow() && !e.isDryRun() && e.selectsWorkload(w)
+func (e *enforcementQuery) isAllowEnforcedOnWorkload(w *Workload) bool {
+	return e.isAllowPolicy() && !e.isDryRun() && e.selectsWorkload(w)
 }

@@ -17,7 +17,7 @@ func (e *enforcementQuery) analyzeTargetRefsPolicy() {
 	for i, ref := range targetRefs(e.policy.Spec) {
 		path := fmt.Sprintf("targetRefs[%d]", i)
 		switch {
-		case !isSupportedTarget(ref):
+		case !isSupportedTargetRef(ref):
 			e.addPitfall(pitfallUnsupportedTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
 		case ref.GetNamespace() != "" && ref.GetNamespace() != e.policy.Namespace:
 			e.addPitfall(pitfallCrossNamespaceTarget, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
@@ -29,7 +29,8 @@ func (e *enforcementQuery) analyzeTargetRefsPolicy() {
 			e.checkServiceRef(ref, path)
 		}
 	}
-	if e.action() == customAction && e.isDryRun() && e.version.groupsCustomByProvider() && len(e.result.By) > 0 {
+	if e.action() == customAction && e.isDryRun() && e.version.groupsCustomPoliciesByProvider() &&
+		len(e.result.By) > 0 {
 		e.addPitfall(pitfallDryRunCustomAction, "")
 	}
 }
@@ -56,7 +57,7 @@ func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetRef
 		}
 	}
 	if !found && e.mesh.Partial {
-		e.addUnknownObject(Object{Group: gatewayGroup, Kind: "GatewayClass", Name: WaypointClass})
+		e.recordMissingObject(Object{Group: gatewayGroup, Kind: "GatewayClass", Name: WaypointClass})
 	}
 }
 
@@ -84,7 +85,7 @@ func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReferenc
 // pitfall of the given kind.
 func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfallKind) {
 	if e.mesh.Partial {
-		e.addUnknownObject(o)
+		e.recordMissingObject(o)
 		return
 	}
 	e.addPitfall(kind, path+".name", o)
@@ -104,17 +105,17 @@ func (e *enforcementQuery) analyzeWaypointWidePolicy(g *Gateway) {
 		return len(httpOnlyFieldPaths(r)) > 0
 	}) {
 		for i, s := range e.mesh.tcpServicesByWaypoint[g] {
-			if i == maxListedNames {
+			if i == maxNamesPerMessage {
 				break
 			}
 			e.reportHTTPRulesOnTCPPorts(s)
 		}
 	}
-	for _, s := range e.bypassableServices(g) {
+	for _, s := range e.servicesAllowingWaypointBypass(g) {
 		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 	used := len(e.mesh.servicesByWaypoint[g]) > 0 ||
-		e.mesh.workloadWaypoints[g.Namespace+"/"+g.Name] && g.Takes("workload")
+		e.mesh.waypointsUsedByWorkloads[g.Namespace+"/"+g.Name] && g.Takes("workload")
 	if !used && !e.mesh.Partial {
 		e.addPitfall(pitfallWaypointUnused, "", g.toObject(), g.Name)
 	}
@@ -143,11 +144,11 @@ func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReferenc
 // the policy.
 func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	if s.WaypointUnknown {
-		e.addUnknownObject(namespaceObject(s.Namespace))
+		e.recordMissingObject(namespaceObject(s.Namespace))
 		return
 	}
 	if s.Waypoint == nil {
-		if slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool { return w.Mode == HasSidecar }) {
+		if slices.ContainsFunc(e.mesh.workloadsOfService(s), func(w *Workload) bool { return w.Mode == HasSidecar }) {
 			e.addPitfall(pitfallSidecarsWithoutWaypoint, path, s.Object)
 		} else {
 			e.addPitfall(pitfallNoWaypoint, path, s.Object)
@@ -157,7 +158,7 @@ func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	g := e.mesh.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
 	switch {
 	case g == nil && e.mesh.Partial:
-		e.addUnknownObject(Object{
+		e.recordMissingObject(Object{
 			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name,
 		})
 		return
@@ -194,7 +195,7 @@ func (e *enforcementQuery) reportHTTPRulesOnTCPPorts(s *Service) {
 			continue
 		}
 		id := pitfallL7DenyOnTCP
-		if e.isAllow() {
+		if e.isAllowPolicy() {
 			id = pitfallL7AllowOnTCP
 		}
 		e.addPitfall(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
@@ -213,33 +214,33 @@ func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
 // client may connect to directly. It returns false if the mesh's policies are
 // not known.
 func (e *enforcementQuery) allowsWaypointBypass(s *Service) bool {
-	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool {
-		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.restrictsClients(w)
+	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOfService(s), func(w *Workload) bool {
+		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.workloadRestrictsClients(w)
 	})
 }
 
 // bypassableServices returns up to maxListedNames services behind the waypoint
 // g whose workloads any client may connect to directly. The result is cached.
-func (e *enforcementQuery) bypassableServices(g *Gateway) []*Service {
-	some, known := e.mesh.bypassableServicesCache[g]
+func (e *enforcementQuery) servicesAllowingWaypointBypass(g *Gateway) []*Service {
+	some, known := e.mesh.bypassableServicesByWaypoint[g]
 	if known {
 		return some
 	}
 	for _, s := range e.mesh.servicesByWaypoint[g] {
 		if e.allowsWaypointBypass(s) {
-			if some = append(some, s); len(some) == maxListedNames {
+			if some = append(some, s); len(some) == maxNamesPerMessage {
 				break
 			}
 		}
 	}
-	e.mesh.bypassableServicesCache[g] = some
+	e.mesh.bypassableServicesByWaypoint[g] = some
 	return some
 }
 
 // restrictsClients reports whether ALLOW policies restrict which clients may
 // connect to the workload w. The result is cached.
-func (e *enforcementQuery) restrictsClients(w *Workload) bool {
-	closed, known := e.mesh.restrictsClientsCache[w]
+func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
+	closed, known := e.mesh.restrictsClientsByWorkload[w]
 	if known {
 		return closed
 	}
@@ -248,7 +249,7 @@ func (e *enforcementQuery) restrictsClients(w *Workload) bool {
 	for _, list := range append(plain, selecting) {
 		for _, other := range list {
 			p := e.withPolicy(other)
-			if open || !p.isEnforcedAllowFor(w) {
+			if open || !p.isAllowEnforcedOnWorkload(w) {
 				continue
 			}
 			guarded = true
@@ -258,10 +259,10 @@ func (e *enforcementQuery) restrictsClients(w *Workload) bool {
 				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 {
 					return true
 				}
-				return len(clientFieldPaths(r)) == 0 && !ruleEffectAtZtunnel(r, true).neverMatches
+				return len(clientIdentityFieldPaths(r)) == 0 && !analyzeRuleForZtunnel(r, true).neverMatches
 			})
 		}
 	}
-	e.mesh.restrictsClientsCache[w] = guarded && !open
+	e.mesh.restrictsClientsByWorkload[w] = guarded && !open
 	return guarded && !open
 }

@@ -10,27 +10,27 @@ import (
 // objects that the policy affects and not on the size of the mesh.
 type meshIndex struct {
 	*Mesh
-	gateways            map[string]*Gateway // by namespace/name
-	gatewaysByName      map[string]*Gateway // by name only; the first one wins
-	servicesByNamespace map[string][]*Service
-	servicesByName      map[string]*Service // by kind/name; the last one wins
-	servicesByWaypoint  map[*Gateway][]*Service
-	workloadWaypoints   map[string]bool // waypoints in use, by namespace/name
-	workloads           labelIndex[*Workload]
-	policies            labelIndex[*Policy] // policies without targetRefs
-	servicesByWorkload  map[*Workload][]*Service
-	serviceOrder        map[*Service]int
+	gateways                 map[string]*Gateway // by namespace/name
+	gatewaysByName           map[string]*Gateway // by name only; the first one wins
+	servicesByNamespace      map[string][]*Service
+	servicesByName           map[string]*Service // by kind/name; the last one wins
+	servicesByWaypoint       map[*Gateway][]*Service
+	waypointsUsedByWorkloads map[string]bool // waypoints in use, by namespace/name
+	workloads                labelIndex[*Workload]
+	policies                 labelIndex[*Policy] // policies without targetRefs
+	servicesByWorkload       map[*Workload][]*Service
+	positionByService        map[*Service]int
 
-	restrictsClientsCache   map[*Workload]bool
-	bypassableServicesCache map[*Gateway][]*Service
-	tcpServicesByWaypoint   map[*Gateway][]*Service
-	gatewayAllowedCache     map[gatewayAllowedKey]bool
+	restrictsClientsByWorkload   map[*Workload]bool
+	bypassableServicesByWaypoint map[*Gateway][]*Service
+	tcpServicesByWaypoint        map[*Gateway][]*Service
+	gatewayAllowedAsSourceCache  map[gatewayAndNamespaceKey]bool
 }
 
 // A gatewayAllowedKey is the key of meshIndex.gatewayAllowedCache. That cache
 // records whether the namespace-wide ALLOW policies of a namespace allow
 // connections from a gateway.
-type gatewayAllowedKey struct {
+type gatewayAndNamespaceKey struct {
 	gateway   *Gateway
 	namespace string
 }
@@ -55,11 +55,12 @@ func (m *Mesh) buildIndex() *meshIndex {
 	x := &meshIndex{
 		Mesh: m, gateways: map[string]*Gateway{}, gatewaysByName: map[string]*Gateway{},
 		servicesByNamespace: map[string][]*Service{}, servicesByName: map[string]*Service{},
-		servicesByWaypoint: map[*Gateway][]*Service{}, workloadWaypoints: map[string]bool{},
+		servicesByWaypoint: map[*Gateway][]*Service{}, waypointsUsedByWorkloads: map[string]bool{},
 		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
-		servicesByWorkload: map[*Workload][]*Service{}, serviceOrder: map[*Service]int{},
-		restrictsClientsCache: map[*Workload]bool{}, bypassableServicesCache: map[*Gateway][]*Service{},
-		tcpServicesByWaypoint: map[*Gateway][]*Service{}, gatewayAllowedCache: map[gatewayAllowedKey]bool{},
+		servicesByWorkload: map[*Workload][]*Service{}, positionByService: map[*Service]int{},
+		restrictsClientsByWorkload: map[*Workload]bool{}, bypassableServicesByWaypoint: map[*Gateway][]*Service{},
+		tcpServicesByWaypoint:       map[*Gateway][]*Service{},
+		gatewayAllowedAsSourceCache: map[gatewayAndNamespaceKey]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
 		g := &m.Gateways[i]
@@ -73,21 +74,21 @@ func (m *Mesh) buildIndex() *meshIndex {
 			in.byLabel[k+"="+v] = append(in.byLabel[k+"="+v], w)
 		}
 		if w.Waypoint != nil {
-			x.workloadWaypoints[w.Waypoint.Namespace+"/"+w.Waypoint.Name] = true
+			x.waypointsUsedByWorkloads[w.Waypoint.Namespace+"/"+w.Waypoint.Name] = true
 		}
 	}
 	for i := range m.Services {
 		s := &m.Services[i]
 		x.servicesByNamespace[s.Namespace] = append(x.servicesByNamespace[s.Namespace], s)
 		x.servicesByName[s.Kind+"/"+s.Name] = s
-		x.serviceOrder[s] = i
-		if g := x.waypointOf(s); g != nil {
+		x.positionByService[s] = i
+		if g := x.waypointOfService(s); g != nil {
 			x.servicesByWaypoint[g] = append(x.servicesByWaypoint[g], s)
 			if _, tcp := s.portsByProtocol(); len(tcp) > 0 {
 				x.tcpServicesByWaypoint[g] = append(x.tcpServicesByWaypoint[g], s)
 			}
 		}
-		for _, w := range x.workloadsOf(s) {
+		for _, w := range x.workloadsOfService(s) {
 			x.servicesByWorkload[w] = append(x.servicesByWorkload[w], s)
 		}
 	}
@@ -111,7 +112,7 @@ func (x *meshIndex) gateway(namespace, name string) *Gateway { return x.gateways
 
 // waypointOf returns the waypoint that handles the traffic to s, or nil if
 // there is none.
-func (x *meshIndex) waypointOf(s *Service) *Gateway {
+func (x *meshIndex) waypointOfService(s *Service) *Gateway {
 	if s.Waypoint == nil {
 		return nil
 	}
@@ -123,7 +124,7 @@ func (x *meshIndex) waypointOf(s *Service) *Gateway {
 }
 
 // workloadsOf returns the workloads that the selector of s matches.
-func (x *meshIndex) workloadsOf(s *Service) []*Workload {
+func (x *meshIndex) workloadsOfService(s *Service) []*Workload {
 	if len(s.Selector) == 0 {
 		return nil
 	}

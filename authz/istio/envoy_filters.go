@@ -42,37 +42,37 @@ func (c *Custom) shadowStatPrefix() string {
 	if c.Bad != "" {
 		return ""
 	}
-	return customStatPrefix
+	return extAuthzStatPrefix
 }
 
 // An rbacFilter describes one RBAC filter and, for action CUSTOM, the ext_authz
 // filter that follows it.
 type rbacFilter struct {
-	ruleSets         Pair
-	shadowStatPrefix string
-	provider         string
-	extAuthz         proto.Message // nil if no provider is called
+	enforcedAndShadowRules Pair
+	shadowStatPrefix       string
+	provider               string
+	extAuthz               proto.Message // nil if no provider is called
 }
 
 // nonCustomFilters returns the filters for the AUDIT, DENY and ALLOW actions,
 // in evaluation order.
-func (r *Rules) nonCustomFilters() (out []rbacFilter) {
+func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
-			out = append(out, rbacFilter{ruleSets: p, shadowStatPrefix: p.shadowStatPrefix()})
+			out = append(out, rbacFilter{enforcedAndShadowRules: p, shadowStatPrefix: p.shadowStatPrefix()})
 		}
 	}
 	return out
 }
 
 // customFilters returns the filters for the CUSTOM action, in evaluation order.
-func (r *Rules) customFilters() (out []rbacFilter) {
+func (r *Rules) customActionFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		f := rbacFilter{ruleSets: c.Pair, shadowStatPrefix: c.shadowStatPrefix()}
+		f := rbacFilter{enforcedAndShadowRules: c.Pair, shadowStatPrefix: c.shadowStatPrefix()}
 		switch {
 		case c.Bad != "":
-		case r.tcp:
+		case r.forTCP:
 			f.provider, f.extAuthz = c.Provider, c.Network
 		default:
 			f.provider, f.extAuthz = c.Provider, c.HTTP
@@ -84,14 +84,16 @@ func (r *Rules) customFilters() (out []rbacFilter) {
 
 func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
 	return &httprbacv3.RBAC{
-		Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix,
+		Rules: f.enforcedAndShadowRules.Enforced, ShadowRules: f.enforcedAndShadowRules.Shadow,
+		ShadowRulesStatPrefix: f.shadowStatPrefix,
 	}
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 	return &networkrbacv3.RBAC{
-		Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix,
-		StatPrefix: tcpStatPrefix,
+		Rules: f.enforcedAndShadowRules.Enforced, ShadowRules: f.enforcedAndShadowRules.Shadow,
+		ShadowRulesStatPrefix: f.shadowStatPrefix,
+		StatPrefix:            tcpStatPrefix,
 	}
 }
 
@@ -100,7 +102,7 @@ func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 // policies; use [Rules.HTTPFilters] to include them.
 func (r *Rules) HTTP() []*httprbacv3.RBAC {
 	var out []*httprbacv3.RBAC
-	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
 		out = append(out, f.httpConfig())
 	}
 	return out
@@ -110,7 +112,7 @@ func (r *Rules) HTTP() []*httprbacv3.RBAC {
 // must have been compiled for a Target with TCP set.
 func (r *Rules) Network() []*networkrbacv3.RBAC {
 	var out []*networkrbacv3.RBAC
-	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
 		out = append(out, f.networkConfig())
 	}
 	return out
@@ -130,9 +132,9 @@ func (r *Rules) HTTPFilters(authnFilters ...*hcmv3.HttpFilter) []*hcmv3.HttpFilt
 			}
 		}
 	}
-	add(r.customFilters())
+	add(r.customActionFilters())
 	out = append(out, authnFilters...)
-	add(r.nonCustomFilters())
+	add(r.auditDenyAllowFilters())
 	return out
 }
 
@@ -140,7 +142,7 @@ func (r *Rules) HTTPFilters(authnFilters ...*hcmv3.HttpFilter) []*hcmv3.HttpFilt
 // The rules must have been compiled for a Target with TCP set.
 func (r *Rules) NetworkFilters() []*listenerv3.Filter {
 	var out []*listenerv3.Filter
-	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
 		out = append(out, networkFilter(tcpRBACFilter, f.networkConfig()))
 		if f.extAuthz != nil {
 			out = append(out, networkFilter(networkExtAuthzFilter, f.extAuthz))
@@ -174,9 +176,9 @@ func toAny(m proto.Message) *anypb.Any {
 // the requests that match its Shadow set.
 func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
-	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
 		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.httpConfig()) }
-		if r.tcp {
+		if r.forTCP {
 			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.networkConfig()) }
 		}
 		compiled, err := compile()

@@ -60,7 +60,7 @@ func resolveProviders(t *Target) map[string]*extAuthzProvider {
 		}
 		if config.GetName() == "" {
 			errs = append(errs, errors.New("name is required"))
-		} else if t.Version.groupsCustomByProvider() && !isValidProviderName(config.GetName()) {
+		} else if t.Version.groupsCustomPoliciesByProvider() && !isValidProviderName(config.GetName()) {
 			errs = append(errs, fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and "+
 				"hyphens, and must not start or end with a hyphen", config.GetName()))
 		}
@@ -184,7 +184,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 		values []string
 	}{
 		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()},
-		{"includeHeadersInCheck", legacyHeadersInCheck(c)},
+		{"includeHeadersInCheck", deprecatedIncludeHeadersInCheck(c)},
 		{"headersToDownstreamOnDeny", c.GetHeadersToDownstreamOnDeny()},
 		{"headersToDownstreamOnAllow", c.GetHeadersToDownstreamOnAllow()},
 		{"headersToUpstreamOnAllow", c.GetHeadersToUpstreamOnAllow()},
@@ -200,7 +200,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 // legacyHeadersInCheck returns includeHeadersInCheck, the deprecated
 // predecessor of includeRequestHeadersInCheck. It is used only if the newer
 // field is empty.
-func legacyHeadersInCheck(c *httpProvider) []string {
+func deprecatedIncludeHeadersInCheck(c *httpProvider) []string {
 	return c.GetIncludeHeadersInCheck() //nolint:staticcheck // deprecated, but istiod still reads it
 }
 
@@ -214,15 +214,17 @@ func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3
 	}
 	if c := p.grpcConfig; c != nil {
 		out.Services = &httpextauthzv3.ExtAuthz_GrpcService{GrpcService: p.grpcService()}
-		out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(), bufferSettings(c.GetIncludeRequestBodyInCheck())
+		out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(),
+			requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
 		return out
 	}
 	c := p.httpConfig
 	out.Services = &httpextauthzv3.ExtAuthz_HttpService{HttpService: p.httpService()}
-	out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(), bufferSettings(c.GetIncludeRequestBodyInCheck())
+	out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(),
+		requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
 	out.AllowedHeaders = headerNameMatchers(c.GetIncludeRequestHeadersInCheck())
 	if out.AllowedHeaders == nil {
-		out.AllowedHeaders = headerNameMatchers(legacyHeadersInCheck(c))
+		out.AllowedHeaders = headerNameMatchers(deprecatedIncludeHeadersInCheck(c))
 	}
 	return out
 }
@@ -281,7 +283,7 @@ func timeoutOrDefault(d *durationpb.Duration) *durationpb.Duration {
 	return d
 }
 
-func bufferSettings(b *extAuthzRequestBody) *httpextauthzv3.BufferSettings {
+func requestBodyBufferSettings(b *extAuthzRequestBody) *httpextauthzv3.BufferSettings {
 	if b == nil {
 		return nil
 	}

@@ -73,8 +73,8 @@ func (s targetSettings) toTarget(t *testing.T) Target {
 // holds a YAML stream of AuthorizationPolicy and RequestAuthentication objects.
 // The "http", "tcp" and "jwt" sections are the expected output.
 func TestFixtures(t *testing.T) {
-	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.Parse(text)
+	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		prose, sections := fixture.ParseSections(text)
 		var s targetSettings
 		if err := yaml.UnmarshalStrict([]byte(sections["target"]), &s); err != nil {
 			t.Fatal(err)

@@ -24,7 +24,7 @@ func FuzzCompile(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		_, sections := fixture.Parse(string(raw))
+		_, sections := fixture.ParseSections(string(raw))
 		policies, _ := parsePolicies(f, sections["policies"])
 		for i := range policies {
 			wire, err := proto.Marshal(policies[i].Spec)

@@ -98,7 +98,7 @@ func (v Version) orNewest() Version {
 // in the given releases. For a backported fix, pass the first fixed release of
 // each minor version, oldest first. All minor versions after the last one
 // listed include the change.
-func (v Version) includesChangeSince(releases ...Version) bool {
+func (v Version) includesChangeFromReleases(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
 		if v>>8 == r>>8 {
@@ -112,83 +112,97 @@ func newVersion(minor, patch Version) Version { return minor<<8 | patch }
 
 // supportsServiceAccounts reports whether policies may match on service
 // accounts in release v.
-func (v Version) supportsServiceAccounts() bool { return v.includesChangeSince(newVersion(25, 0)) }
+func (v Version) supportsServiceAccounts() bool {
+	return v.includesChangeFromReleases(newVersion(25, 0))
+}
 
 // supportsTrustDomains reports whether policies may match on trust domains in
 // release v.
-func (v Version) supportsTrustDomains() bool { return v.includesChangeSince(newVersion(30, 2)) }
+func (v Version) supportsTrustDomains() bool { return v.includesChangeFromReleases(newVersion(30, 2)) }
 
 // hasNamespacedGatewayRefs reports whether, in release v, a policy that targets
 // a Gateway must be in the Gateway's namespace, and a policy in the root
 // namespace may target the GatewayClass. In earlier releases, a service's
 // filter chains used only the policies in the service's namespace, and a
 // Gateway was matched by name regardless of its namespace.
-func (v Version) hasNamespacedGatewayRefs() bool { return v.includesChangeSince(newVersion(25, 0)) }
+func (v Version) hasNamespacedGatewayRefs() bool {
+	return v.includesChangeFromReleases(newVersion(25, 0))
+}
 
 // hasStrictPathTemplates reports whether release v requires that {**} is the
 // last wildcard in a path template, and that literal segments consist of valid
 // path characters.
-func (v Version) hasStrictPathTemplates() bool { return v.includesChangeSince(newVersion(25, 0)) }
+func (v Version) hasStrictPathTemplates() bool {
+	return v.includesChangeFromReleases(newVersion(25, 0))
+}
 
 // escapesServiceAccounts reports whether release v escapes service account
 // names when it inserts them into a regular expression (CVE-2026-39350).
 // Namespaces and principals were fixed later; see escapesAllNames.
-func (v Version) escapesServiceAccounts() bool {
-	return v.includesChangeSince(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
+func (v Version) escapesServiceAccountsInRegex() bool {
+	return v.includesChangeFromReleases(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
 
 // These constants list the first releases that escape names in regular
 // expressions, for use in messages.
 const (
-	accountEscapingReleases = "1.27.9, 1.28.6, 1.29.2, 1.30"
-	nameEscapingReleases    = "1.28.7, 1.29.3, 1.30"
+	releasesEscapingServiceAccounts = "1.27.9, 1.28.6, 1.29.2, 1.30"
+	releasesEscapingNamesInRegex    = "1.28.7, 1.29.3, 1.30"
 )
 
-func (v Version) escapesAllNames() bool {
-	return v.includesChangeSince(newVersion(28, 7), newVersion(29, 3))
+func (v Version) escapesAllNamesInRegex() bool {
+	return v.includesChangeFromReleases(newVersion(28, 7), newVersion(29, 3))
 }
 
 // groupsCustomByProvider reports whether release v groups CUSTOM policies by
 // extension provider and includes the provider's name in their keys.
-func (v Version) groupsCustomByProvider() bool { return v.includesChangeSince(newVersion(30, 0)) }
+func (v Version) groupsCustomPoliciesByProvider() bool {
+	return v.includesChangeFromReleases(newVersion(30, 0))
+}
 
 // supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
 // declare space-delimited claims in release v.
-func (v Version) supportsSpaceDelimitedClaims() bool { return v.includesChangeSince(newVersion(28, 0)) }
+func (v Version) supportsSpaceDelimitedClaims() bool {
+	return v.includesChangeFromReleases(newVersion(28, 0))
+}
 
 // supportsRequiredTokens reports whether a RequestAuthentication may require a
 // token in release v.
-func (v Version) supportsRequiredTokens() bool { return v.includesChangeSince(newVersion(32, 0)) }
+func (v Version) supportsRequiredTokens() bool {
+	return v.includesChangeFromReleases(newVersion(32, 0))
+}
 
 // hasSafePlaceholderJWKS reports whether release v replaces a JWKS that it
 // could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
 func (v Version) hasSafePlaceholderJWKS() bool {
-	return v.includesChangeSince(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
+	return v.includesChangeFromReleases(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }
 
 // ignoresMethodCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) ignoresMethodCase() bool {
-	return v.includesChangeSince(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
+	return v.includesChangeFromReleases(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
 }
 
 // ignoresHostCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
 func (v Version) ignoresHostCase() bool {
-	return v.includesChangeSince(newVersion(30, 8), newVersion(31, 4))
+	return v.includesChangeFromReleases(newVersion(30, 8), newVersion(31, 4))
 }
 
 // matchesTunnelPeerIP reports whether release v matches ipBlocks and source.ip
 // against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier releases,
 // an Envoy waypoint compared them with one of its internal addresses.
-func (v Version) matchesTunnelPeerIP() bool {
-	return v.includesChangeSince(newVersion(30, 8), newVersion(31, 4))
+func (v Version) matchesIPBlocksOnTunnelPeer() bool {
+	return v.includesChangeFromReleases(newVersion(30, 8), newVersion(31, 4))
 }
 
 // withholdsZtunnelDryRuns reports whether release v checks the dry-run
 // annotation before it sends a policy to ztunnel. Earlier releases send dry-run
 // policies, and ztunnel enforces them.
-func (v Version) withholdsZtunnelDryRuns() bool { return v.includesChangeSince(newVersion(25, 2)) }
+func (v Version) checksDryRunForZtunnel() bool {
+	return v.includesChangeFromReleases(newVersion(25, 2))
+}

@@ -55,15 +55,15 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 		"templates checked":      {Version.hasStrictPathTemplates, "- 0 0 0 0 0 0 0"},
 		"claims with spaces":     {Version.supportsSpaceDelimitedClaims, "- - - - 0 0 0 0"},
 		"required tokens":        {Version.supportsRequiredTokens, "- - - - - - - - 0"},
-		"accounts quoted":        {Version.escapesServiceAccounts, "- - - 9 6 2 0 0"},
-		"names quoted":           {Version.escapesAllNames, "- - - - 7 3 0 0"},
+		"accounts quoted":        {Version.escapesServiceAccountsInRegex, "- - - 9 6 2 0 0"},
+		"names quoted":           {Version.escapesAllNamesInRegex, "- - - - 7 3 0 0"},
 		"discarded key":          {Version.hasSafePlaceholderJWKS, "- - - 8 5 1 0 0"},
-		"providers told apart":   {Version.groupsCustomByProvider, "- - - - - - 0 0"},
+		"providers told apart":   {Version.groupsCustomPoliciesByProvider, "- - - - - - 0 0"},
 		"trust domains":          {Version.supportsTrustDomains, "- - - - - - 2 0"},
-		"dry run before ztunnel": {Version.withholdsZtunnelDryRuns, "- 2 0 0 0 0 0 0"},
+		"dry run before ztunnel": {Version.checksDryRunForZtunnel, "- 2 0 0 0 0 0 0"},
 		"methods in any case":    {Version.ignoresMethodCase, "- - - - - 9 6 2"},
 		"hosts in any case":      {Version.ignoresHostCase, "- - - - - - 8 4"},
-		"the tunnel's client":    {Version.matchesTunnelPeerIP, "- - - - - - 8 4"},
+		"the tunnel's client":    {Version.matchesIPBlocksOnTunnelPeer, "- - - - - - 8 4"},
 	} {
 		for i := range 8 {
 			first := change.since[2*i]

@@ -41,7 +41,7 @@ func targetRefs(p attachablePolicy) []*typev1beta1.PolicyTargetReference {
 
 // isSupportedTarget reports whether ref has a kind that policies may target,
 // and the correct API group for that kind.
-func isSupportedTarget(ref *typev1beta1.PolicyTargetReference) bool {
+func isSupportedTargetRef(ref *typev1beta1.PolicyTargetReference) bool {
 	group, ok := targetGroupByKind[ref.GetKind()]
 	return ok && canonicalGroup(ref.GetGroup()) == group
 }
@@ -55,7 +55,7 @@ func canonicalGroup(group string) string {
 
 // exclusionReason returns the reason why p, a policy of the given kind and
 // namespace, does not apply to the target. It returns "" if the policy applies.
-func (t *Target) exclusionReason(kind, namespace string, p attachablePolicy) string {
+func (t *Target) policyNotApplicableReason(kind, namespace string, p attachablePolicy) string {
 	refs := targetRefs(p)
 	if t.Workload != nil && (len(refs) == 0 || t.Gateway.Name == "") {
 		return t.workloadExclusionReason(namespace, p)
@@ -66,11 +66,11 @@ func (t *Target) exclusionReason(kind, namespace string, p attachablePolicy) str
 		}
 		return "has no targetRefs; waypoints do not enforce namespace-wide or mesh-wide policies"
 	}
-	if !t.searchesNamespace(kind, namespace) {
+	if !t.usesPoliciesFromNamespace(kind, namespace) {
 		return "is in a namespace from which this istiod version does not apply policies to this waypoint"
 	}
 	for _, ref := range refs {
-		if isSupportedTarget(ref) && t.isReferencedBy(ref, namespace) {
+		if isSupportedTargetRef(ref) && t.isReferencedBy(ref, namespace) {
 			return ""
 		}
 	}
@@ -101,7 +101,7 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 // searchesNamespace reports whether istiod looks in the given namespace when it
 // collects the policies of the given resource kind for t. Since 1.25, istiod
 // looks in every namespace that can contain a matching policy.
-func (t *Target) searchesNamespace(kind, namespace string) bool {
+func (t *Target) usesPoliciesFromNamespace(kind, namespace string) bool {
 	if t.Version.hasNamespacedGatewayRefs() {
 		return true
 	}

@@ -26,9 +26,12 @@ func TestGatewayClassAttachment(t *testing.T) {
 			Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "waypoint"},
 			Version: c.version, RootNamespace: "istio-system",
 		}
-		got := waypoint.exclusionReason("AuthorizationPolicy", c.namespace, &securityv1beta1.AuthorizationPolicy{
-			TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: gatewayGroup, Kind: "GatewayClass", Name: c.name}},
-		})
+		got := waypoint.policyNotApplicableReason("AuthorizationPolicy", c.namespace,
+			&securityv1beta1.AuthorizationPolicy{
+				TargetRefs: []*typev1beta1.PolicyTargetReference{
+					{Group: gatewayGroup, Kind: "GatewayClass", Name: c.name},
+				},
+			})
 		if (got == "") != c.want {
 			t.Errorf("%v, class %s in %s: %q", c.version, c.name, c.namespace, got)
 		}
@@ -73,7 +76,7 @@ func TestWorkloadAttachment(t *testing.T) {
 	} {
 		for want, target := range map[string]*Target{"gateway " + c.ofGateway: &gateway, "alone " + c.alone: &alone} {
 			_, want, _ = strings.Cut(want, " ")
-			if got := target.exclusionReason("AuthorizationPolicy", c.namespace,
+			if got := target.policyNotApplicableReason("AuthorizationPolicy", c.namespace,
 				c.policy); (got == "") != (want == "") || !strings.Contains(got, want) {
 				t.Errorf("%s %v: %q, want %q", c.namespace, c.policy, got, want)
 			}
@@ -112,7 +115,7 @@ func TestGatewayAttachment(t *testing.T) {
 			Gateway: Object{Namespace: "infra", Name: "waypoint"}, Objects: c.objects, Version: c.version,
 			RootNamespace: "istio-system",
 		}
-		got := waypoint.exclusionReason(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{
+		got := waypoint.policyNotApplicableReason(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{
 			TargetRefs: []*typev1beta1.PolicyTargetReference{
 				{Group: gatewayGroup, Kind: "Gateway", Namespace: c.refNamespace, Name: "waypoint"},
 			},

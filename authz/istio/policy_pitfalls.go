@@ -30,17 +30,17 @@ const (
 	pitfallNotAWaypoint
 	pitfallWaypointNotForServices
 	pitfallWaypointHandlesNoTraffic
-	pitfallSelectsNothing
+	pitfallSelectorMatchesNothing
 	pitfallEmptySelector
 	pitfallSelectsWaypoint
-	pitfallNotInMesh
+	pitfallWorkloadNotInMesh
 	pitfallZtunnelUnsupportedAction
-	pitfallDryRunNotSent
+	pitfallDryRunNotSentToZtunnel
 	pitfallDryRunEnforced
 	pitfallDryRunCustomAction
 	pitfallL7DenyNeverMatches
 	pitfallTrustDomainNeverMatches
-	pitfallWaypointDenied
+	pitfallWaypointDeniedAsClient
 	pitfallWaypointDeniedByRule
 	pitfallClientHiddenByWaypoint
 	pitfallL7AllowAtZtunnel
@@ -124,7 +124,7 @@ var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 	pitfallWaypointHandlesNoTraffic: {"waypoint-for",
 		"{0} is labeled istio.io/waypoint-for: none, so it handles no traffic and this policy is not enforced.",
 		"Set the waypoint's istio.io/waypoint-for label to service, workload or all."},
-	pitfallSelectsNothing: {"selects-nothing",
+	pitfallSelectorMatchesNothing: {"selects-nothing",
 		"The selector matches no pods in namespace {0}, so this policy is not enforced.",
 		"Correct the labels. The selector must match the labels of the pods, not those of the Service or Deployment."},
 	pitfallEmptySelector: {"empty-selector",
@@ -135,13 +135,13 @@ var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 		"The selector matches the pods of waypoint {0}. Waypoints ignore policies with a selector, so the waypoint " +
 			"does not enforce this policy.",
 		"Use targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: {1}}]."},
-	pitfallNotInMesh: {"not-in-mesh",
+	pitfallWorkloadNotInMesh: {"not-in-mesh",
 		"This policy is not enforced for workloads outside the mesh (no sidecar and not in ambient mode): {0}.",
 		"Label the namespace with istio.io/dataplane-mode: ambient."},
 	pitfallZtunnelUnsupportedAction: {"action-at-ztunnel",
 		"ztunnel supports only ALLOW and DENY, so this {0} policy is not enforced for {1}.",
 		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
-	pitfallDryRunNotSent: {"dry-run-at-ztunnel",
+	pitfallDryRunNotSentToZtunnel: {"dry-run-at-ztunnel",
 		"This dry-run policy has no effect and logs nothing. istiod sends dry-run policies to ztunnel only if " +
 			"AMBIENT_ENABLE_DRY_RUN_AUTHORIZATION_POLICY is set, and ztunnel must be 1.29 or later.",
 		"Set that variable on istiod, or target the Service in targetRefs and check the waypoint's metrics."},
@@ -164,7 +164,7 @@ var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 			"part never matches. The rule therefore matches no connections.",
 		"Use principals such as example.org/ns/<namespace>/sa/<account>, or target the Service in targetRefs so that " +
 			"a waypoint enforces the policy."},
-	pitfallWaypointDenied: {"waypoint-denied",
+	pitfallWaypointDeniedAsClient: {"waypoint-denied",
 		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. No ALLOW " +
 			"rule matches {1}, so all traffic from the waypoint is denied.",
 		"Add principal {1} to an ALLOW policy for these pods. Move the rules about clients to a policy with " +
@@ -290,18 +290,19 @@ func (e *enforcementQuery) addPitfall(kind pitfallKind, field string, args ...an
 }
 
 // maxListedNames is the maximum number of names that one message lists.
-const maxListedNames = 4
+const maxNamesPerMessage = 4
 
 func joinNames(names []string) string {
-	if len(names) > maxListedNames {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListedNames], ", "), len(names)-maxListedNames)
+	if len(names) > maxNamesPerMessage {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamesPerMessage], ", "),
+			len(names)-maxNamesPerMessage)
 	}
 	return strings.Join(names, ", ")
 }
 
 func joinObjectNames(objects []Object) string {
 	names := make([]string, len(objects))
-	for i, o := range objects[:min(len(objects), maxListedNames)] { // there may be thousands
+	for i, o := range objects[:min(len(objects), maxNamesPerMessage)] { // there may be thousands
 		names[i] = o.String()
 	}
 	return joinNames(names)

@@ -15,8 +15,8 @@ const (
 	cartTargetRefs = `targetRefs: [{kind: Service, name: cart}]`
 	cartSelector   = `selector: {matchLabels: {app: cart}}`
 
-	rulesFromWaypoint = `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
-	rulesFromWeb      = `rules: [{from: [{source: {namespaces: [web]}}]}]`
+	waypointSourceRulesYAML     = `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
+	webNamespaceSourceRulesYAML = `rules: [{from: [{source: {namespaces: [web]}}]}]`
 )
 
 // newShopMesh returns a mesh with the named services behind one waypoint. Each
@@ -148,7 +148,7 @@ func TestIngressGatewayTrap(t *testing.T) {
 	for fields, want := range map[string]string{
 		`rules: [{}, {when: [{key: source.namespace, values: [a]}]}, {from: [{source: {namespaces: [b]}}]}]`: "gateways-too@rules[1].when[0]",
 		`rules: [{when: [{key: destination.port, values: ["80"]}]}]`:                                         "",
-		`action: DENY, ` + rulesFromWeb: "",
+		`action: DENY, ` + webNamespaceSourceRulesYAML:                                                       "",
 	} {
 		if got := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", fields))); got != want {
 			t.Errorf("%s: %q, want %q", fields, got, want)
@@ -178,7 +178,8 @@ func TestWorkloadWaypointTraps(t *testing.T) {
 		m.Gateways[0].Class, m.Gateways[0].For = c.class, c.takes
 		m.Workloads[0].Mode, m.Workloads[0].Waypoint = c.mode, &Object{Namespace: "shop", Name: c.named}
 		attached := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", waypointTargetRefs)))
-		bySelector := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", cartSelector+", "+rulesFromWeb)))
+		bySelector := formatPitfalls(queryEnforcement(t, m,
+			parsePolicy(t, "shop", cartSelector+", "+webNamespaceSourceRulesYAML)))
 		if attached != c.attached || bySelector != c.bySelector {
 			t.Errorf("%+v: %q and %q", c, attached, bySelector)
 		}
@@ -190,7 +191,7 @@ func TestWorkloadWaypointTraps(t *testing.T) {
 // every client.
 func TestWaypointBypassTrap(t *testing.T) {
 	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
-	closes := in("shop", cartSelector+", "+rulesFromWaypoint)
+	closes := in("shop", cartSelector+", "+waypointSourceRulesYAML)
 	for name, c := range map[string]struct {
 		mode     Mode
 		policies []Policy
@@ -203,14 +204,14 @@ func TestWaypointBypassTrap(t *testing.T) {
 		"by a condition": {
 			Ambient, []Policy{in("shop", `rules: [{when: [{key: source.namespace, values: [shop]}]}]`)}, false,
 		},
-		"for the namespace":     {Ambient, []Policy{in("shop", rulesFromWaypoint)}, false},
-		"for the mesh":          {Ambient, []Policy{in("istio-system", rulesFromWaypoint)}, false},
-		"for another namespace": {Ambient, []Policy{in("web", rulesFromWaypoint)}, true},
+		"for the namespace":     {Ambient, []Policy{in("shop", waypointSourceRulesYAML)}, false},
+		"for the mesh":          {Ambient, []Policy{in("istio-system", waypointSourceRulesYAML)}, false},
+		"for another namespace": {Ambient, []Policy{in("web", waypointSourceRulesYAML)}, true},
 		"for other pods": {
 			Ambient, []Policy{in("shop", `selector: {matchLabels: {app: cart, team: web}}`)}, true,
 		},
-		"for the waypoint":      {Ambient, []Policy{in("shop", cartTargetRefs+", "+rulesFromWaypoint)}, true},
-		"a denial":              {Ambient, []Policy{in("shop", "action: DENY, "+rulesFromWeb)}, true},
+		"for the waypoint":      {Ambient, []Policy{in("shop", cartTargetRefs+", "+waypointSourceRulesYAML)}, true},
+		"a denial":              {Ambient, []Policy{in("shop", "action: DENY, "+webNamespaceSourceRulesYAML)}, true},
 		"a dry run":             {Ambient, []Policy{asDryRun(closes)}, true},
 		"and one for everybody": {Ambient, []Policy{in("shop", `rules: [{}]`), closes}, true},
 		"GET for all at a sidecar": {
@@ -263,11 +264,17 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 			Newest, Ambient, cart(`action: DENY, rules: [{from: [{source: {namespaces: [web]}}], ` + withHTTP + `}]`),
 			l7 + hidden + behind,
 		},
-		{Newest, HasSidecar, cart("action: DENY, " + rulesFromWeb), behind},
-		{Newest, Ambient, cart("action: AUDIT, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
-		{Newest, Ambient, cart("action: CUSTOM, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
-		{Newest, Ambient, asDryRun(cart("action: DENY, " + rulesFromWeb)), "dry-run-at-ztunnel " + behind},
-		{V124, Ambient, asDryRun(cart("action: DENY, " + rulesFromWeb)), "dry-run-enforced " + hidden + behind},
+		{Newest, HasSidecar, cart("action: DENY, " + webNamespaceSourceRulesYAML), behind},
+		{Newest, Ambient, cart("action: AUDIT, " + webNamespaceSourceRulesYAML), "action-at-ztunnel@action " + behind},
+		{Newest, Ambient, cart("action: CUSTOM, " + webNamespaceSourceRulesYAML), "action-at-ztunnel@action " + behind},
+		{
+			Newest, Ambient, asDryRun(cart("action: DENY, " + webNamespaceSourceRulesYAML)),
+			"dry-run-at-ztunnel " + behind,
+		},
+		{
+			V124, Ambient, asDryRun(cart("action: DENY, " + webNamespaceSourceRulesYAML)),
+			"dry-run-enforced " + hidden + behind,
+		},
 	} {
 		m := newShopMesh("cart")
 		m.Version, m.Workloads[0].Mode = c.version, c.mode
@@ -282,23 +289,23 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 // locking out the waypoint if another policy allows the waypoint on each
 // selected pod.
 func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
-	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint),
-		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
+	cart, db := parsePolicy(t, "shop", cartSelector+", "+waypointSourceRulesYAML),
+		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+waypointSourceRulesYAML)
 	for name, c := range map[string]struct {
 		policies []Policy
 		denied   bool
 	}{
 		"for each":          {[]Policy{cart, db}, false},
 		"for one":           {[]Policy{cart}, true},
-		"for the namespace": {[]Policy{parsePolicy(t, "shop", rulesFromWaypoint)}, false},
-		"for the mesh":      {[]Policy{parsePolicy(t, "istio-system", rulesFromWaypoint)}, false},
-		"for other clients": {[]Policy{parsePolicy(t, "shop", rulesFromWeb)}, true},
-		"a denial":          {[]Policy{parsePolicy(t, "shop", "action: DENY, "+rulesFromWaypoint)}, true},
+		"for the namespace": {[]Policy{parsePolicy(t, "shop", waypointSourceRulesYAML)}, false},
+		"for the mesh":      {[]Policy{parsePolicy(t, "istio-system", waypointSourceRulesYAML)}, false},
+		"for other clients": {[]Policy{parsePolicy(t, "shop", webNamespaceSourceRulesYAML)}, true},
+		"a denial":          {[]Policy{parsePolicy(t, "shop", "action: DENY, "+waypointSourceRulesYAML)}, true},
 	} {
 		m := newShopMesh("cart", "db")
 		m.Policies = c.policies
 		got := formatPitfalls(queryEnforcement(t, m,
-			parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+rulesFromWeb)))
+			parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+webNamespaceSourceRulesYAML)))
 		if strings.Contains(got, "waypoint-denied") != c.denied {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -335,7 +342,7 @@ func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 // a waypoint.
 func TestTrapsLimitedToFourServices(t *testing.T) {
 	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
-	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+rulesFromWaypoint)}
+	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+waypointSourceRulesYAML)}
 	for i := 1; i < len(m.Services); i++ {
 		m.Services[i].Ports = []Port{{3306, false}}
 	}

@@ -16,7 +16,7 @@ import (
 func (p *Policy) Validate(v Version) error {
 	t := Target{Version: v}
 	t = t.withDefaults()
-	if problems := t.attachmentErrors(p); len(problems) > 0 {
+	if problems := t.policyAttachmentErrors(p); len(problems) > 0 {
 		return errors.Join(problems...)
 	}
 	if _, known := securityv1beta1.AuthorizationPolicy_Action_name[int32(p.Spec.GetAction())]; !known {
@@ -84,7 +84,7 @@ func (c *policyValidator) addError(path string, err error) {
 // checkValues validates the values of the policy field at the given path and
 // records any errors. It calls validate, which may be nil, for each value. An
 // empty string is always an error.
-func (c *policyValidator) checkValues(path string, values []string, validate func(string) error) {
+func (c *policyValidator) checkFieldValues(path string, values []string, validate func(string) error) {
 	for _, v := range values {
 		if v == "" {
 			c.addError(path, errors.New("values must not be empty"))
@@ -96,7 +96,7 @@ func (c *policyValidator) checkValues(path string, values []string, validate fun
 
 // checkAttachment validates the selector, targetRef and targetRefs of an
 // AuthorizationPolicy or RequestAuthentication.
-func (c *policyValidator) checkAttachment(p attachablePolicy) {
+func (c *policyValidator) checkSelectorAndTargetRefs(p attachablePolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
 			c.addError("selector.matchLabels",
@@ -129,7 +129,7 @@ func (c *policyValidator) checkAttachment(p attachablePolicy) {
 		case ref.GetKind() == "HTTPRoute" && ref.GetGroup() == gatewayGroup:
 			c.addError(path+".kind", errors.New("policies for an HTTPRoute cannot be evaluated; istiod supports them "+
 				"only for authorization at ingress gateways, with ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true"))
-		case !isSupportedTarget(ref):
+		case !isSupportedTargetRef(ref):
 			c.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
@@ -170,7 +170,7 @@ func (c *policyValidator) checkSource(path string, s *securityv1beta1.Source, cu
 			continue
 		}
 		empty = false
-		c.checkValues(path+"."+l.name, l.values, l.validate)
+		c.checkFieldValues(path+"."+l.name, l.values, l.validate)
 		if custom && l.identity {
 			c.addError(path+"."+l.name, errIdentityInCustomAction)
 		}
@@ -208,7 +208,7 @@ func (c *policyValidator) checkOperation(path string, o *securityv1beta1.Operati
 	empty := true
 	for _, l := range lists {
 		empty = empty && len(l.values) == 0
-		c.checkValues(path+"."+l.name, l.values, l.validate)
+		c.checkFieldValues(path+"."+l.name, l.values, l.validate)
 	}
 	if empty {
 		c.addError(path, errors.New("must not be empty; omit `to` to match all requests"))
@@ -225,8 +225,8 @@ func (c *policyValidator) checkCondition(path string, w *securityv1beta1.Conditi
 	if len(w.GetValues())+len(w.GetNotValues()) == 0 {
 		c.addError(path, errors.New("values or notValues must be set"))
 	}
-	c.checkValues(path+".values", w.GetValues(), validate)
-	c.checkValues(path+".notValues", w.GetNotValues(), validate)
+	c.checkFieldValues(path+".values", w.GetValues(), validate)
+	c.checkFieldValues(path+".notValues", w.GetNotValues(), validate)
 	switch key {
 	case "source.serviceAccount":
 		c.addError(path+".values", validateServiceAccountCount(w.GetValues()))

@@ -81,7 +81,7 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 			errs = append(errs, problems...)
 			continue
 		}
-		if reason := t.exclusionReason("RequestAuthentication", o.Namespace, o.Spec); reason != "" {
+		if reason := t.policyNotApplicableReason("RequestAuthentication", o.Namespace, o.Spec); reason != "" {
 			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, reason})
 			continue
 		}
@@ -111,7 +111,7 @@ func (o *RequestAuthentication) attachmentErrors(t *Target) []error {
 	}
 	c := policyValidator{version: t.Version, wrapError: o.wrapError}
 	if !t.Unvalidated {
-		c.checkAttachment(o.Spec)
+		c.checkSelectorAndTargetRefs(o.Spec)
 	}
 	return c.errs
 }
@@ -273,7 +273,7 @@ func (c *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, 
 	if unvalidated {
 		return
 	}
-	c.checkValues(path+".audiences", r.GetAudiences(), nil)
+	c.checkFieldValues(path+".audiences", r.GetAudiences(), nil)
 	if r.GetIssuer() == "" && r.GetJwksUri() == "" {
 		c.addError(path+".issuer", errors.New("issuer or jwksUri must be set"))
 	}
@@ -289,8 +289,8 @@ func (c *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, 
 			c.addError(fmt.Sprintf("%s.fromHeaders[%d].name", path, i), errors.New("empty"))
 		}
 	}
-	c.checkValues(path+".fromParams", r.GetFromParams(), nil)
-	c.checkValues(path+".fromCookies", r.GetFromCookies(), nil)
+	c.checkFieldValues(path+".fromParams", r.GetFromParams(), nil)
+	c.checkFieldValues(path+".fromCookies", r.GetFromCookies(), nil)
 	for i, h := range r.GetOutputClaimToHeaders() {
 		at := fmt.Sprintf("%s.outputClaimToHeaders[%d]", path, i)
 		switch {

@@ -82,13 +82,13 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	case key == "request.auth.principal":
 		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
 	case key == "request.auth.audiences":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalFunc(fixedClaimPath("aud"))
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedClaimPath("aud"))
 	case key == "request.auth.presenter":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalFunc(fixedClaimPath("azp"))
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedClaimPath("azp"))
 	case strings.HasPrefix(key, "request.headers"):
-		f.httpOnly, f.buildValueMatcher = true, t.headerPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
+		f.httpOnly, f.buildValueMatcher = true, t.headerPrincipalBuilder(strings.TrimPrefix(key, "request.headers"))
 	case strings.HasPrefix(key, "request.auth.claims"):
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalFunc(func() ([]string, error) {
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(func() ([]string, error) {
 			return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims"))
 		})
 	default:
@@ -100,7 +100,7 @@ func (t *ruleTranslator) translatePrincipalCondition(
 // headerPrincipalFunc returns a function that builds an Envoy RBAC principal
 // matching one value of a request header. The argument is the header name in
 // square brackets, as in request.headers[name].
-func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
+func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
 		name, err := parseBracketedName(bracketed)
 		if err != nil {
@@ -123,7 +123,7 @@ func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rb
 
 // claimPrincipalFunc returns a function that builds a principal for the JWT
 // claim at the given path. The claim may be a string or a list of strings.
-func claimPrincipalFunc(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
+func claimPrincipalBuilder(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
 	return func(values []string) (*rbacv3.Principal, error) {
 		names, err := path()
 		if err != nil {
@@ -172,7 +172,7 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 // emulated istiod release does so. Older releases do not, so "." and "|" act as
 // operators (CVE-2026-39350). For those, regexLiteral returns v unchanged and
 // adds a note that recommends fixedReleases.
-func (t *ruleTranslator) regexLiteral(v string, escapesValues bool, fixedReleases string) string {
+func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedReleases string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || escapesValues {
 		return q
@@ -180,8 +180,8 @@ func (t *ruleTranslator) regexLiteral(v string, escapesValues bool, fixedRelease
 	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also "+
 		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
 		t.target.Version, v, fixedReleases)
-	if !slices.Contains(t.overmatchNotes, note) {
-		t.overmatchNotes = append(t.overmatchNotes, note)
+	if !slices.Contains(t.overlyBroadValueNotes, note) {
+		t.overlyBroadValueNotes = append(t.overlyBroadValueNotes, note)
 	}
 	return v
 }
@@ -195,7 +195,7 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
 		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
-			t.regexLiteral(v[1:], t.target.Version.escapesAllNames(), nameEscapingReleases)))
+			t.policyValueAsRegex(v[1:], t.target.Version.escapesAllNamesInRegex(), releasesEscapingNamesInRegex)))
 	case strings.HasSuffix(v, "*"):
 		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
 	}
@@ -205,7 +205,8 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
 	parts := strings.Split(v, "*")
 	for i := range parts {
-		parts[i] = t.regexLiteral(parts[i], t.target.Version.escapesAllNames(), nameEscapingReleases)
+		parts[i] = t.policyValueAsRegex(parts[i], t.target.Version.escapesAllNamesInRegex(),
+			releasesEscapingNamesInRegex)
 	}
 	return peerIdentityPrincipal(regexMatcher(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
 }
@@ -221,8 +222,8 @@ func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, e
 	if !ok {
 		ns, sa = t.policyNamespace, v
 	}
-	ns = t.regexLiteral(ns, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
-	sa = t.regexLiteral(sa, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
+	ns = t.policyValueAsRegex(ns, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
+	sa = t.policyValueAsRegex(sa, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
 	return peerIdentityPrincipal(regexMatcher("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
 }
 

@@ -17,11 +17,11 @@ import (
 // Conditions ("when") are appended to every permission or to every principal,
 // depending on their attribute.
 type ruleTranslator struct {
-	target          *Target
-	policyNamespace string
-	isAllow         bool
-	dropReasons     []string // one for each part that istiod drops
-	overmatchNotes  []string // values that match more than intended
+	target                *Target
+	policyNamespace       string
+	isAllowPolicy         bool
+	droppedPartReasons    []string // one for each part that istiod drops
+	overlyBroadValueNotes []string // values that match more than intended
 }
 
 // A ruleField is one attribute of a rule, with the values that it must and must
@@ -68,7 +68,7 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 	if r == nil {
 		return nil, t.dropRule("the rule is null")
 	}
-	permissions, principals, err := t.splitConditions(r.GetWhen())
+	permissions, principals, err := t.translateWhenConditions(r.GetWhen())
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 // splitConditions translates the conditions of a rule and splits them into
 // permission fields, which test the operation, and principal fields, which test
 // the client.
-func (t *ruleTranslator) splitConditions(
+func (t *ruleTranslator) translateWhenConditions(
 	when []*securityv1beta1.Condition,
 ) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
 	var permissions []ruleField[*rbacv3.Permission]
@@ -132,7 +132,7 @@ func (t *ruleTranslator) splitConditions(
 }
 
 func (t *ruleTranslator) dropRule(reason string) error {
-	t.dropReasons = append(t.dropReasons, reason+": the rule is ignored")
+	t.droppedPartReasons = append(t.droppedPartReasons, reason+": the rule is ignored")
 	return errRuleDropped
 }
 
@@ -146,12 +146,12 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 	for i := range fields {
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
-			if t.isAllow {
-				t.dropReasons = append(t.dropReasons,
+			if t.isAllowPolicy {
+				t.droppedPartReasons = append(t.droppedPartReasons,
 					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errRuleDropped
 			}
-			t.dropReasons = append(t.dropReasons,
+			t.droppedPartReasons = append(t.droppedPartReasons,
 				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
@@ -189,7 +189,7 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 	if f.buildListMatcher != nil {
 		m, err := f.buildListMatcher(values)
 		if err != nil {
-			return nil, t.dropValue(f.fieldPath, err)
+			return nil, t.recordDroppedValue(f.fieldPath, err)
 		}
 		return []M{m}, nil
 	}
@@ -198,7 +198,7 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 		m, err := f.buildValueMatcher(v)
 		if err == nil {
 			list = append(list, m)
-		} else if err := t.dropValue(f.fieldPath, err); err != nil {
+		} else if err := t.recordDroppedValue(f.fieldPath, err); err != nil {
 			return nil, err
 		}
 	}
@@ -211,14 +211,15 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 // dropValue records that istiod omits the policy value at the given field path
 // because of err. It returns nil if the rest of the rule can still be
 // translated, and otherwise the error that aborts the translation of the rule.
-func (t *ruleTranslator) dropValue(path string, err error) error {
+func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if errors.As(err, new(unsupportedFieldError)) {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if t.isAllow {
+	if t.isAllowPolicy {
 		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.dropReasons = append(t.dropReasons, fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
+	t.droppedPartReasons = append(t.droppedPartReasons,
+		fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 // the tunnel's peer, which the tunnel listener stores in filter state. Older
 // releases match the connection's peer.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
-	if t.target.Version.matchesTunnelPeerIP() {
+	if t.target.Version.matchesIPBlocksOnTunnelPeer() {
 		f.buildFieldMatchers = t.tunnelPeerPrincipals
 	} else {
 		f.buildValueMatcher = directRemoteIPPrincipal
@@ -47,7 +47,7 @@ func (t *ruleTranslator) tunnelPeerPrincipals(f *ruleField[*rbacv3.Principal]) (
 		}
 		switch {
 		case len(ranges) == 0:
-		case t.isAllow:
+		case t.isAllowPolicy:
 			out = append(out, peerAddressPrincipal(ranges, !side.inside))
 		default:
 			out = append(out, notPrincipal(peerAddressPrincipal(ranges, side.inside)))
@@ -61,7 +61,7 @@ func (t *ruleTranslator) parseCIDRs(path string, values []string) ([]*xdscorev3.
 	for _, v := range values {
 		c, err := parseCIDR(v)
 		if err != nil {
-			if err := t.dropValue(path, err); err != nil {
+			if err := t.recordDroppedValue(path, err); err != nil {
 				return nil, err
 			}
 			continue

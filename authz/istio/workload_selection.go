@@ -63,7 +63,7 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 		return fmt.Sprintf("has action %s, but ztunnel supports only ALLOW and DENY", action)
 	}
 	// An invalid value means false.
-	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.withholdsZtunnelDryRuns() {
+	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.checksDryRunForZtunnel() {
 		return "is a dry run, which istiod does not send to ztunnel"
 	}
 	return ""
@@ -72,9 +72,9 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 // reduceRuleForZtunnel returns the part of r that ztunnel enforces, or nil if
 // the rule matches nothing there. If ztunnel cannot evaluate some attributes of
 // r, reason names them.
-func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
-	e := ruleEffectAtZtunnel(r, allow)
-	if lost := slices.Concat(e.httpFields, e.droppedFields); len(lost) > 0 {
+func rulePartEnforcedByZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
+	e := analyzeRuleForZtunnel(r, allow)
+	if lost := slices.Concat(e.httpOnlyFields, e.silentlyDroppedFields); len(lost) > 0 {
 		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") +
 			", so the rule is enforced without that condition"
 		if e.neverMatches {

@@ -18,23 +18,23 @@ import (
 
 // A ztunnelRuleEffect describes how a rule changes when istiod converts it for
 // ztunnel.
-type ztunnelRuleEffect struct {
+type ztunnelRuleConversion struct {
 	// httpFields lists the fields that require HTTP. istiod drops an ALLOW rule
 	// that has any.
-	httpFields []string
+	httpOnlyFields []string
 	// droppedFields lists the fields that istiod drops without a warning.
-	droppedFields []string
+	silentlyDroppedFields []string
 	// neverMatches reports whether the remainder of the rule matches no
 	// connection.
 	neverMatches bool
 }
 
-func ruleEffectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleEffect {
-	var e ztunnelRuleEffect
+func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConversion {
+	var e ztunnelRuleConversion
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
-		e.httpFields = append(e.httpFields,
+		e.httpOnlyFields = append(e.httpOnlyFields,
 			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(o))...)
 		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			tos++
@@ -43,10 +43,10 @@ func ruleEffectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleEffect 
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		path := fmt.Sprintf("from[%d].source.", i)
-		e.httpFields = append(e.httpFields, nonEmptyFields(path,
+		e.httpOnlyFields = append(e.httpOnlyFields, nonEmptyFields(path,
 			append(jwtSourceFields(s), policyListField{"remoteIpBlocks", s.GetRemoteIpBlocks()},
 				policyListField{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []policyListField{
+		e.silentlyDroppedFields = append(e.silentlyDroppedFields, nonEmptyFields(path, []policyListField{
 			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
 		})...)
 		if len(nonEmptyFields("", l4SourceFields(s))) > 0 {
@@ -58,11 +58,11 @@ func ruleEffectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleEffect 
 		switch w.GetKey() {
 		case "source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port":
 		default:
-			e.httpFields = append(e.httpFields, fmt.Sprintf("when[%d]", i))
+			e.httpOnlyFields = append(e.httpOnlyFields, fmt.Sprintf("when[%d]", i))
 			e.neverMatches = true
 		}
 	}
-	e.neverMatches = e.neverMatches || allow && len(e.httpFields) > 0
+	e.neverMatches = e.neverMatches || allow && len(e.httpOnlyFields) > 0
 	return e
 }
 
@@ -132,7 +132,7 @@ func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
 
 // clientFieldPaths returns the paths of the fields of r that identify the
 // client of a connection.
-func clientFieldPaths(r *securityv1beta1.Rule) (out []string) {
+func clientIdentityFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceFields(from.GetSource()))...)
 	}
@@ -180,7 +180,7 @@ func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 // addresses are unknown, so address fields are assumed to match in an ALLOW
 // rule and not to match in a DENY rule.
 func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
-	ns, sa := g.identity()
+	ns, sa := g.namespaceAndServiceAccount()
 	client := ztunnelClient{ns, sa, namespace, allow}
 	for _, w := range r.GetWhen() {
 		s := &securityv1beta1.Source{}
@@ -279,7 +279,7 @@ func (e *enforcementQuery) reportRuleValuePitfalls() {
 		}
 		if fields := sourceIPFieldPaths(r); atWaypoint && len(fields) > 0 {
 			id := pitfallIPDenyAtWaypoint
-			if e.isAllow() {
+			if e.isAllowPolicy() {
 				id = pitfallIPAllowAtWaypoint
 			}
 			e.addPitfall(id, path+fields[0], joinNames(fields))

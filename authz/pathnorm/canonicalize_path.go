@@ -8,33 +8,33 @@ import "slices"
 type pathByteClass uint8
 
 const (
-	classKeep    pathByteClass = iota // unchanged, whether escaped or not
-	classEncode                       // written as %XX; an escape is kept
-	classDecode                       // unreserved; an escape is decoded
-	classDot                          // ".", which may form a dot segment
-	classInvalid                      // NUL, escaped or not; rejects the path
+	byteClassUnchanged     pathByteClass = iota // unchanged, whether escaped or not
+	byteClassPercentEncode                      // written as %XX; an escape is kept
+	byteClassPercentDecode                      // unreserved; an escape is decoded
+	byteClassDot                                // ".", which may form a dot segment
+	byteClassInvalid                            // NUL, escaped or not; rejects the path
 )
 
 var pathByteClasses = func() (t [256]pathByteClass) {
 	for c := range t {
 		if c < 0x21 || c > 0x7e {
-			t[c] = classEncode
+			t[c] = byteClassPercentEncode
 		}
 	}
 	for _, c := range []byte("\"#<>?\\^`{|}%") {
-		t[c] = classEncode
+		t[c] = byteClassPercentEncode
 	}
 	for c := '0'; c <= '9'; c++ {
-		t[c] = classDecode
+		t[c] = byteClassPercentDecode
 	}
 	for c := 'a'; c <= 'z'; c++ {
-		t[c], t[c-'a'+'A'] = classDecode, classDecode
+		t[c], t[c-'a'+'A'] = byteClassPercentDecode, byteClassPercentDecode
 	}
 	for _, c := range []byte("-_~") {
-		t[c] = classDecode
+		t[c] = byteClassPercentDecode
 	}
-	t['.'] = classDot
-	t[0] = classInvalid
+	t['.'] = byteClassDot
+	t[0] = byteClassInvalid
 	return t
 }()
 
@@ -46,9 +46,9 @@ func isCanonical(path string) bool {
 	}
 	for i := 0; i < len(path); i++ {
 		switch pathByteClasses[path[i]] {
-		case classEncode, classInvalid: // includes "%"
+		case byteClassPercentEncode, byteClassInvalid: // includes "%"
 			return false
-		case classDot:
+		case byteClassDot:
 			// This may be a dot segment. A name that merely starts with a dot
 			// also takes the slow path.
 			if path[i-1] == '/' {
@@ -110,18 +110,18 @@ func canonicalize(path string) (string, bool) {
 				percentIndex = len(out)
 				out = append(out, '%')
 				i++
-			case pathByteClasses[v] == classDecode || pathByteClasses[v] == classDot:
+			case pathByteClasses[v] == byteClassPercentDecode || pathByteClasses[v] == byteClassDot:
 				out = append(out, v)
 				i += 3
 				out = escapeStrayPercent(out, percentIndex, path[i:])
 			default:
-				ok = ok && pathByteClasses[v] != classInvalid
+				ok = ok && pathByteClasses[v] != byteClassInvalid
 				out = append(out, path[i:i+3]...)
 				i += 3
 			}
 
-		case pathByteClasses[c] == classEncode || pathByteClasses[c] == classInvalid:
-			ok = ok && pathByteClasses[c] != classInvalid
+		case pathByteClasses[c] == byteClassPercentEncode || pathByteClasses[c] == byteClassInvalid:
+			ok = ok && pathByteClasses[c] != byteClassInvalid
 			const hex = "0123456789ABCDEF"
 			out = append(out, '%', hex[c>>4], hex[c&15])
 			i++

@@ -65,7 +65,7 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 		}
 	}
 	if o.Normalize && strings.Contains(path, ";") {
-		if p := dropDotParameters(path); p != path {
+		if p := stripDotSegmentParameters(path); p != path {
 			path, changed = p, true
 		}
 	}
@@ -121,7 +121,7 @@ func Suspicious(target string) bool {
 // dropDotParameters removes the parameters from literal dot segments, so that
 // "/..;x/" becomes "/../". It ignores escaped dots and "\", which are
 // interpreted only in a later step.
-func dropDotParameters(path string) string {
+func stripDotSegmentParameters(path string) string {
 	var b strings.Builder
 	for segment := range strings.SplitSeq(path, "/") {
 		name, _, ok := strings.Cut(segment, ";")

@@ -87,7 +87,7 @@ func TestOnlyUnreservedBytesAreDecoded(t *testing.T) {
 	for c := 1; c < 256; c++ {
 		in := fmt.Sprintf("/x%%%02Xy", c)
 		want := in
-		if pathByteClasses[c] == classDecode || pathByteClasses[c] == classDot {
+		if pathByteClasses[c] == byteClassPercentDecode || pathByteClasses[c] == byteClassDot {
 			want = "/x" + string(rune(c)) + "y"
 		}
 		if got, _, ok := Normalize(in, Base); !ok || got != want {

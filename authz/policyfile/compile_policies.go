@@ -18,7 +18,7 @@ import (
 func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	set, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
-		return nil, stripErrorTypes(err)
+		return nil, toOpaqueError(err)
 	}
 	if len(set.FilterChains) > 0 {
 		return nil, errors.New("the files contain Envoy configuration instead of AuthorizationPolicy resources: " +
@@ -27,7 +27,7 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	if len(set.Policies) == 0 {
 		return nil, errors.New("no AuthorizationPolicy found in the files")
 	}
-	target, err := o.serviceTarget(set)
+	target, err := o.targetForService(set)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	for _, t := range []istio.Target{target.Target, pods} {
 		rules, err := istio.Compile(set.IstioPolicies(), t)
 		if err != nil {
-			return nil, stripErrorTypes(set.LocateErrors(err))
+			return nil, toOpaqueError(set.AddSourceLocationsToErrors(err))
 		}
 		for _, n := range rules.Notes {
 			o.logger().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name),
@@ -47,7 +47,7 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 		}
 		part, err := rules.Chain()
 		if err != nil {
-			return nil, stripErrorTypes(err)
+			return nil, toOpaqueError(err)
 		}
 		chain = append(chain, part...)
 	}
@@ -76,7 +76,7 @@ func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 // serviceTarget returns the Kubernetes Service that the application implements,
 // as a manifest.Target. It determines which of the policies in set apply to the
 // application.
-func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
+func (o *Options) targetForService(set *manifest.Set) (manifest.Target, error) {
 	choice := manifest.TargetOptions{TargetName: o.For}
 	if choice.TargetName == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 		return len(manifest.TargetRefs(&p.Policy)) > 0
@@ -153,7 +153,7 @@ func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (isti
 // stripErrorTypes returns an error with the same message as err but without its
 // concrete types, which are not part of the stable API. A joined error stays a
 // joined error.
-func stripErrorTypes(err error) error {
+func toOpaqueError(err error) error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost list is split
 		var out []error
 		for _, inner := range joined.Unwrap() {

@@ -24,7 +24,7 @@ const (
 )
 
 // A fileSnapshot holds the contents of the policy files at one point in time.
-type fileSnapshot struct {
+type policyFilesSnapshot struct {
 	sources []manifest.SourceFile
 	digest  [sha256.Size]byte // hash of the names, contents and err
 	err     error             // errors from reading the files
@@ -32,7 +32,7 @@ type fileSnapshot struct {
 
 // readSnapshot reads all policy files under paths into memory, so that later
 // steps work on the contents at that time.
-func (o *Options) readSnapshot(paths []string) fileSnapshot {
+func (o *Options) readSnapshot(paths []string) policyFilesSnapshot {
 	r := policyFileReader{fsys: o.FS, visitedDirs: map[string]bool{}}
 	if len(paths) == 0 {
 		r.errs = append(r.errs, errors.New("no input: specify at least one file or directory"))
@@ -40,7 +40,7 @@ func (o *Options) readSnapshot(paths []string) fileSnapshot {
 	for _, p := range paths {
 		r.addPath(p)
 	}
-	out := fileSnapshot{sources: r.sources, err: errors.Join(r.errs...)}
+	out := policyFilesSnapshot{sources: r.sources, err: errors.Join(r.errs...)}
 	h := sha256.New()
 	for _, s := range r.sources {
 		fmt.Fprintf(h, "%q %d\n", s.Name, len(s.Data))
@@ -112,13 +112,13 @@ func (r *policyFileReader) addDir(name string, depth int) {
 			r.errs = append(r.errs, err)
 		case info.IsDir():
 			r.addDir(file, depth+1)
-		case isManifest(e.Name()):
+		case hasManifestExtension(e.Name()):
 			r.addFile(file, info, true)
 		}
 	}
 }
 
-func isManifest(name string) bool {
+func hasManifestExtension(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) && name != "kustomization.yaml" &&
 		name != "kustomization.yml"
 }
@@ -136,7 +136,7 @@ func (r *policyFileReader) addFile(name string, info fs.FileInfo, inDir bool) {
 		r.errs = append(r.errs, err)
 		return
 	}
-	r.sources = append(r.sources, manifest.SourceFile{Name: name, Data: data, FromDirectory: inDir})
+	r.sources = append(r.sources, manifest.SourceFile{Name: name, Data: data, FoundByDirectoryWalk: inDir})
 }
 
 func (r *policyFileReader) readFile(name string, limit int64) ([]byte, error) {

@@ -17,12 +17,12 @@ import (
 // works on every file system, and also for mounted ConfigMaps, which are
 // updated by swapping symbolic links.
 type Watcher struct {
-	options     Options
-	paths       []string
-	activeChain atomic.Pointer[authz.Chain]
-	reloadErr   atomic.Pointer[error]
-	stop        func()
-	stopped     chan struct{}
+	options        Options
+	paths          []string
+	activeChain    atomic.Pointer[authz.Chain]
+	reloadErr      atomic.Pointer[error]
+	stopPolling    func()
+	pollingStopped chan struct{}
 }
 
 // Watch reads policies and watches them for changes, using the zero [Options].
@@ -44,10 +44,10 @@ func (o Options) Watch(paths ...string) (*Watcher, error) {
 	if o.Every <= 0 {
 		o.Every = time.Second
 	}
-	w := &Watcher{options: o, paths: paths, stopped: make(chan struct{})}
-	w.stop = sync.OnceFunc(func() { close(w.stopped) })
+	w := &Watcher{options: o, paths: paths, pollingStopped: make(chan struct{})}
+	w.stopPolling = sync.OnceFunc(func() { close(w.pollingStopped) })
 	w.activeChain.Store(&chain)
-	go w.poll(first.digest)
+	go w.pollForFileChanges(first.digest)
 	return w, nil
 }
 
@@ -66,15 +66,15 @@ func (w *Watcher) Err() error {
 // Close stops watching the files. [Watcher.Current] continues to return the
 // last active chain. Close may be called more than once, and from
 // Options.Changed.
-func (w *Watcher) Close() { w.stop() }
+func (w *Watcher) Close() { w.stopPolling() }
 
-func (w *Watcher) poll(known [sha256.Size]byte) {
+func (w *Watcher) pollForFileChanges(known [sha256.Size]byte) {
 	ticker := time.NewTicker(w.options.Every)
 	defer ticker.Stop()
 	seen := known // digest from the previous poll
 	for {
 		select {
-		case <-w.stopped:
+		case <-w.pollingStopped:
 			return
 		case <-ticker.C:
 		}
@@ -89,7 +89,7 @@ func (w *Watcher) poll(known [sha256.Size]byte) {
 
 // reload compiles the policies in f and activates them if they are valid. It
 // reports the result to the log and to Options.Changed.
-func (w *Watcher) reload(f fileSnapshot) {
+func (w *Watcher) reload(f policyFilesSnapshot) {
 	err := f.err
 	var chain authz.Chain
 	if err == nil {

@@ -28,7 +28,7 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 		return nil, nil
 	}
 	if !passesFastValidation(rules) {
-		if err := validateMessage(rules); err != nil {
+		if err := validateProtoMessage(rules); err != nil {
 			return nil, err
 		}
 	}
@@ -52,7 +52,7 @@ const (
 // validateMessage returns an error if m violates the API's validation
 // constraints, as Envoy does, or if it contains fields that are unknown to this
 // build.
-func validateMessage(m interface {
+func validateProtoMessage(m interface {
 	proto.Message
 	Validate() error
 }) error {
@@ -69,9 +69,9 @@ func validateMessage(m interface {
 // A translatedRules is a set of RBAC rules or a matcher tree that has been
 // converted to the types of package authz but not compiled yet.
 type translatedRules struct {
-	action   authz.Action
-	policies []authz.Policy
-	audit    *Audit
+	action       authz.Action
+	policies     []authz.Policy
+	auditOptions *Audit
 
 	// isMatcherTree is true for a matcher tree, which uses rules and
 	// hasLogAction instead of action, policies and audit.
@@ -111,7 +111,7 @@ func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translatedRules, error)
 		return nil, wrapFieldError("action", err)
 	}
 	t := &translatedRules{action: action}
-	if t.audit, err = translateAudit(rules.GetAuditLoggingOptions()); err != nil {
+	if t.auditOptions, err = translateAudit(rules.GetAuditLoggingOptions()); err != nil {
 		return nil, wrapFieldError("audit_logging_options", err)
 	}
 	// Sort the names, so that the same error is reported each time if there are
@@ -207,11 +207,11 @@ func translateClauseList[M any](
 // A fieldError is an error with the path of the protobuf field that caused it.
 // The path is built from the innermost field outward by wrapFieldError.
 type fieldError struct {
-	path string
-	err  error
+	protoFieldPath string
+	err            error
 }
 
-func (e *fieldError) Error() string { return e.path + ": " + e.err.Error() }
+func (e *fieldError) Error() string { return e.protoFieldPath + ": " + e.err.Error() }
 func (e *fieldError) Unwrap() error { return e.err }
 
 // wrapFieldError prepends field to the field path of err. It returns nil if err
@@ -221,7 +221,7 @@ func wrapFieldError(field string, err error) error {
 		return nil
 	}
 	if inner, ok := err.(*fieldError); ok { //nolint:errorlint // a wrapped fieldError's path is final
-		return &fieldError{field + "." + inner.path, inner.err}
+		return &fieldError{field + "." + inner.protoFieldPath, inner.err}
 	}
 	return &fieldError{field, err}
 }

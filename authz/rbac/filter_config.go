@@ -66,7 +66,7 @@ type Filter struct {
 	// logHintAlways and logHintOnMatch specify whether every decision of
 	// Enforced, or only one that matched a policy, sets the access log hint.
 	// See LogHint.
-	logHintAlways, logHintOnMatch bool
+	alwaysSetsAccessLogHint, setsAccessLogHintOnMatch bool
 }
 
 // LogHint returns the value of Envoy's access_log_hint metadata for the
@@ -76,7 +76,8 @@ type Filter struct {
 // tree that contains a LOG action writes it whenever any of its actions is
 // reached.
 func (f *Filter) LogHint(d authz.Decision) (hint, ok bool) {
-	return d.Action == authz.Log && d.Policy != "", f.logHintAlways || f.logHintOnMatch && d.Policy != ""
+	return d.Action == authz.Log && d.Policy != "",
+		f.alwaysSetsAccessLogHint || f.setsAccessLogHintOnMatch && d.Policy != ""
 }
 
 // Keys holds the two dynamic metadata keys under which an RBAC filter writes a
@@ -111,12 +112,12 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 	if config == nil {
 		return &Filter{}, nil
 	}
-	if err := validateMessage(config); err != nil {
+	if err := validateProtoMessage(config); err != nil {
 		return nil, err
 	}
 	f := &Filter{PerRuleStats: config.GetTrackPerRuleStats()}
 	f.setStatPrefixes(config.GetRulesStatPrefix(), config.GetShadowRulesStatPrefix())
-	if err := f.compilePolicySets(httpRuleSources(config), httpLayer); err != nil {
+	if err := f.compilePolicySets(httpFilterRulesAndMatchers(config), httpLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -128,7 +129,7 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 // shadow rules, so an override without an rbac field enforces nothing on that
 // route. The two stat prefixes default to those of filter.
 func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, error) {
-	if err := validateMessage(override); err != nil {
+	if err := validateProtoMessage(override); err != nil {
 		return nil, err
 	}
 	f, err := FromHTTP(override.GetRbac())
@@ -159,7 +160,7 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	if config == nil {
 		return &Filter{}, nil
 	}
-	if err := validateMessage(config); err != nil {
+	if err := validateProtoMessage(config); err != nil {
 		return nil, err
 	}
 	if config.GetEnforcementType() != networkv3.RBAC_ONE_TIME_ON_FIRST_BYTE {
@@ -173,7 +174,7 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	}
 	f := &Filter{StatPrefix: config.GetStatPrefix(), DelayDeny: delay.AsDuration()}
 	f.setStatPrefixes("", config.GetShadowRulesStatPrefix())
-	if err := f.compilePolicySets(networkRuleSources(config), networkLayer); err != nil {
+	if err := f.compilePolicySets(networkFilterRulesAndMatchers(config), networkLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -181,27 +182,27 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 
 // ruleSources holds the fields of an RBAC filter configuration from which its
 // policy sets are compiled.
-type ruleSources struct {
+type rbacRulesAndMatchers struct {
 	rules, shadowRules     *rbacv3.RBAC
 	matcher, shadowMatcher *xdsmatcherv3.Matcher
 }
 
-func httpRuleSources(c *httpv3.RBAC) ruleSources {
-	return ruleSources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
+func httpFilterRulesAndMatchers(c *httpv3.RBAC) rbacRulesAndMatchers {
+	return rbacRulesAndMatchers{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
-func networkRuleSources(c *networkv3.RBAC) ruleSources {
-	return ruleSources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
+func networkFilterRulesAndMatchers(c *networkv3.RBAC) rbacRulesAndMatchers {
+	return rbacRulesAndMatchers{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
 // compilePolicySets compiles s and stores the enforced and shadow policy sets,
 // with their related settings, in f.
-func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
-	enforced, err := f.translateRulesOrTree("", s.rules, s.matcher, l)
+func (f *Filter) compilePolicySets(s rbacRulesAndMatchers, l filterLayer) error {
+	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
 	if err != nil {
 		return err
 	}
-	shadow, err := f.translateRulesOrTree("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translateRulesOrMatcherTree("shadow_", s.shadowRules, s.shadowMatcher, l)
 	if err != nil {
 		return err
 	}
@@ -209,15 +210,15 @@ func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
 		if f.Enforced, err = enforced.compile(); err != nil {
 			return err
 		}
-		f.EnforcedAudit, f.EnforcedPolicies = enforced.audit, enforced.policyNames()
-		f.logHintAlways, f.logHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log,
+		f.EnforcedAudit, f.EnforcedPolicies = enforced.auditOptions, enforced.policyNames()
+		f.alwaysSetsAccessLogHint, f.setsAccessLogHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log,
 			enforced.hasLogAction
 	}
 	if shadow != nil {
 		if f.Shadow, err = shadow.compile(); err != nil {
 			return err
 		}
-		f.ShadowAudit, f.ShadowPolicies = shadow.audit, shadow.policyNames()
+		f.ShadowAudit, f.ShadowPolicies = shadow.auditOptions, shadow.policyNames()
 	}
 	return nil
 }
@@ -225,14 +226,14 @@ func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
 // translateRulesOrTree translates either rules or tree, and returns nil if both
 // are nil. As in Envoy, a matcher tree takes precedence over rules. The prefix
 // is prepended to the field names in errors and notes.
-func (f *Filter) translateRulesOrTree(
+func (f *Filter) translateRulesOrMatcherTree(
 	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
 ) (*translatedRules, error) {
 	if tree != nil {
 		if rules != nil {
 			f.Notes = append(f.Notes, prefix+"rules: ignored because "+prefix+"matcher is set")
 		}
-		t, err := translateTree(tree, l)
+		t, err := translateMatcherTree(tree, l)
 		return t, wrapFieldError(prefix+"matcher", err)
 	}
 	if rules == nil {
@@ -242,11 +243,11 @@ func (f *Filter) translateRulesOrTree(
 	if err != nil {
 		return nil, wrapFieldError(prefix+"rules", err)
 	}
-	f.addAuditNotes(prefix+"rules.audit_logging_options", t.audit)
+	f.noteUnsupportedAuditLoggers(prefix+"rules.audit_logging_options", t.auditOptions)
 	return t, nil
 }
 
-func (f *Filter) addAuditNotes(field string, a *Audit) {
+func (f *Filter) noteUnsupportedAuditLoggers(field string, a *Audit) {
 	if a == nil {
 		return
 	}

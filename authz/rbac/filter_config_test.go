@@ -253,7 +253,7 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 	named := func(name string) string {
 		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`
 	}
-	f, err := compileTreeFilter(t,
+	f, err := compileMatcherTreeFilter(t,
 		matcherTreeYAML(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
 			`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
 	if err != nil {
@@ -267,7 +267,8 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 // TestPolicySetCompileErrorsAreReturned verifies that errors that only package
 // authz detects are also returned, for both enforced and shadow rules.
 func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
-	nameless := allowIfYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
+	nameless := allowOnPredicateMatcherYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`,
+		`value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
 		if err := errorIfNoFilter(compileConfigBlock(t, fixtureBlock{"http filter:\n",
 			field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {

@@ -33,11 +33,11 @@ import (
 // request is the decision, its details and the explanation. Running go test
 // -update rewrites the "=>" blocks; review the diff before you commit it.
 func TestFixtures(t *testing.T) {
-	fixture.Run(t, "testdata/*.txt", runFixture)
+	fixture.RunGoldenTests(t, "testdata/*.txt", regenerateFixtureOutput)
 }
 
 // runFixture returns the fixture text with regenerated "=>" blocks.
-func runFixture(t *testing.T, text string) string {
+func regenerateFixtureOutput(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
 	var f *Filter
@@ -119,10 +119,10 @@ func parseConfigBlock(t testing.TB, b fixtureBlock) proto.Message {
 
 func compileConfigBlock(t testing.TB, b fixtureBlock) (*Filter, error) {
 	t.Helper()
-	return compileMessage(parseConfigBlock(t, b))
+	return compileRBACMessage(parseConfigBlock(t, b))
 }
 
-func compileMessage(m proto.Message) (*Filter, error) {
+func compileRBACMessage(m proto.Message) (*Filter, error) {
 	switch m := m.(type) {
 	case *httpv3.RBAC:
 		return FromHTTP(m)
@@ -242,7 +242,8 @@ func parseRequest(t testing.TB, text string) *authz.Request {
 		SourceIP: parseOptionalAddr(t, y.Source), DirectRemoteIP: parseOptionalAddr(t, y.Direct),
 		RemoteIP: parseOptionalAddr(t, y.Remote),
 		Metadata: testMetadata{
-			authz.DynamicMetadata: toStructs(t, y.Metadata), authz.RouteMetadata: toStructs(t, y.RouteMetadata),
+			authz.DynamicMetadata: toProtobufStructs(t, y.Metadata),
+			authz.RouteMetadata:   toProtobufStructs(t, y.RouteMetadata),
 		},
 	}
 	if y.Destination != "" {
@@ -262,7 +263,7 @@ func parseOptionalAddr(t testing.TB, s string) netip.Addr {
 	return a
 }
 
-func toStructs(t testing.TB, all map[string]map[string]any) map[string]*structpb.Struct {
+func toProtobufStructs(t testing.TB, all map[string]map[string]any) map[string]*structpb.Struct {
 	m := map[string]*structpb.Struct{}
 	for filter, fields := range all {
 		s, err := structpb.NewStruct(fields)

@@ -46,7 +46,7 @@ func FuzzCompile(f *testing.F) {
 		if proto.Unmarshal(wire, m) != nil {
 			return
 		}
-		filter, err := compileMessage(m)
+		filter, err := compileRBACMessage(m)
 		if (filter == nil) != (err != nil) {
 			t.Fatalf("filter %v with error %v", filter, err)
 		}

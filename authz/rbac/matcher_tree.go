@@ -40,7 +40,7 @@ type matcherTreeFlattener struct {
 	flattenedRules *translatedRules
 }
 
-func translateTree(m *matcherv3.Matcher, l filterLayer) (*translatedRules, error) {
+func translateMatcherTree(m *matcherv3.Matcher, l filterLayer) (*translatedRules, error) {
 	t := &matcherTreeFlattener{layer: l, flattenedRules: &translatedRules{isMatcherTree: true}}
 	if err := t.addMatcher(m, nil, 0); err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Cla
 	if m.GetOnNoMatch() == nil {
 		return nil
 	}
-	return wrapFieldError("on_no_match", t.addOnMatch(m.GetOnNoMatch(), path, depth))
+	return wrapFieldError("on_no_match", t.flattenOnMatch(m.GetOnNoMatch(), path, depth))
 }
 
 // addMatcherList appends the rules for a list of matchers that are evaluated in
@@ -82,8 +82,8 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 		if err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
 		}
-		t.denyIfInputUnavailable(path, p.unavailableClause)
-		if err := t.addOnMatch(fm.GetOnMatch(), extendConditionPath(path, p.matchClause), depth); err != nil {
+		t.denyIfInputUnavailable(path, p.inputUnavailableClause)
+		if err := t.flattenOnMatch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
 		}
 	}
@@ -99,18 +99,18 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	}
 	// Envoy accepts a non-string input here, but then never finds an entry in
 	// the map.
-	if in.patternClause == nil {
+	if in.buildPatternClause == nil {
 		return wrapFieldError("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
-	t.denyIfInputUnavailable(path, in.unavailableClause)
+	t.denyIfInputUnavailable(path, in.inputUnavailableClause)
 	switch kind := m.GetTreeType().(type) {
 	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
 		// At most one entry matches, so the order is irrelevant. If a header
 		// has several values, either a denial matches first or an allow does
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key],
-				extendConditionPath(path, in.exactValueClause(key)),
+			if err := t.flattenOnMatch(kind.ExactMatchMap.GetMap()[key],
+				concatClauses(path, in.buildExactValueClause(key)),
 				depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}
@@ -120,8 +120,8 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 		// Use reverse order, so that longer prefixes precede the shorter
 		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
-			if err := t.addOnMatch(kind.PrefixMatchMap.GetMap()[key],
-				extendConditionPath(path, in.patternClause(authz.Prefix(key))), depth); err != nil {
+			if err := t.flattenOnMatch(kind.PrefixMatchMap.GetMap()[key],
+				concatClauses(path, in.buildPatternClause(authz.Prefix(key))), depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}
@@ -134,7 +134,7 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 
 // addOnMatch appends the rules for a branch, which is a nested matcher or an
 // action.
-func (t *matcherTreeFlattener) addOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
+func (t *matcherTreeFlattener) flattenOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
 	}
@@ -142,14 +142,14 @@ func (t *matcherTreeFlattener) addOnMatch(m *matcherv3.Matcher_OnMatch, path []a
 	case *matcherv3.Matcher_OnMatch_Matcher:
 		return wrapFieldError("matcher", t.addMatcher(on.Matcher, path, depth+1))
 	case *matcherv3.Matcher_OnMatch_Action:
-		return wrapFieldError("action", t.addAction(on.Action, path))
+		return wrapFieldError("action", t.appendRuleForAction(on.Action, path))
 	}
 	return errors.New("on_match: missing or unsupported type")
 }
 
 // addAction appends the rule for the action in ext, which applies under the
 // conditions in path.
-func (t *matcherTreeFlattener) addAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
+func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
 	var config rbacv3.Action
 	if !ext.GetTypedConfig().MessageIs(&config) {
 		return unknownExtensionError(ext.GetTypedConfig())
@@ -173,7 +173,7 @@ func (t *matcherTreeFlattener) addAction(ext *corev3.TypedExtensionConfig, path 
 // The method does nothing if unavailable is nil.
 func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
-		t.addRule(authz.Deny, "", extendConditionPath(path, unavailable))
+		t.addRule(authz.Deny, "", concatClauses(path, unavailable))
 	}
 }
 
@@ -187,6 +187,6 @@ func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []
 // extendConditionPath returns a new slice with the conditions in path followed
 // by the additional conditions more. It copies path, because each branch of a
 // matcher tree extends it differently.
-func extendConditionPath(path []authz.Clause, more ...authz.Clause) []authz.Clause {
+func concatClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

@@ -37,10 +37,10 @@ func (t *matcherTreeFlattener) addCustomMatcher(
 
 // An addressRange is one range of an IPMatcher, together with the index of the
 // range matcher that contains it.
-type addressRange struct {
-	prefix      netip.Prefix
-	prefixLen   uint32 // as configured; may exceed the address size
-	branchIndex int
+type ipMatcherRange struct {
+	prefix              netip.Prefix
+	configuredPrefixLen uint32 // as configured; may exceed the address size
+	rangeMatcherIndex   int
 }
 
 // addIPMatcher appends the rules for an IPMatcher. Longer prefixes take
@@ -49,32 +49,34 @@ type addressRange struct {
 func (t *matcherTreeFlattener) addIPMatcher(
 	m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int,
 ) error {
-	var all []addressRange
+	var all []ipMatcherRange
 	for i, rm := range m.GetRangeMatchers() {
 		for j, r := range rm.GetRanges() {
 			prefix, err := parseCIDR(r.GetAddressPrefix(), r.GetPrefixLen())
 			if err != nil {
 				return wrapFieldError(fmt.Sprintf("range_matchers[%d].ranges[%d]", i, j), err)
 			}
-			all = append(all, addressRange{prefix, r.GetPrefixLen().GetValue(), i})
+			all = append(all, ipMatcherRange{prefix, r.GetPrefixLen().GetValue(), i})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b addressRange) int { return int(b.prefixLen) - int(a.prefixLen) })
+	slices.SortStableFunc(all, func(a, b ipMatcherRange) int {
+		return int(b.configuredPrefixLen) - int(a.configuredPrefixLen)
+	})
 	for k, r := range all {
-		guard := extendConditionPath(path, in.ipRangesClause(r.prefix))
-		if m.GetRangeMatchers()[r.branchIndex].GetExclusive() {
+		guard := concatClauses(path, in.buildIPRangesClause(r.prefix))
+		if m.GetRangeMatchers()[r.rangeMatcherIndex].GetExclusive() {
 			if before := overlappingRanges(all[:k], r.prefix); before != nil {
-				guard = append(guard, &authz.Not{Clause: in.ipRangesClause(before...)})
+				guard = append(guard, &authz.Not{Clause: in.buildIPRangesClause(before...)})
 			}
 		}
-		if err := t.addOnMatch(m.GetRangeMatchers()[r.branchIndex].GetOnMatch(), guard, depth); err != nil {
-			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.branchIndex), err)
+		if err := t.flattenOnMatch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard, depth); err != nil {
+			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.rangeMatcherIndex), err)
 		}
 	}
 	return nil
 }
 
-func overlappingRanges(all []addressRange, target netip.Prefix) []netip.Prefix {
+func overlappingRanges(all []ipMatcherRange, target netip.Prefix) []netip.Prefix {
 	var some []netip.Prefix
 	for _, r := range all {
 		if r.prefix.Overlaps(target) {
@@ -116,14 +118,14 @@ func (t *matcherTreeFlattener) addServerNameMatcher(
 		return len(b) - len(a)
 	})
 	for _, name := range names {
-		guard := extendConditionPath(path, in.exactValueClause(name))
+		guard := concatClauses(path, in.buildExactValueClause(name))
 		if suffix, ok := strings.CutPrefix(name, "*"); ok {
-			guard = extendConditionPath(path, in.patternClause(authz.Suffix(suffix)))
+			guard = concatClauses(path, in.buildPatternClause(authz.Suffix(suffix)))
 			if suffix == "" {
-				guard = append(guard, &authz.Not{Clause: in.exactValueClause("")})
+				guard = append(guard, &authz.Not{Clause: in.buildExactValueClause("")})
 			}
 		}
-		if err := t.addOnMatch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
+		if err := t.flattenOnMatch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("domain_matchers[%d].on_match", branch[name]), err)
 		}
 	}

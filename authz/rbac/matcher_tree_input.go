@@ -21,19 +21,19 @@ import (
 type matcherInput struct {
 	// patternClause returns a clause that matches if the attribute is present
 	// and matches the pattern. It is nil if the attribute is not a string.
-	patternClause func(authz.Pattern) authz.Clause
+	buildPatternClause func(authz.Pattern) authz.Clause
 	// exactValueClause returns a clause that matches if the attribute is
 	// present and equals the string.
-	exactValueClause func(string) authz.Clause
+	buildExactValueClause func(string) authz.Clause
 	// ipRangesClause returns a clause that matches if the attribute is present
 	// and is an IP address in one of the ranges.
-	ipRangesClause func(...netip.Prefix) authz.Clause
+	buildIPRangesClause func(...netip.Prefix) authz.Clause
 	// metadataClause returns the clause for a metadata input matcher. It is nil
 	// for all inputs except dynamic metadata.
-	metadataClause func(*metadatav3.Metadata) (authz.Clause, error)
+	buildMetadataClause func(*metadatav3.Metadata) (authz.Clause, error)
 	// unavailableClause matches the requests for which Envoy has no data for
 	// this input and aborts the search. It is nil if that never happens.
-	unavailableClause authz.Clause
+	inputUnavailableClause authz.Clause
 }
 
 // translateInput translates an input that Envoy's RBAC filters accept. It
@@ -54,7 +54,7 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 		if err := unpackExtension(config, &header); err != nil {
 			return nil, err
 		}
-		return stringInput(func(p authz.Pattern) authz.Clause {
+		return newStringMatcherInput(func(p authz.Pattern) authz.Clause {
 			return &authz.Header{Name: header.GetHeaderName(), Pattern: p, Joined: true}
 		}), nil
 	case is(&metadata):
@@ -70,17 +70,17 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 		if key.GetField() != "" {
 			return nil, unsupportedFieldError("field", "filter state can only be matched as a plain string")
 		}
-		return stringInput(func(p authz.Pattern) authz.Clause {
+		return newStringMatcherInput(func(p authz.Pattern) authz.Clause {
 			return &authz.FilterStateIs{Key: key.GetKey(), Pattern: p}
 		}), nil
 	case is(&networkv3.DestinationIPInput{}):
-		return addressInput(authz.DestinationIP), unpackExtension(config, &networkv3.DestinationIPInput{})
+		return newIPAddressMatcherInput(authz.DestinationIP), unpackExtension(config, &networkv3.DestinationIPInput{})
 	case is(&networkv3.SourceIPInput{}):
 		// In Envoy this input, unlike the source_ip principal, uses trusted
 		// forwarding headers.
-		return addressInput(authz.RemoteIP), unpackExtension(config, &networkv3.SourceIPInput{})
+		return newIPAddressMatcherInput(authz.RemoteIP), unpackExtension(config, &networkv3.SourceIPInput{})
 	case is(&networkv3.DirectSourceIPInput{}):
-		return addressInput(authz.DirectRemoteIP), unpackExtension(config, &networkv3.DirectSourceIPInput{})
+		return newIPAddressMatcherInput(authz.DirectRemoteIP), unpackExtension(config, &networkv3.DirectSourceIPInput{})
 	case is(&networkv3.DestinationPortInput{}):
 		return destinationPortInput(), unpackExtension(config, &networkv3.DestinationPortInput{})
 	case is(&networkv3.ServerNameInput{}):
@@ -97,26 +97,26 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 
 // stringInput returns an input for a plain string attribute. The function text
 // builds the clause that tests the attribute against a pattern.
-func stringInput(text func(authz.Pattern) authz.Clause) *matcherInput {
+func newStringMatcherInput(text func(authz.Pattern) authz.Clause) *matcherInput {
 	return &matcherInput{
-		patternClause:    text,
-		exactValueClause: func(s string) authz.Clause { return text(authz.Exact(s)) },
-		ipRangesClause:   func(ranges ...netip.Prefix) authz.Clause { return text(authz.AddressIn(ranges...)) },
+		buildPatternClause:    text,
+		buildExactValueClause: func(s string) authz.Clause { return text(authz.Exact(s)) },
+		buildIPRangesClause:   func(ranges ...netip.Prefix) authz.Clause { return text(authz.AddressIn(ranges...)) },
 	}
 }
 
 // addressInput returns an input for an IP address, which Envoy compares in its
 // canonical string form.
-func addressInput(of authz.Address) *matcherInput {
-	in := stringInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
-	is := in.exactValueClause
-	in.exactValueClause = func(s string) authz.Clause {
+func newIPAddressMatcherInput(of authz.Address) *matcherInput {
+	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
+	is := in.buildExactValueClause
+	in.buildExactValueClause = func(s string) authz.Clause {
 		if addr, err := netip.ParseAddr(s); err == nil && addr.Zone() == "" && addr.String() == s {
 			return &authz.IP{Of: of, Range: netip.PrefixFrom(addr, addr.BitLen())}
 		}
 		return is(s)
 	}
-	in.ipRangesClause = func(ranges ...netip.Prefix) authz.Clause {
+	in.buildIPRangesClause = func(ranges ...netip.Prefix) authz.Clause {
 		var any authz.Or
 		for _, r := range ranges {
 			any = append(any, &authz.IP{Of: of, Range: r})
@@ -127,11 +127,11 @@ func addressInput(of authz.Address) *matcherInput {
 }
 
 func destinationPortInput() *matcherInput {
-	in := stringInput(func(p authz.Pattern) authz.Clause {
+	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
 		return &authz.AddressText{Of: authz.DestinationIP, Port: true, Pattern: p}
 	})
-	is := in.exactValueClause
-	in.exactValueClause = func(s string) authz.Clause {
+	is := in.buildExactValueClause
+	in.buildExactValueClause = func(s string) authz.Clause {
 		if port, err := strconv.ParseUint(s, 10, 16); err == nil && strconv.FormatUint(port, 10) == s {
 			return &authz.DestinationPort{From: uint32(port), To: uint32(port) + 1}
 		}
@@ -143,10 +143,10 @@ func destinationPortInput() *matcherInput {
 // serverNameInput returns an input for the TLS server name. An empty name is
 // treated as absent.
 func serverNameInput() *matcherInput {
-	in := stringInput(func(p authz.Pattern) authz.Clause {
+	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
 		return authz.And{&authz.Not{Clause: &authz.ServerName{Pattern: authz.Exact("")}}, &authz.ServerName{Pattern: p}}
 	})
-	in.exactValueClause = func(s string) authz.Clause {
+	in.buildExactValueClause = func(s string) authz.Clause {
 		if s == "" {
 			return authz.Or{}
 		}
@@ -158,10 +158,10 @@ func serverNameInput() *matcherInput {
 // certificateInput returns an input for the comma-joined certificate names of
 // the given kind. Without TLS, Envoy aborts the search and denies the request.
 func certificateInput(names authz.CertificateNames) *matcherInput {
-	in := stringInput(func(p authz.Pattern) authz.Clause {
+	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}
 	})
-	in.unavailableClause = &authz.Not{Clause: &authz.Authenticated{}}
+	in.inputUnavailableClause = &authz.Not{Clause: &authz.Authenticated{}}
 	return in
 }
 
@@ -178,7 +178,7 @@ func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matche
 		}
 		path = append(path, key.Key)
 	}
-	return &matcherInput{metadataClause: func(test *metadatav3.Metadata) (authz.Clause, error) {
+	return &matcherInput{buildMetadataClause: func(test *metadatav3.Metadata) (authz.Clause, error) {
 		v, err := translateValueMatcher(test.GetValue())
 		return &authz.MetadataIs{Filter: m.GetFilter(), Path: path, Value: v, Invert: test.GetInvert()},
 			wrapFieldError("value", err)

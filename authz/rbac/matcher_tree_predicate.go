@@ -17,15 +17,17 @@ import (
 // A treePredicate is a translated condition of a matcher tree. In Envoy, a
 // condition has three possible results: it matches, it does not match, or its
 // data is unavailable, which ends the whole search.
-type treePredicate struct {
-	matchClause       authz.Clause
-	unavailableClause authz.Clause // nil if the data is always available
+type matcherTreePredicate struct {
+	matchClause            authz.Clause
+	inputUnavailableClause authz.Clause // nil if the data is always available
 }
 
 // translatePredicate translates a condition of a matcher list. As in Envoy, an
 // "and" stops at the first part that does not match or is unavailable. An "or"
 // is unavailable only if none of its parts matches.
-func (t *matcherTreeFlattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Predicate) (treePredicate, error) {
+func (t *matcherTreeFlattener) translatePredicate(
+	m *matcherv3.Matcher_MatcherList_Predicate,
+) (matcherTreePredicate, error) {
 	switch kind := m.GetMatchType().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_:
 		p, err := t.translateSinglePredicate(kind.SinglePredicate)
@@ -40,13 +42,13 @@ func (t *matcherTreeFlattener) translatePredicate(m *matcherv3.Matcher_MatcherLi
 		p, err := t.translatePredicate(kind.NotMatcher)
 		return notPredicate(p), wrapFieldError("not_matcher", err)
 	}
-	return treePredicate{}, errors.New("match_type: missing or unsupported type")
+	return matcherTreePredicate{}, errors.New("match_type: missing or unsupported type")
 }
 
 func (t *matcherTreeFlattener) translatePredicates(
 	m *matcherv3.Matcher_MatcherList_Predicate_PredicateList,
-) ([]treePredicate, error) {
-	var parts []treePredicate
+) ([]matcherTreePredicate, error) {
+	var parts []matcherTreePredicate
 	for i, one := range m.GetPredicate() {
 		p, err := t.translatePredicate(one)
 		if err != nil {
@@ -57,80 +59,80 @@ func (t *matcherTreeFlattener) translatePredicates(
 	return parts, nil
 }
 
-func andPredicate(parts []treePredicate) treePredicate {
+func andPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 	var matches authz.And
 	var unavailable authz.Or
 	for _, p := range parts {
-		if p.unavailableClause != nil {
-			unavailable = append(unavailable, authz.And(extendConditionPath(matches, p.unavailableClause)))
+		if p.inputUnavailableClause != nil {
+			unavailable = append(unavailable, authz.And(concatClauses(matches, p.inputUnavailableClause)))
 		}
 		matches = append(matches, p.matchClause)
 	}
 	return newTreePredicate(matches, unavailable)
 }
 
-func orPredicate(parts []treePredicate) treePredicate {
+func orPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 	var matches, unavailable authz.Or
 	for _, p := range parts {
 		matches = append(matches, p.matchClause)
-		if p.unavailableClause != nil {
-			unavailable = append(unavailable, p.unavailableClause)
+		if p.inputUnavailableClause != nil {
+			unavailable = append(unavailable, p.inputUnavailableClause)
 		}
 	}
 	if unavailable == nil {
-		return treePredicate{matchClause: matches}
+		return matcherTreePredicate{matchClause: matches}
 	}
-	return treePredicate{matches, authz.And{&authz.Not{Clause: matches}, unavailable}}
+	return matcherTreePredicate{matches, authz.And{&authz.Not{Clause: matches}, unavailable}}
 }
 
-func notPredicate(p treePredicate) treePredicate {
+func notPredicate(p matcherTreePredicate) matcherTreePredicate {
 	matches := authz.Clause(&authz.Not{Clause: p.matchClause})
-	if p.unavailableClause != nil {
-		matches = authz.And{matches, &authz.Not{Clause: p.unavailableClause}}
+	if p.inputUnavailableClause != nil {
+		matches = authz.And{matches, &authz.Not{Clause: p.inputUnavailableClause}}
 	}
-	return treePredicate{matches, p.unavailableClause}
+	return matcherTreePredicate{matches, p.inputUnavailableClause}
 }
 
-func newTreePredicate(matches authz.Clause, unavailable authz.Or) treePredicate {
+func newTreePredicate(matches authz.Clause, unavailable authz.Or) matcherTreePredicate {
 	if len(unavailable) == 0 {
-		return treePredicate{matchClause: matches}
+		return matcherTreePredicate{matchClause: matches}
 	}
-	return treePredicate{matches, unavailable}
+	return matcherTreePredicate{matches, unavailable}
 }
 
 // translateSinglePredicate translates a predicate that tests one input.
 func (t *matcherTreeFlattener) translateSinglePredicate(
 	m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate,
-) (treePredicate, error) {
+) (matcherTreePredicate, error) {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
-		return treePredicate{}, wrapFieldError("input", err)
+		return matcherTreePredicate{}, wrapFieldError("input", err)
 	}
-	p := treePredicate{unavailableClause: in.unavailableClause}
+	p := matcherTreePredicate{inputUnavailableClause: in.inputUnavailableClause}
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
 		// Envoy accepts a value_match on a non-string input, but it never
 		// matches.
-		if in.patternClause == nil {
-			return treePredicate{}, wrapFieldError("value_match",
+		if in.buildPatternClause == nil {
+			return matcherTreePredicate{}, wrapFieldError("value_match",
 				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
 		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok &&
 			!test.ValueMatch.GetIgnoreCase() {
-			p.matchClause = in.exactValueClause(exact.Exact)
+			p.matchClause = in.buildExactValueClause(exact.Exact)
 			return p, nil
 		}
 		pattern, err := translateXDSStringMatcher(test.ValueMatch)
 		if err != nil {
-			return treePredicate{}, wrapFieldError("value_match", err)
+			return matcherTreePredicate{}, wrapFieldError("value_match", err)
 		}
-		p.matchClause = in.patternClause(pattern)
+		p.matchClause = in.buildPatternClause(pattern)
 		return p, nil
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch:
 		p.matchClause, err = translateInputMatcher(test.CustomMatch.GetTypedConfig(), in)
 		return p, wrapFieldError("custom_match", err)
 	}
-	return treePredicate{}, errors.New("matcher: missing or unsupported type")
+	return matcherTreePredicate{}, errors.New("matcher: missing or unsupported type")
 }
 
 // translateInputMatcher converts config, a custom input matcher, to a clause on
@@ -141,18 +143,18 @@ func translateInputMatcher(config *anypb.Any, in *matcherInput) (authz.Clause, e
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata
 	switch {
-	case config.MessageIs(&addresses) && in.patternClause != nil:
+	case config.MessageIs(&addresses) && in.buildPatternClause != nil:
 		// stat_prefix only names an unused counter.
 		if err := unpackExtension(config, &addresses); err != nil {
 			return nil, err
 		}
 		ranges, err := parseCIDRs(addresses.GetCidrRanges())
-		return in.ipRangesClause(ranges...), wrapFieldError("cidr_ranges", err)
-	case config.MessageIs(&value) && in.metadataClause != nil:
+		return in.buildIPRangesClause(ranges...), wrapFieldError("cidr_ranges", err)
+	case config.MessageIs(&value) && in.buildMetadataClause != nil:
 		if err := unpackExtension(config, &value); err != nil {
 			return nil, err
 		}
-		return in.metadataClause(&value)
+		return in.buildMetadataClause(&value)
 	}
 	return nil, unknownExtensionError(config)
 }

@@ -38,8 +38,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	allowed, denied, uncertainAllowed, stricter := 0, 0, 0, 0
 	for seed := range uint64(300) {
 		w := matcherTreeGenerator{rand.New(rand.NewPCG(seed, 7))}
-		m := w.matcher(3)
-		f, err := translateTree(m, httpLayer)
+		m := w.randomMatcher(3)
+		f, err := translateMatcherTree(m, httpLayer)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -48,10 +48,10 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		for range 20 {
-			u := w.request()
+			u := w.randomAmbiguousRequest()
 			d := set.Decide(u.toAuthzRequest())
 			all := true
-			for _, p := range u.interpretations() {
+			for _, p := range u.singleValuedInterpretations() {
 				name, action, result := p.evalMatcher(m)
 				pass := result == resultMatch && action != rbacv3.RBAC_DENY
 				all = all && pass
@@ -78,7 +78,7 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy,
 					prototext.Format(m))
 			}
-			if len(u.interpretations()) > 1 {
+			if len(u.singleValuedInterpretations()) > 1 {
 				if d.Allowed {
 					uncertainAllowed++
 				} else if all {
@@ -110,10 +110,10 @@ func packExtension(m proto.Message) *corev3.TypedExtensionConfig {
 	return &corev3.TypedExtensionConfig{Name: "n", TypedConfig: config}
 }
 
-func (w matcherTreeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
+func (w matcherTreeGenerator) randomMatcher(depth int) *xdsmatcherv3.Matcher {
 	m := &xdsmatcherv3.Matcher{}
 	if w.IntN(2) == 0 {
-		m.OnNoMatch = w.onMatch(depth - 1)
+		m.OnNoMatch = w.randomOnMatch(depth - 1)
 	}
 	switch w.IntN(6) {
 	case 0:
@@ -121,15 +121,15 @@ func (w matcherTreeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 		list := &xdsmatcherv3.Matcher_MatcherList{}
 		for range 1 + w.IntN(3) {
 			list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{
-				Predicate: w.predicate(2), OnMatch: w.onMatch(depth - 1),
+				Predicate: w.randomPredicate(2), OnMatch: w.randomOnMatch(depth - 1),
 			})
 		}
 		m.MatcherType = &xdsmatcherv3.Matcher_MatcherList_{MatcherList: list}
 	default:
-		tree := &xdsmatcherv3.Matcher_MatcherTree{Input: w.input()}
+		tree := &xdsmatcherv3.Matcher_MatcherTree{Input: w.randomMatcherInput()}
 		entries := &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: map[string]*xdsmatcherv3.Matcher_OnMatch{}}
 		for range 1 + w.IntN(4) {
-			entries.Map[pickRandom(w, sampleValues...)] = w.onMatch(depth - 1)
+			entries.Map[pickRandom(w, sampleValues...)] = w.randomOnMatch(depth - 1)
 		}
 		switch w.IntN(4) {
 		case 0:
@@ -146,7 +146,7 @@ func (w matcherTreeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 							PrefixLen:     wrapperspb.UInt32(pickRandom[uint32](w, 8, 16, 0, 40)),
 						},
 					},
-					OnMatch:   w.onMatch(depth - 1),
+					OnMatch:   w.randomOnMatch(depth - 1),
 					Exclusive: w.IntN(3) == 0,
 				})
 			}
@@ -157,7 +157,9 @@ func (w matcherTreeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 			w.Shuffle(len(domains), func(i, j int) { domains[i], domains[j] = domains[j], domains[i] })
 			for _, d := range domains[:1+w.IntN(4)] {
 				names.DomainMatchers = append(names.DomainMatchers,
-					&xdsmatcherv3.ServerNameMatcher_DomainMatcher{Domains: []string{d}, OnMatch: w.onMatch(depth - 1)})
+					&xdsmatcherv3.ServerNameMatcher_DomainMatcher{
+						Domains: []string{d}, OnMatch: w.randomOnMatch(depth - 1),
+					})
 			}
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(names)}
 		}
@@ -166,9 +168,11 @@ func (w matcherTreeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 	return m
 }
 
-func (w matcherTreeGenerator) onMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
+func (w matcherTreeGenerator) randomOnMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
 	if depth > 0 && w.IntN(2) == 0 {
-		return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: w.matcher(depth)}}
+		return &xdsmatcherv3.Matcher_OnMatch{
+			OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: w.randomMatcher(depth)},
+		}
 	}
 	action := packExtension(&rbacv3.Action{
 		Name:   fmt.Sprintf("p%d", w.IntN(1000)),
@@ -177,17 +181,17 @@ func (w matcherTreeGenerator) onMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: action}}
 }
 
-func (w matcherTreeGenerator) input() *corev3.TypedExtensionConfig {
+func (w matcherTreeGenerator) randomMatcherInput() *corev3.TypedExtensionConfig {
 	return packExtension(pickRandom[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"},
 		&matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
 		&networkv3.SourceIPInput{}, &networkv3.ServerNameInput{}, &sslv3.UriSanInput{}))
 }
 
-func (w matcherTreeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
+func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
 	type predicate = xdsmatcherv3.Matcher_MatcherList_Predicate
 	list := func() *xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList {
 		return &xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList{
-			Predicate: []*predicate{w.predicate(depth - 1), w.predicate(depth - 1)},
+			Predicate: []*predicate{w.randomPredicate(depth - 1), w.randomPredicate(depth - 1)},
 		}
 	}
 	n := w.IntN(6)
@@ -198,10 +202,10 @@ func (w matcherTreeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_Matcher
 		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher{OrMatcher: list()}}
 	case depth > 0 && n < 4:
 		return &predicate{
-			MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: w.predicate(depth - 1)},
+			MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: w.randomPredicate(depth - 1)},
 		}
 	}
-	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: w.input()}
+	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: w.randomMatcherInput()}
 	if w.IntN(4) == 0 {
 		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
 			CustomMatch: packExtension(&ipv3.Ip{
@@ -226,12 +230,12 @@ func (w matcherTreeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_Matcher
 
 // A concreteRequest is a request in which every attribute has a single value. A
 // nil field is absent.
-type concreteRequest struct {
+type singleValuedRequest struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string
-	tls                                      bool
+	usesTLS                                  bool
 }
 
-func (p concreteRequest) String() string {
+func (p singleValuedRequest) String() string {
 	show := func(s *string) string {
 		if s == nil {
 			return "-"
@@ -240,11 +244,11 @@ func (p concreteRequest) String() string {
 	}
 	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.headerX), show(p.headerY),
 		show(p.sourceIP),
-		show(p.sni), show(p.uriSANs), p.tls)
+		show(p.sni), show(p.uriSANs), p.usesTLS)
 }
 
-func (p concreteRequest) toAuthzRequest() *authz.Request {
-	u := ambiguousRequest{tls: p.tls}
+func (p singleValuedRequest) toAuthzRequest() *authz.Request {
+	u := ambiguousRequest{usesTLS: p.usesTLS}
 	if p.headerX != nil {
 		u.headerXValues = []string{*p.headerX}
 	}
@@ -260,10 +264,10 @@ func (p concreteRequest) toAuthzRequest() *authz.Request {
 type ambiguousRequest struct {
 	headerXValues, headerYValues []string
 	sourceIP, sni, uriSANs       *string
-	tls                          bool
+	usesTLS                      bool
 }
 
-func (w matcherTreeGenerator) request() ambiguousRequest {
+func (w matcherTreeGenerator) randomAmbiguousRequest() ambiguousRequest {
 	header := func() []string {
 		var all []string
 		for range pickRandom(w, 0, 1, 1, 1, 2, 3) {
@@ -271,14 +275,14 @@ func (w matcherTreeGenerator) request() ambiguousRequest {
 		}
 		return all
 	}
-	u := ambiguousRequest{headerXValues: header(), headerYValues: header(), tls: w.IntN(2) == 0}
+	u := ambiguousRequest{headerXValues: header(), headerYValues: header(), usesTLS: w.IntN(2) == 0}
 	if w.IntN(4) > 0 {
 		u.sourceIP = new(pickRandom(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
 	}
 	if w.IntN(2) == 0 {
 		u.sni = new(pickRandom(w, sampleValues[1:]...))
 	}
-	if u.tls && w.IntN(4) > 0 {
+	if u.usesTLS && w.IntN(4) > 0 {
 		u.uriSANs = new(pickRandom(w, sampleValues[1:]...))
 	}
 	return u
@@ -292,7 +296,7 @@ func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 	if u.sni != nil {
 		r.ServerName = *u.sni
 	}
-	if u.tls {
+	if u.usesTLS {
 		r.Peer = &authz.Peer{}
 		if u.uriSANs != nil {
 			r.Peer.URISANs = []string{*u.uriSANs}
@@ -304,7 +308,7 @@ func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 // interpretations returns every unambiguous request that u may represent, with
 // a single value for each header and for the address. An unknown address may be
 // any address or, as Envoy treats it, absent.
-func (u ambiguousRequest) interpretations() []concreteRequest {
+func (u ambiguousRequest) singleValuedInterpretations() []singleValuedRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
 			return []*string{nil}
@@ -319,17 +323,17 @@ func (u ambiguousRequest) interpretations() []concreteRequest {
 	if u.sourceIP == nil {
 		sources = []*string{new("10.1.0.1"), new("10.2.0.1"), new("11.0.0.1"), nil}
 	}
-	var all []concreteRequest
+	var all []singleValuedRequest
 	for _, x := range header(u.headerXValues) {
 		for _, y := range header(u.headerYValues) {
 			for _, source := range sources {
-				all = append(all, concreteRequest{x, y, source, u.sni, u.uriSANs, u.tls})
+				all = append(all, singleValuedRequest{x, y, source, u.sni, u.uriSANs, u.usesTLS})
 			}
 		}
 	}
 	// A single value equals the joined value.
 	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 {
-		all = slices.CompactFunc(all, func(a, b concreteRequest) bool { return a.String() == b.String() })
+		all = slices.CompactFunc(all, func(a, b singleValuedRequest) bool { return a.String() == b.String() })
 	}
 	return all
 }
@@ -340,19 +344,21 @@ type matchResult uint8
 const (
 	resultNoMatch matchResult = iota
 	resultMatch
-	resultUnavailable
+	resultInputUnavailable
 )
 
 // evalMatcher traverses m as Envoy does, and returns the name and action that p
 // reaches.
-func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, action rbacv3.RBAC_Action, r matchResult) {
-	branches := p.candidateBranches(m)
+func (p singleValuedRequest) evalMatcher(
+	m *xdsmatcherv3.Matcher,
+) (name string, action rbacv3.RBAC_Action, r matchResult) {
+	branches := p.onMatchBranchesInOrder(m)
 	if branches == nil {
-		return "", 0, resultUnavailable
+		return "", 0, resultInputUnavailable
 	}
 	for _, on := range branches {
 		if on == nil { // a predicate whose data is unavailable
-			return "", 0, resultUnavailable
+			return "", 0, resultInputUnavailable
 		}
 		if inner := on.GetMatcher(); inner != nil {
 			if name, action, r = p.evalMatcher(inner); r != resultNoMatch {
@@ -373,13 +379,13 @@ func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, acti
 // for the request p, in order, with on_no_match last. It returns nil if p has
 // no data for the attribute that m tests. A nil element marks a list predicate
 // for which p has no data.
-func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
+func (p singleValuedRequest) onMatchBranchesInOrder(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
 		switch p.evalPredicate(fm.GetPredicate()) {
 		case resultMatch:
 			all = append(all, fm.GetOnMatch())
-		case resultUnavailable:
+		case resultInputUnavailable:
 			all = append(all, nil)
 		}
 	}
@@ -389,7 +395,7 @@ func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatche
 			return nil
 		}
 		if v != nil {
-			all = append(all, lookupBranches(tree, *v)...)
+			all = append(all, lookupMatchMapBranches(tree, *v)...)
 		}
 	}
 	if m.GetOnNoMatch() != nil {
@@ -398,7 +404,7 @@ func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatche
 	return all
 }
 
-func lookupBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xdsmatcherv3.Matcher_OnMatch) {
+func lookupMatchMapBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xdsmatcherv3.Matcher_OnMatch) {
 	if on := tree.GetExactMatchMap().GetMap()[v]; on != nil {
 		return append(all, on)
 	}
@@ -455,11 +461,11 @@ func lookupBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xd
 	return all
 }
 
-func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
+func (p singleValuedRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
 	switch kind := m.GetMatchType().(type) {
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher:
 		r := p.evalPredicate(kind.NotMatcher)
-		if r == resultUnavailable {
+		if r == resultInputUnavailable {
 			return r
 		}
 		return 1 - r
@@ -476,8 +482,8 @@ func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predi
 			switch p.evalPredicate(part) {
 			case resultMatch:
 				return resultMatch
-			case resultUnavailable:
-				worst = resultUnavailable
+			case resultInputUnavailable:
+				worst = resultInputUnavailable
 			}
 		}
 		return worst
@@ -486,7 +492,7 @@ func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predi
 	v, ok := p.inputValue(single.GetInput())
 	switch {
 	case !ok:
-		return resultUnavailable
+		return resultInputUnavailable
 	case v == nil:
 		return resultNoMatch
 	}
@@ -512,7 +518,7 @@ func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predi
 
 // inputValue returns the value of the input ext for p, or nil if it is absent.
 // It returns false if the data is unavailable.
-func (p concreteRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
+func (p singleValuedRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {
 		panic(err)
@@ -528,5 +534,5 @@ func (p concreteRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string
 	case *networkv3.ServerNameInput:
 		return p.sni, true
 	}
-	return p.uriSANs, p.tls
+	return p.uriSANs, p.usesTLS
 }

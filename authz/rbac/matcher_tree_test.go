@@ -11,9 +11,9 @@ import (
 
 // These constants are YAML fragments of matcher trees.
 const (
-	networkInputPrefix = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
-	headerInput        = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
-	allowAction        = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
+	networkInputTypePrefixYAML = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
+	headerMatchInputYAML       = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
+	allowActionYAML            = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
 )
 
 // matcherTreeYAML returns the YAML of a matcher that looks up the given input
@@ -24,9 +24,9 @@ func matcherTreeYAML(input, kind string) string {
 
 // allowIfYAML returns the YAML of a matcher that allows a request if the given
 // input satisfies the condition in the argument test.
-func allowIfYAML(input, test string) string {
+func allowOnPredicateMatcherYAML(input, test string) string {
 	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
-		`}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`
+		`}}, ` + test + `}}, on_match: ` + allowActionYAML + `}]}}`
 }
 
 // ipMatcherYAML returns a custom matcher that selects branch for addresses in
@@ -40,20 +40,20 @@ func matcherTreeFixtureBlock(matcher string) fixtureBlock {
 	return fixtureBlock{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
 }
 
-func compileTreeFilter(t *testing.T, matcher string) (*Filter, error) {
+func compileMatcherTreeFilter(t *testing.T, matcher string) (*Filter, error) {
 	t.Helper()
 	return compileConfigBlock(t, matcherTreeFixtureBlock(matcher))
 }
 
 func TestMatcherDepthLimit(t *testing.T) {
 	nested := func(n int) string {
-		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allowAction + `}` +
+		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allowActionYAML + `}` +
 			strings.Repeat(`}}`, n)
 	}
-	if f, err := compileTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
+	if f, err := compileMatcherTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("100 deep: %v", err)
 	}
-	if _, err := compileTreeFilter(t, nested(101)); err == nil ||
+	if _, err := compileMatcherTreeFilter(t, nested(101)); err == nil ||
 		!strings.HasSuffix(err.Error(), ": matchers are nested more "+
 			"than 100 levels deep") {
 		t.Errorf("101 deep: %v", err)
@@ -71,7 +71,8 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 	} {
 		want := "matcher.matcher_tree." + fieldPath +
 			".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
-		if _, err := compileTreeFilter(t, matcherTreeYAML(headerInput, kind)); err == nil || err.Error() != want {
+		if _, err := compileMatcherTreeFilter(t, matcherTreeYAML(headerMatchInputYAML, kind)); err == nil ||
+			err.Error() != want {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
@@ -88,25 +89,25 @@ func TestMatcherTreeExactValues(t *testing.T) {
 		input, test string
 		want        bool
 	}{
-		{headerInput, `exact: aBC, ignore_case: true`, true},
-		{headerInput, `exact: aB, ignore_case: true`, false},
-		{networkInputPrefix + "DestinationIPInput", `exact: "2001:db8::1"`, true},
-		{networkInputPrefix + "DestinationIPInput", `exact: "2001:DB8::1"`, false},
-		{networkInputPrefix + "DestinationIPInput", `exact: "2001:db8::1%eth0"`, false},
-		{networkInputPrefix + "DestinationIPInput", `exact: nonsense`, false},
-		{networkInputPrefix + "DestinationPortInput", `exact: "80"`, true},
-		{networkInputPrefix + "DestinationPortInput", `exact: "080"`, false},
+		{headerMatchInputYAML, `exact: aBC, ignore_case: true`, true},
+		{headerMatchInputYAML, `exact: aB, ignore_case: true`, false},
+		{networkInputTypePrefixYAML + "DestinationIPInput", `exact: "2001:db8::1"`, true},
+		{networkInputTypePrefixYAML + "DestinationIPInput", `exact: "2001:DB8::1"`, false},
+		{networkInputTypePrefixYAML + "DestinationIPInput", `exact: "2001:db8::1%eth0"`, false},
+		{networkInputTypePrefixYAML + "DestinationIPInput", `exact: nonsense`, false},
+		{networkInputTypePrefixYAML + "DestinationPortInput", `exact: "80"`, true},
+		{networkInputTypePrefixYAML + "DestinationPortInput", `exact: "080"`, false},
 		// 80 in its lower 16 bits.
-		{networkInputPrefix + "DestinationPortInput", `exact: "65616"`, false},
+		{networkInputTypePrefixYAML + "DestinationPortInput", `exact: "65616"`, false},
 	} {
-		f, err := compileTreeFilter(t, allowIfYAML(c.input, `value_match: {`+c.test+`}`))
+		f, err := compileMatcherTreeFilter(t, allowOnPredicateMatcherYAML(c.input, `value_match: {`+c.test+`}`))
 		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
 			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
 		}
 	}
 	// An exact port becomes a numeric test, so that explanations describe it as
 	// a port.
-	if got := destinationPortInput().exactValueClause("8080"); !reflect.DeepEqual(got,
+	if got := destinationPortInput().buildExactValueClause("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf("%#v", got)
 	}

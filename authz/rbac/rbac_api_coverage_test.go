@@ -38,7 +38,7 @@ var extensionMessages = []proto.Message{
 
 // noEffectFields lists the RBAC protobuf fields that the translation ignores,
 // each with the reason why ignoring it cannot allow a request.
-var noEffectFields = map[string]string{
+var ignoredRBACProtoFields = map[string]string{
 	"envoy.config.core.v3.TypedExtensionConfig.name":                              "a label; the type says which extension it is",
 	"xds.core.v3.TypedExtensionConfig.name":                                       "a label; the type says which extension it is",
 	"envoy.type.matcher.v3.RegexMatcher.google_re2":                               "RE2 is the only engine",
@@ -52,7 +52,7 @@ var noEffectFields = map[string]string{
 
 // sometimesNoEffectFields lists the RBAC protobuf fields whose removal changes
 // the translated policy in some fixtures but not in others.
-var sometimesNoEffectFields = map[string]string{
+var conditionallyIgnoredProtoFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
 	"envoy.config.rbac.v3.RBAC.policies":                "beside a matcher, which takes their place",
@@ -67,15 +67,16 @@ var sometimesNoEffectFields = map[string]string{
 func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
-		was, wasErr := translationOf(m)
-		for _, v := range clearEachField(m.ProtoReflect()) {
-			for _, value := range v.enumValues {
+		was, wasErr := comparableTranslation(m)
+		for _, v := range variantsWithOneFieldCleared(m.ProtoReflect()) {
+			for _, value := range v.clearedEnumValues {
 				enums[value] = true
 			}
-			is, err := translationOf(v.message)
+			is, err := comparableTranslation(v.message)
 			switch {
 			case wasErr == nil && err == nil && reflect.DeepEqual(was, is):
-				if noEffectFields[v.clearedField] == "" && sometimesNoEffectFields[v.clearedField] == "" {
+				if ignoredRBACProtoFields[v.clearedField] == "" &&
+					conditionallyIgnoredProtoFields[v.clearedField] == "" {
 					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.clearedField, m)
 				}
 			case wasErr == nil:
@@ -100,7 +101,7 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			field := d.Fields().Get(i)
 			name := string(field.FullName())
 			fields++
-			if !translated[name] && !rejected[name] && noEffectFields[name] == "" {
+			if !translated[name] && !rejected[name] && ignoredRBACProtoFields[name] == "" {
 				t.Errorf("%s: no fixture shows that it is translated, or refused by name", name)
 			}
 			of := field
@@ -152,8 +153,8 @@ func fixtureMessages(t *testing.T) []proto.Message {
 
 // translationOf returns the complete translation of m in a comparable form,
 // before package authz compiles it into policy sets.
-func translationOf(m proto.Message) (any, error) {
-	f, err := compileMessage(m)
+func comparableTranslation(m proto.Message) (any, error) {
+	f, err := compileRBACMessage(m)
 	if err != nil {
 		return nil, err
 	}
@@ -161,18 +162,18 @@ func translationOf(m proto.Message) (any, error) {
 	if rules, ok := m.(*rbacv3.RBAC); ok {
 		return translateRules(rules, httpLayer)
 	}
-	s, l := ruleSources{}, httpLayer
+	s, l := rbacRulesAndMatchers{}, httpLayer
 	switch m := m.(type) {
 	case *httpv3.RBAC:
-		s = httpRuleSources(m)
+		s = httpFilterRulesAndMatchers(m)
 	case *networkv3.RBAC:
-		s, l = networkRuleSources(m), networkLayer
+		s, l = networkFilterRulesAndMatchers(m), networkLayer
 	}
-	enforced, err := f.translateRulesOrTree("", s.rules, s.matcher, l)
+	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
 	if err != nil {
 		return nil, err
 	}
-	shadow, err := f.translateRulesOrTree("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translateRulesOrMatcherTree("shadow_", s.shadowRules, s.shadowMatcher, l)
 	// The note about rules being replaced by a tree must not count as a
 	// difference.
 	f.Notes = nil
@@ -180,52 +181,54 @@ func translationOf(m proto.Message) (any, error) {
 }
 
 // A messageVariant is a copy of a message in which one field has been cleared.
-type messageVariant struct {
-	clearedField string
-	message      proto.Message
-	enumValues   []string // enum values that the field had
+type messageWithClearedField struct {
+	clearedField      string
+	message           proto.Message
+	clearedEnumValues []string // enum values that the field had
 }
 
 // clearEachField returns one variant of m for every field that is set in it, at
 // any depth.
-func clearEachField(m protoreflect.Message) []messageVariant {
+func variantsWithOneFieldCleared(m protoreflect.Message) []messageWithClearedField {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()
 		if err != nil {
 			panic(err)
 		}
-		var all []messageVariant
-		for _, v := range clearEachField(inner.ProtoReflect()) {
+		var all []messageWithClearedField
+		for _, v := range variantsWithOneFieldCleared(inner.ProtoReflect()) {
 			repacked, err := anypb.New(v.message)
 			if err != nil {
 				panic(err)
 			}
-			all = append(all, messageVariant{v.clearedField, repacked, v.enumValues})
+			all = append(all, messageWithClearedField{v.clearedField, repacked, v.clearedEnumValues})
 		}
 		return all
 	}
-	var all []messageVariant
+	var all []messageWithClearedField
 	// with returns a copy of m in which set has replaced a nested message with
 	// its variant v.
-	with := func(v messageVariant, set func(of protoreflect.Message, part protoreflect.Value)) messageVariant {
+	with := func(
+		v messageWithClearedField, set func(of protoreflect.Message, part protoreflect.Value),
+	) messageWithClearedField {
 		whole := proto.Clone(m.Interface())
 		set(whole.ProtoReflect(), protoreflect.ValueOfMessage(v.message.ProtoReflect()))
-		return messageVariant{v.clearedField, whole, v.enumValues}
+		return messageWithClearedField{v.clearedField, whole, v.clearedEnumValues}
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		less := proto.Clone(m.Interface())
 		less.ProtoReflect().Clear(field)
-		v := messageVariant{clearedField: string(field.FullName()), message: less}
+		v := messageWithClearedField{clearedField: string(field.FullName()), message: less}
 		if field.Enum() != nil {
 			if named := field.Enum().Values().ByNumber(value.Enum()); named != nil {
-				v.enumValues = []string{string(named.FullName())}
+				v.clearedEnumValues = []string{string(named.FullName())}
 			}
 		}
 		all = append(all, v)
 		switch {
 		case field.IsMap() && field.MapValue().Message() != nil:
 			value.Map().Range(func(key protoreflect.MapKey, part protoreflect.Value) bool {
-				for _, v := range clearEachField(part.Message()) {
+				for _, v := range variantsWithOneFieldCleared(part.Message()) {
 					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
 						of.Mutable(field).Map().Set(key, part)
 					}))
@@ -235,14 +238,14 @@ func clearEachField(m protoreflect.Message) []messageVariant {
 		case field.IsMap() || field.Message() == nil:
 		case field.IsList():
 			for i := range value.List().Len() {
-				for _, v := range clearEachField(value.List().Get(i).Message()) {
+				for _, v := range variantsWithOneFieldCleared(value.List().Get(i).Message()) {
 					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
 						of.Mutable(field).List().Set(i, part)
 					}))
 				}
 			}
 		default:
-			for _, v := range clearEachField(value.Message()) {
+			for _, v := range variantsWithOneFieldCleared(value.Message()) {
 				all = append(all,
 					with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Set(field, part) }))
 			}

@@ -28,7 +28,7 @@ func unpackExtension(config *anypb.Any, m interface {
 	if err := config.UnmarshalTo(m); err != nil {
 		return err
 	}
-	return validateMessage(m)
+	return validateProtoMessage(m)
 }
 
 // translateCustomPrincipal translates a principal extension. The only supported

@@ -38,24 +38,25 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		{"network filter:\n", `rules: {}`},
 		{"rules:\n", `audit_logging_options: {logger_configs: [{audit_logger: {name: l,
           typed_config: {"@type": envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog}}}]}`},
-		matcherTreeFixtureBlock(matcherTreeYAML(headerInput, ipMatcherYAML(allowAction))),
-		matcherTreeFixtureBlock(matcherTreeYAML(networkInputPrefix+`FilterStateInput, key: k`,
+		matcherTreeFixtureBlock(matcherTreeYAML(headerMatchInputYAML, ipMatcherYAML(allowActionYAML))),
+		matcherTreeFixtureBlock(matcherTreeYAML(networkInputTypePrefixYAML+`FilterStateInput, key: k`,
 			`custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
-			domain_matchers: [{domains: [a], on_match: `+allowAction+`}]}}`)),
-		matcherTreeFixtureBlock(allowIfYAML(networkInputPrefix+`SourceIPInput`,
+			domain_matchers: [{domains: [a], on_match: `+allowActionYAML+`}]}}`)),
+		matcherTreeFixtureBlock(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+`SourceIPInput`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
-		matcherTreeFixtureBlock(allowIfYAML(networkInputPrefix+`DynamicMetadataInput, filter: f, path: [{key: k}]`,
+		matcherTreeFixtureBlock(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+
+			`DynamicMetadataInput, filter: f, path: [{key: k}]`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`metadata.v3.Metadata, value: {bool_match: true}}}`)),
 	} {
 		config := parseConfigBlock(t, b)
-		if _, err := compileMessage(config); err != nil {
+		if _, err := compileRBACMessage(config); err != nil {
 			t.Fatalf("%s: %v", b.body, err)
 		}
 		forEachMessage(config.ProtoReflect(), func(m protoreflect.Message) {
 			m.SetUnknown(unknownFieldBytes)
-			if _, err := compileMessage(config); !isUnknownFieldError(err) {
+			if _, err := compileRBACMessage(config); !isUnknownFieldError(err) {
 				t.Errorf("in %s: %v", m.Descriptor().FullName(), err)
 			}
 			m.SetUnknown(nil)
@@ -66,11 +67,11 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 			}
 			value := extension.Value
 			extension.Value = slices.Concat(value, unknownFieldBytes)
-			if _, err := compileMessage(config); !isUnknownFieldError(err) {
+			if _, err := compileRBACMessage(config); !isUnknownFieldError(err) {
 				t.Errorf("in %s: %v", extension.TypeUrl, err)
 			}
 			extension.Value = slices.Concat(value, unknownFieldBytes[:1])
-			if _, err := compileMessage(config); err == nil {
+			if _, err := compileRBACMessage(config); err == nil {
 				t.Errorf("%s is cut short, and taken", extension.TypeUrl)
 			}
 			extension.Value = value

@@ -19,7 +19,7 @@ import (
 //
 // Each function below must cover every message-typed field of its message.
 // TestFastCheckCoversAllMessageFields fails if the API gains another one.
-func fastCheckKnownFields(rules *rbacv3.RBAC) bool {
+func hasOnlyKnownFieldsFastPath(rules *rbacv3.RBAC) bool {
 	if !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
 		return false
 	}

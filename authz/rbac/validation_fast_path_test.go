@@ -40,7 +40,7 @@ func TestFastCheckCoversAllMessageFields(t *testing.T) {
 		}
 		slices.Sort(got)
 		if s := strings.Join(got, " "); s != strings.TrimSpace(want) {
-			t.Errorf("%s has messages in %q, fastCheckKnownFields knows of %q",
+			t.Errorf("%s has messages in %q, hasOnlyKnownFieldsFastPath knows of %q",
 				m.ProtoReflect().Descriptor().Name(), s, want)
 		}
 	}
@@ -56,8 +56,8 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 		"principals": [{"and_ids": {"ids": [
 			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
 			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
-	if !fastCheckKnownFields(rules) || !passesFastValidation(rules) {
-		t.Fatal("fastCheckKnownFields gives up at what istiod writes")
+	if !hasOnlyKnownFieldsFastPath(rules) || !passesFastValidation(rules) {
+		t.Fatal("hasOnlyKnownFieldsFastPath gives up at what istiod writes")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
 		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}},
@@ -76,7 +76,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 	forEachMessage(rules.ProtoReflect(), func(m protoreflect.Message) {
 		n++
 		m.SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1))
-		if fastCheckKnownFields(rules) || passesFastValidation(rules) {
+		if hasOnlyKnownFieldsFastPath(rules) || passesFastValidation(rules) {
 			t.Errorf("an unknown field in %s is not found", m.Descriptor().FullName())
 		}
 		if _, err := Compile(rules); err == nil {

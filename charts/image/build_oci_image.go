@@ -25,24 +25,24 @@ import (
 )
 
 type imageOptions struct {
-	binaries     [][]byte // one per architecture
-	caBundle     []byte   // in PEM format; may be nil
-	tag          string   // repository:tag
-	platform     string   // required os/arch; if empty, any
-	creationTime time.Time
+	binariesPerArch  [][]byte // one per architecture
+	caBundle         []byte   // in PEM format; may be nil
+	imageReference   string   // repository:tag
+	requiredPlatform string   // required os/arch; if empty, any
+	creationTime     time.Time
 }
 
 // buildImage returns the image tarball. For several binaries it creates an
 // image index, from which a runtime selects the image for its machine.
 func buildImage(o imageOptions) ([]byte, error) {
-	repository, version, err := splitTag(o.tag)
+	repository, version, err := splitImageReference(o.imageReference)
 	if err != nil {
 		return nil, err
 	}
 	var images []mutate.IndexAddendum
 	var docker tarball.Manifest
-	for _, binary := range o.binaries {
-		arch, err := checkStaticBinary(binary, o.platform)
+	for _, binary := range o.binariesPerArch {
+		arch, err := checkStaticBinary(binary, o.requiredPlatform)
 		if err != nil {
 			return nil, err
 		}
@@ -57,11 +57,11 @@ func buildImage(o imageOptions) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		tags := []string{o.tag}
-		if len(o.binaries) > 1 {
+		tags := []string{o.imageReference}
+		if len(o.binariesPerArch) > 1 {
 			// Docker gives a shared tag to the last image, so each also gets
 			// its own.
-			tags = append(tags, o.tag+"-"+arch)
+			tags = append(tags, o.imageReference+"-"+arch)
 		}
 		images = append(images, mutate.IndexAddendum{
 			Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
@@ -179,7 +179,7 @@ var imageRefPattern = regexp.MustCompile(
 // splitTag splits an image reference into its repository and version. It
 // rejects a name without a slash, because istiod ignores such a name in the
 // annotation sidecar.istio.io/proxyImage and silently runs Envoy.
-func splitTag(tag string) (repository, version string, err error) {
+func splitImageReference(tag string) (repository, version string, err error) {
 	if !imageRefPattern.MatchString(tag) {
 		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as "+
 			"registry.example/gowaypoint/waypoint:0.1.0", tag)
@@ -203,7 +203,7 @@ func qualifyRepository(repository string) string {
 }
 
 // platformByMachine maps ELF machine types to the supported platforms.
-var platformByMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
+var platformByELFMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
 
 // checkStaticBinary verifies that binary can run in the image, which has no
 // dynamic loader and no libc, and returns its architecture. If platform is not
@@ -213,7 +213,7 @@ func checkStaticBinary(binary []byte, platform string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("-binary: not a Linux binary: %w", err)
 	}
-	actual, ok := platformByMachine[f.Machine]
+	actual, ok := platformByELFMachine[f.Machine]
 	if !ok {
 		return "", fmt.Errorf("-binary is built for %s: must be linux/amd64 or linux/arm64", f.Machine)
 	}

@@ -65,7 +65,7 @@ func packChart(version string, modified time.Time) (packed, metadata []byte, err
 // buildChart returns the packed chart, and the tarball of an OCI image layout
 // with the artifact that "helm push" would create from it.
 func buildChart(tag string, created time.Time) (packed, artifact []byte, err error) {
-	repository, version, err := splitTag(tag)
+	repository, version, err := splitImageReference(tag)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -78,7 +78,7 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
 	image, err := partial.CompressedToImage(chartArtifact{
-		config: config, chartLayer: static.NewLayer(packed, chartLayerMediaType),
+		configBlob: config, chartLayer: static.NewLayer(packed, chartLayerMediaType),
 	})
 	if err != nil {
 		return nil, nil, err
@@ -94,19 +94,19 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 // [partial.CompressedImageCore], because package mutate only builds images
 // whose configuration is that of a container.
 type chartArtifact struct {
-	config     []byte
+	configBlob []byte
 	chartLayer v1.Layer
 }
 
 func (a chartArtifact) MediaType() (types.MediaType, error) { return types.OCIManifestSchema1, nil }
-func (a chartArtifact) RawConfigFile() ([]byte, error)      { return a.config, nil }
+func (a chartArtifact) RawConfigFile() ([]byte, error)      { return a.configBlob, nil }
 
 func (a chartArtifact) LayerByDigest(v1.Hash) (partial.CompressedLayer, error) {
 	return a.chartLayer, nil
 }
 
 func (a chartArtifact) RawManifest() ([]byte, error) {
-	config, err := partial.Descriptor(static.NewLayer(a.config, chartConfigMediaType))
+	config, err := partial.Descriptor(static.NewLayer(a.configBlob, chartConfigMediaType))
 	if err != nil {
 		return nil, err
 	}

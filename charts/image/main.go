@@ -60,7 +60,7 @@ func runImageCommand(args []string, epoch string) error {
 	if len(binaries) > 0 && *chart != "" {
 		return errors.New("-binary and -chart cannot be used together")
 	}
-	o := imageOptions{tag: *tag, platform: *platform}
+	o := imageOptions{imageReference: *tag, requiredPlatform: *platform}
 	if epoch != "" {
 		seconds, err := strconv.ParseInt(epoch, 10, 64)
 		if err != nil || seconds < 0 {
@@ -71,7 +71,7 @@ func runImageCommand(args []string, epoch string) error {
 		o.creationTime = time.Unix(0, 0)
 	}
 	if *chart != "" {
-		packed, artifact, err := buildChart(o.tag, o.creationTime)
+		packed, artifact, err := buildChart(o.imageReference, o.creationTime)
 		if err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func runImageCommand(args []string, epoch string) error {
 		if err != nil {
 			return err
 		}
-		o.binaries = append(o.binaries, binary)
+		o.binariesPerArch = append(o.binariesPerArch, binary)
 	}
 	if *ca != "" {
 		var err error

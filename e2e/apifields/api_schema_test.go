@@ -93,20 +93,20 @@ func (a apiSchema) addGatewayAPIType(t reflect.Type) string {
 
 // collectSetFields adds to the map found every API field that is set in value.
 // The value is the decoded YAML of the named protobuf message.
-func (a apiSchema) collectSetFields(message string, value any, found map[string]bool) {
+func (a apiSchema) collectPopulatedFields(message string, value any, found map[string]bool) {
 	switch v := value.(type) {
 	case []any:
 		for _, item := range v {
-			a.collectSetFields(message, item, found)
+			a.collectPopulatedFields(message, item, found)
 		}
 	case map[string]any:
 		element, isMap := strings.CutPrefix(message, mapFieldTypePrefix)
 		for key, item := range v {
 			if isMap {
-				a.collectSetFields(element, item, found)
+				a.collectPopulatedFields(element, item, found)
 			} else if child, ok := a[message][key]; ok {
 				found[message+"."+key] = true
-				a.collectSetFields(child, item, found)
+				a.collectPopulatedFields(child, item, found)
 			}
 		}
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 // A fieldRow is one line of testdata/fields.txt.
-type fieldRow struct {
-	line        int
-	class, text string
+type fieldCoverageRow struct {
+	lineNumber          int
+	coverageClass, text string
 }
 
 // TestEveryFieldIsClassified verifies that testdata/fields.txt has a row for
@@ -24,7 +24,7 @@ type fieldRow struct {
 // field.
 func TestEveryFieldIsClassified(t *testing.T) {
 	a, kinds := loadAPI()
-	table := readFieldTable(t)
+	table := readFieldCoverageTable(t)
 	seen := map[string]bool{}
 	var visit func(message string)
 	visit = func(message string) {
@@ -40,10 +40,10 @@ func TestEveryFieldIsClassified(t *testing.T) {
 			if !ok {
 				t.Errorf("testdata/fields.txt has no row for %s", field)
 			}
-			switch r.class {
+			switch r.coverageClass {
 			case "fixture":
 				if !fieldsOfFixture(t, a, kinds, r.text)[field] {
-					t.Errorf("fields.txt:%d: fixture %s does not set %s", r.line, r.text, field)
+					t.Errorf("fields.txt:%d: fixture %s does not set %s", r.lineNumber, r.text, field)
 				}
 			case "test":
 				checkFileMentionsField(t, r, name)
@@ -57,12 +57,12 @@ func TestEveryFieldIsClassified(t *testing.T) {
 		visit(message)
 	}
 	for field, r := range table {
-		t.Errorf("fields.txt:%d: %s is not a field that can be reached", r.line, field)
+		t.Errorf("fields.txt:%d: %s is not a field that can be reached", r.lineNumber, field)
 	}
 }
 
-func readFieldTable(t *testing.T) map[string]fieldRow {
-	table, message := map[string]fieldRow{}, ""
+func readFieldCoverageTable(t *testing.T) map[string]fieldCoverageRow {
+	table, message := map[string]fieldCoverageRow{}, ""
 	for i, line := range strings.Split(mustReadFile(t, "testdata/fields.txt"), "\n") {
 		if line == "" || line[0] == '#' {
 			continue
@@ -80,7 +80,7 @@ func readFieldTable(t *testing.T) map[string]fieldRow {
 			if _, ok := table[message+"."+name]; ok {
 				t.Errorf("fields.txt:%d: %s.%s is listed twice", i+1, message, name)
 			}
-			table[message+"."+name] = fieldRow{i + 1, columns[1], columns[2]}
+			table[message+"."+name] = fieldCoverageRow{i + 1, columns[1], columns[2]}
 		}
 	}
 	return table
@@ -107,9 +107,9 @@ func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessageByKind, name st
 				t.Fatalf("fixture %s: %v", name, err)
 			}
 			if kind, _ := object["kind"].(string); title == "mesh" {
-				a.collectSetFields(kinds["MeshConfig"], object, found)
+				a.collectPopulatedFields(kinds["MeshConfig"], object, found)
 			} else {
-				a.collectSetFields(kinds[kind], object["spec"], found)
+				a.collectPopulatedFields(kinds[kind], object["spec"], found)
 			}
 		}
 	}
@@ -119,13 +119,13 @@ func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessageByKind, name st
 // checkFileMentionsField checks a row of testdata/fields.txt that names a file,
 // relative to the repository's root. The file must contain the API field's
 // name, or the text that follows the path in the row.
-func checkFileMentionsField(t *testing.T, r fieldRow, field string) {
+func checkFileMentionsField(t *testing.T, r fieldCoverageRow, field string) {
 	path, text, ok := strings.Cut(r.text, " ")
 	if !ok {
 		text = field
 	}
 	if !strings.Contains(mustReadFile(t, filepath.Join("../..", path)), text) {
-		t.Errorf("fields.txt:%d: %s does not mention %s", r.line, path, text)
+		t.Errorf("fields.txt:%d: %s does not mention %s", r.lineNumber, path, text)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 // that is ten times that of a typical cluster. The costs are measured by Go
 // benchmarks in the affected packages, as CPU time if the benchmark reports it
 // and as wall-clock time otherwise. The lowest result of several runs is used.
-type CostGrowth struct {
+type CostScaling struct {
 	Description string     `json:"what"`
 	Unit        string     `json:"unit"` // unit of CostBySize, as in Go benchmarks
 	InputSizes  [3]int     `json:"sizes"`
@@ -25,13 +25,13 @@ type CostGrowth struct {
 // A costGrowthBenchmark identifies a Go benchmark that shows how the cost of
 // one operation grows with its input size. The names of its sub-benchmarks end
 // in the input size.
-type costGrowthBenchmark struct {
-	description, pkg, benchmark, unit string
+type costScalingBenchmark struct {
+	description, pkg, benchmarkName, unit string
 }
 
-func costGrowthBenchmarks() []costGrowthBenchmark {
+func costScalingBenchmarks() []costScalingBenchmark {
 	const config, cluster, route = "./waypoint/config", "./waypoint/cluster", "./waypoint/route"
-	return []costGrowthBenchmark{
+	return []costScalingBenchmark{
 		{"services, resent in every update: off-heap memory", "./xdsclient", "BenchmarkFramePoolPushes", "MB-outside"},
 		{"services: memory allocated by `/config_dump`", "./waypoint/admin", "BenchmarkDumpLargeListener", "B/op"},
 		{"regex routes on one 50 KB value: time per request", route, "BenchmarkRoutesByRegex", "ns/op"},
@@ -65,18 +65,18 @@ const maxGrowthFactor = 3
 // GrowthFactor returns the increase in cost between the two largest sizes,
 // divided by the increase in size. A factor of 1 is linear growth, and 0.1 is
 // constant cost.
-func (g *CostGrowth) GrowthFactor() float64 {
+func (g *CostScaling) GrowthFactor() float64 {
 	return ratio(g.CostBySize[2], g.CostBySize[1]) / (float64(g.InputSizes[2]) / float64(g.InputSizes[1]))
 }
 
 // MeasureCostGrowth runs the growth benchmarks of the module in the directory
 // root and returns their results.
-func MeasureCostGrowth(ctx context.Context, root string) ([]CostGrowth, error) {
-	var out []CostGrowth
+func MeasureCostScaling(ctx context.Context, root string) ([]CostScaling, error) {
+	var out []CostScaling
 	var packages, names []string
-	for _, l := range costGrowthBenchmarks() {
+	for _, l := range costScalingBenchmarks() {
 		packages = append(packages, l.pkg)
-		name, _, _ := strings.Cut(l.benchmark, "/")
+		name, _, _ := strings.Cut(l.benchmarkName, "/")
 		names = append(names, name)
 	}
 	slices.Sort(packages)
@@ -89,7 +89,7 @@ func MeasureCostGrowth(ctx context.Context, root string) ([]CostGrowth, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, text)
 	}
-	for _, l := range costGrowthBenchmarks() {
+	for _, l := range costScalingBenchmarks() {
 		g, err := l.parseOutput(text)
 		if err != nil {
 			return nil, err
@@ -104,11 +104,11 @@ var benchmarkLineRegexp = regexp.MustCompile(
 
 // parseOutput extracts the results of l from the output of go test -bench. It
 // uses the lowest cost reported for each size.
-func (l costGrowthBenchmark) parseOutput(text []byte) (CostGrowth, error) {
-	g := CostGrowth{Description: l.description, Unit: l.unit}
+func (l costScalingBenchmark) parseOutput(text []byte) (CostScaling, error) {
+	g := CostScaling{Description: l.description, Unit: l.unit}
 	cost := map[int]float64{}
 	for _, m := range benchmarkLineRegexp.FindAllSubmatch(text, -1) {
-		if string(m[1]) != l.benchmark {
+		if string(m[1]) != l.benchmarkName {
 			continue
 		}
 		size, err := strconv.Atoi(string(m[2]))
@@ -124,7 +124,7 @@ func (l costGrowthBenchmark) parseOutput(text []byte) (CostGrowth, error) {
 		}
 	}
 	if len(cost) != len(g.InputSizes) {
-		return g, fmt.Errorf("%s has figures in %s for %d sizes, want %d:\n%s", l.benchmark, l.unit, len(cost),
+		return g, fmt.Errorf("%s has figures in %s for %d sizes, want %d:\n%s", l.benchmarkName, l.unit, len(cost),
 			len(g.InputSizes), text)
 	}
 	i := 0
@@ -142,9 +142,9 @@ func (l costGrowthBenchmark) parseOutput(text []byte) (CostGrowth, error) {
 // checkCostGrowth returns a failure message for each measured operation whose
 // cost grows too fast with its input size, that is, whose GrowthFactor exceeds
 // maxGrowthFactor.
-func (r *Report) checkCostGrowth() []string {
+func (r *Report) checkCostScaling() []string {
 	var bad []string
-	for _, g := range r.CostGrowth {
+	for _, g := range r.CostScaling {
 		if f := g.GrowthFactor(); f > maxGrowthFactor {
 			bad = append(bad,
 				fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion",
@@ -155,7 +155,7 @@ func (r *Report) checkCostGrowth() []string {
 }
 
 // formatCost formats the cost at the i-th input size in a suitable unit.
-func (g *CostGrowth) formatCost(i int) string {
+func (g *CostScaling) formatCost(i int) string {
 	v := g.CostBySize[i]
 	switch g.Unit {
 	case "B/op":
@@ -180,8 +180,8 @@ func (g *CostGrowth) formatCost(i int) string {
 
 // writeCostGrowthTable prints, with the printf-style function p, a Markdown
 // table of how each operation's cost grows with its input size.
-func (r *Report) writeCostGrowthTable(p func(string, ...any)) {
-	if len(r.CostGrowth) == 0 {
+func (r *Report) writeCostScalingTable(p func(string, ...any)) {
+	if len(r.CostScaling) == 0 {
 		return
 	}
 	p(`
@@ -194,7 +194,7 @@ Growth is the increase in cost over the last step, divided by the increase in si
 | Input and measurement | 1% of the size | 10% of the size | Full size | Growth |
 |---|---|---|---|---|
 `, maxGrowthFactor)
-	for _, g := range r.CostGrowth {
+	for _, g := range r.CostScaling {
 		p("| %s %s | %s | %s | %s | %.2f |\n", formatThousands(g.InputSizes[2]), g.Description, g.formatCost(0),
 			g.formatCost(1), g.formatCost(2), g.GrowthFactor())
 	}

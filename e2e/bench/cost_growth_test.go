@@ -18,7 +18,7 @@ PASS
 // TestGrowth verifies that the lowest cost for each size is parsed from Go
 // benchmark output, and that quadratic growth fails the check.
 func TestGrowth(t *testing.T) {
-	l := costGrowthBenchmark{"endpoints: a pick", "./waypoint/cluster", "BenchmarkPickByWeight/random", "ns/op"}
+	l := costScalingBenchmark{"endpoints: a pick", "./waypoint/cluster", "BenchmarkPickByWeight/random", "ns/op"}
 	g, err := l.parseOutput([]byte(benchmarkOutput))
 	if err != nil {
 		t.Fatal(err)
@@ -28,20 +28,20 @@ func TestGrowth(t *testing.T) {
 		t.Errorf("%+v, factor %v", g, g.GrowthFactor())
 	}
 	r := &Report{
-		CostGrowth: []CostGrowth{g, {Description: "flat", InputSizes: g.InputSizes, CostBySize: [3]float64{1, 1, 1}}},
+		CostScaling: []CostScaling{g, {Description: "flat", InputSizes: g.InputSizes, CostBySize: [3]float64{1, 1, 1}}},
 	}
 	if bad := r.CheckTargets(nil, true); len(bad) != 1 || !strings.Contains(bad[0],
 		"10000 endpoints: a pick: 5.05 µs, and 50 ns for a tenth of them; that is 10.0 times more than in proportion") {
 		t.Errorf("%q", bad)
 	}
 	var b strings.Builder
-	if err := r.Write(&b, nil, "make bench"); err != nil {
+	if err := r.WriteMarkdown(&b, nil, "make bench"); err != nil {
 		t.Fatal(err)
 	}
 	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10.00 |\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("no %q in:\n%s", want, b.String())
 	}
-	if _, err := (costGrowthBenchmark{benchmark: "BenchmarkNone",
+	if _, err := (costScalingBenchmark{benchmarkName: "BenchmarkNone",
 		unit: "ns/op"}).parseOutput([]byte(benchmarkOutput)); err == nil {
 		t.Error("a benchmark that is not there has figures")
 	}

@@ -25,7 +25,7 @@ type Machine struct {
 
 // ThisMachine describes the current machine. Fields that cannot be determined
 // are left empty.
-func ThisMachine() Machine {
+func DescribeCurrentMachine() Machine {
 	m := Machine{StartTime: time.Now().UTC(), CPUs: runtime.NumCPU(), GoVersion: runtime.Version()}
 	read := func(path string) string {
 		text, err := os.ReadFile(path) // fixed paths in /proc

@@ -25,7 +25,7 @@ import (
 type Lab struct {
 	// Warmup is how long the load runs before a measurement, and
 	// MeasureDuration is the duration of the measurement.
-	Warmup, MeasureDuration time.Duration
+	WarmupDuration, MeasureDuration time.Duration
 	// ProxyCPUs lists the CPUs that the proxy is pinned to. If it is empty, the
 	// proxy may use all CPUs.
 	ProxyCPUs []int
@@ -35,10 +35,10 @@ type Lab struct {
 	// empty, no profiles are taken.
 	ProfileDir string
 
-	ca                    *testmesh.CA
-	client, pod, waypoint *testmesh.Identity
-	deniedClient          *testmesh.Identity // denied when MatchPrincipal is set
-	loopbackAddr          func(host byte) netip.Addr
+	ca                                            *testmesh.CA
+	clientIdentity, podIdentity, waypointIdentity *testmesh.Identity
+	deniedClientIdentity                          *testmesh.Identity // denied when MatchPrincipal is set
+	loopbackAddr                                  func(host byte) netip.Addr
 }
 
 // NewLab returns a benchmark environment with a new certificate authority. By
@@ -49,9 +49,10 @@ func NewLab() (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Lab{Warmup: time.Second, MeasureDuration: 3 * time.Second, ca: ca}
+	l := &Lab{WarmupDuration: time.Second, MeasureDuration: 3 * time.Second, ca: ca}
 	for account, id := range map[string]**testmesh.Identity{
-		"client": &l.client, "helloworld": &l.pod, "waypoint": &l.waypoint, "stranger": &l.deniedClient,
+		"client": &l.clientIdentity, "helloworld": &l.podIdentity, "waypoint": &l.waypointIdentity,
+		"stranger": &l.deniedClientIdentity,
 	} {
 		if *id, err = ca.Issue("default", account); err != nil {
 			return nil, err
@@ -83,7 +84,7 @@ type Sample struct {
 	P999Micros      float64 `json:"p999_us,omitempty"`
 	// GeneratorDelayP99Micros is the part of the open-loop latency that the
 	// load generator causes, in microseconds.
-	GeneratorDelayP99Micros float64 `json:"generator_late_p99_us,omitempty"`
+	LoadGeneratorDelayP99Micros float64 `json:"generator_late_p99_us,omitempty"`
 
 	GigabitsPerSecond    float64 `json:"gbps,omitempty"` // body throughput
 	CPUMicrosPerMegabyte float64 `json:"cpu_us_per_mb,omitempty"`
@@ -96,24 +97,24 @@ type Sample struct {
 	// TransferSeconds is the time to transfer a body through the proxy over a
 	// high-latency link. DirectTransferSeconds is the time for the same
 	// transfer without a proxy between the client and the pod.
-	TransferSeconds       float64 `json:"far_s,omitempty"`
-	DirectTransferSeconds float64 `json:"far_direct_s,omitempty"`
+	HighLatencyTransferSeconds  float64 `json:"far_s,omitempty"`
+	TransferWithoutProxySeconds float64 `json:"far_direct_s,omitempty"`
 
 	// From process start until ready.
-	ReadySeconds    float64 `json:"ready_s,omitempty"`
-	ReadyCPUSeconds float64 `json:"ready_cpu_s,omitempty"` // proxy CPU time until ready
+	TimeToReadySeconds float64 `json:"ready_s,omitempty"`
+	StartupCPUSeconds  float64 `json:"ready_cpu_s,omitempty"` // proxy CPU time until ready
 	// From endpoint push until applied.
-	EndpointChangeMillis float64 `json:"endpoint_change_ms,omitempty"`
+	EndpointUpdateLatencyMillis float64 `json:"endpoint_change_ms,omitempty"`
 	// From service push to first response.
-	ServiceAddMillis float64 `json:"service_added_ms,omitempty"`
+	NewServiceLatencyMillis float64 `json:"service_added_ms,omitempty"`
 
 	ProxyCPUPercent float64 `json:"proxy_percent,omitempty"` // proxy usage, in percent of one CPU
 	// LoadCPUPercent is the usage of the load generator and the backend, in
 	// percent of one CPU.
-	LoadCPUPercent float64 `json:"load_percent,omitempty"`
+	LoadGeneratorCPUPercent float64 `json:"load_percent,omitempty"`
 	// OtherCPUPercent is the usage of the proxy's CPUs by unrelated processes.
 	// It indicates how noisy the machine is.
-	OtherCPUPercent float64 `json:"other_percent,omitempty"`
+	UnrelatedProcessCPUPercent float64 `json:"other_percent,omitempty"`
 
 	Memory proxyproc.MemoryUsage `json:"memory"`
 	// Total HBONE connections to the pod.
@@ -124,19 +125,19 @@ type Sample struct {
 
 // A measurement holds the state of one benchmark scenario that is being run
 // against one proxy process.
-type measurement struct {
-	lab            *Lab
-	proxyCPUs      []int // the proxy's CPUs; empty means all
-	sharesLoadCPUs bool  // the load also runs on some of cpus
-	proxy          proxyproc.Proxy
-	target         load.Target
-	request        *load.Request
-	conns          []*load.Conn
-	sample         *Sample
+type scenarioRun struct {
+	lab                         *Lab
+	proxyCPUs                   []int // the proxy's CPUs; empty means all
+	sharesCPUsWithLoadGenerator bool  // the load also runs on some of cpus
+	proxy                       proxyproc.Proxy
+	target                      load.Target
+	request                     *load.Request
+	conns                       []*load.Conn
+	sample                      *Sample
 
-	startUsage, endUsage resourceUsage
-	err                  error // errors from readResourceUsage
-	profileFetches       sync.WaitGroup
+	startUsage, endUsage    resourceUsage
+	err                     error // errors from readResourceUsage
+	pendingProfileDownloads sync.WaitGroup
 }
 
 type resourceUsage struct {
@@ -148,8 +149,8 @@ type resourceUsage struct {
 // the benchmark scenario against it. It returns a [*SkipError] if the scenario
 // cannot be measured on this machine or with that proxy.
 func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
-	if scenario.customMeasure != nil {
-		return scenario.customMeasure(ctx, l, s, scenario)
+	if scenario.measureOverride != nil {
+		return scenario.measureOverride(ctx, l, s, scenario)
 	}
 	return l.measureOnCPUs(ctx, s, scenario, l.ProxyCPUs, false)
 }
@@ -160,7 +161,7 @@ func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scena
 func (l *Lab) measureOnCPUs(
 	ctx context.Context, s proxyproc.ProxyKind, scenario Scenario, cpus []int, sharedWithLoad bool,
 ) (sample *Sample, err error) {
-	ctx, cancel := context.WithTimeout(ctx, l.Warmup+l.MeasureDuration+5*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, l.WarmupDuration+l.MeasureDuration+5*time.Minute)
 	defer cancel()
 	c := testmesh.Config{
 		ListenIP: l.loopbackAddr(3), PodIP: l.loopbackAddr(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}),
@@ -168,15 +169,16 @@ func (l *Lab) measureOnCPUs(
 	}
 	b, err := backend.Start(netip.AddrPortFrom(c.PodIP, testmesh.HBONEPort).String(),
 		netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(),
-		l.pod.TLSConfig(l.waypoint.SPIFFE))
+		l.podIdentity.TLSConfig(l.waypointIdentity.SPIFFE))
 	if err != nil {
 		return nil, err
 	}
 	defer b.Close()
 	target := load.Target{
-		Addr: c.HBONEAddress(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE), Authority: c.Authority(),
-		Host:      "helloworld:8080",
-		LocalAddr: &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
+		Addr: c.HBONEAddress(), TLS: l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
+		ConnectAuthority: c.Authority(),
+		Host:             "helloworld:8080",
+		LocalAddr:        &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
 	}
 	get := defaultRequest(target)
 	if scenario.UseJWT {
@@ -184,18 +186,18 @@ func (l *Lab) measureOnCPUs(
 			return nil, err
 		}
 	}
-	if scenario.addFilter != nil {
+	if scenario.addHTTPFilter != nil {
 		e := filterSetup{
 			isEnvoy: s.IsStockEnvoy, config: &c, target: target, request: get, backend: b,
 			extProcAddr: netip.AddrPortFrom(l.loopbackAddr(5), 0),
 		}
 		defer e.close()
-		if err := scenario.addFilter(ctx, &e); err != nil {
+		if err := scenario.addHTTPFilter(ctx, &e); err != nil {
 			return nil, err
 		}
 	}
 	setup := proxyproc.ProxySetup{
-		Config: c, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1), CPUs: cpus,
+		Config: c, Identity: l.waypointIdentity, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1), CPUs: cpus,
 	}
 	sinks, err := l.startTelemetrySinks(scenario, &setup)
 	if err != nil {
@@ -207,7 +209,7 @@ func (l *Lab) measureOnCPUs(
 	}
 	proxy, err := s.Start(ctx, setup)
 	if err != nil {
-		return nil, errors.Join(err, sinks.stdoutError())
+		return nil, errors.Join(err, sinks.proxyStdoutAsError())
 	}
 	defer func() {
 		if stopped := proxy.Stop(); stopped != nil {
@@ -221,22 +223,23 @@ func (l *Lab) measureOnCPUs(
 		_ = proxyproc.SetHighPriority(true)
 		defer func() { _ = proxyproc.SetHighPriority(false) }()
 	}
-	se := &measurement{
-		lab: l, proxyCPUs: cpus, sharesLoadCPUs: sharedWithLoad, proxy: proxy, target: target, request: get,
+	se := &scenarioRun{
+		lab: l, proxyCPUs: cpus, sharesCPUsWithLoadGenerator: sharedWithLoad, proxy: proxy,
+		target: target, request: get,
 		sample: &Sample{Scenario: scenario.Name, ProxyName: s.Name, StartTime: time.Now().UTC()},
 	}
 	defer func() { load.CloseAll(se.conns) }()
 	if err := se.warmUp(ctx, scenario.warmUp); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s does not answer as it should: %w\n%s", s.Name, err, proxy.Log()),
-			sinks.stdoutError())
+			sinks.proxyStdoutAsError())
 	}
 	runtime.GC() // collect setup garbage before the run
 	err = scenario.runLoad(ctx, se)
-	se.profileFetches.Wait()
+	se.pendingProfileDownloads.Wait()
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(se.err, b.Err(), sinks.waitForDelivery(ctx, b.Requests())); err != nil {
+	if err := errors.Join(se.err, b.Err(), sinks.waitForDelivery(ctx, b.RequestCount())); err != nil {
 		return nil, err
 	}
 	if se.sample.Memory == (proxyproc.MemoryUsage{}) {
@@ -244,21 +247,21 @@ func (l *Lab) measureOnCPUs(
 			return nil, err
 		}
 	}
-	se.sample.UpstreamConnections, se.sample.UpstreamTunnels = b.Connections(), b.Tunnels()
+	se.sample.UpstreamConnections, se.sample.UpstreamTunnels = b.ConnectionCount(), b.TunnelCount()
 	return se.sample, nil
 }
 
-func (s *measurement) loadWindow() load.MeasurementWindow {
+func (s *scenarioRun) measurementWindow() load.MeasurementWindow {
 	return load.MeasurementWindow{
-		Warmup: s.lab.Warmup, Duration: s.lab.MeasureDuration,
+		Warmup: s.lab.WarmupDuration, Duration: s.lab.MeasureDuration,
 		OnStart: func() { s.startProfile("profile", s.lab.MeasureDuration); s.startUsage = s.readResourceUsage() },
 		OnEnd:   func() { s.endUsage = s.readResourceUsage(); s.startProfile("heap", 0) },
 	}
 }
 
 // startProfile fetches and saves a profile of the proxy in the background.
-func (s *measurement) startProfile(kind string, length time.Duration) {
-	s.profileFetches.Go(func() { s.lab.saveProfile(s.proxy, s.sample, kind, length) })
+func (s *scenarioRun) startProfile(kind string, length time.Duration) {
+	s.pendingProfileDownloads.Go(func() { s.lab.saveProfile(s.proxy, s.sample, kind, length) })
 }
 
 // saveProfile fetches a profile from proxy and writes it to l.ProfileDir. It
@@ -278,7 +281,7 @@ func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, le
 	}
 }
 
-func (s *measurement) readResourceUsage() (u resourceUsage) {
+func (s *scenarioRun) readResourceUsage() (u resourceUsage) {
 	var errs [4]error
 	u.proxyCPU, errs[0] = proxyproc.CPUTime(s.proxy.PID())
 	// Includes external load generators.
@@ -295,31 +298,31 @@ var errNoResponses = errors.New("not one request was answered in time")
 
 // recordResult fills in the sample from the load result r. It returns err if
 // that is non-nil, and errNoResponses if no request completed.
-func (s *measurement) recordResult(r *load.Result, err error) error {
+func (s *scenarioRun) recordResult(r *load.Result, err error) error {
 	if err != nil {
 		return err
 	}
-	if r.Requests == 0 {
+	if r.RequestCount == 0 {
 		return errNoResponses
 	}
 	micros := func(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 	percent := func(d time.Duration) float64 { return 100 * d.Seconds() / r.Elapsed.Seconds() }
 	o := s.sample
-	o.Requests, o.DurationSeconds, o.RequestsPerSec = r.Requests, r.Elapsed.Seconds(), r.RequestsPerSecond()
+	o.Requests, o.DurationSeconds, o.RequestsPerSec = r.RequestCount, r.Elapsed.Seconds(), r.RequestsPerSecond()
 	proxy := s.endUsage.proxyCPU - s.startUsage.proxyCPU
-	o.CPUMicrosPerReq = micros(proxy) / float64(r.Requests)
+	o.CPUMicrosPerReq = micros(proxy) / float64(r.RequestCount)
 	o.P50Micros, o.P99Micros, o.P999Micros = micros(r.Latency.Quantile(0.5)), micros(r.Latency.Quantile(0.99)),
 		micros(r.Latency.Quantile(0.999))
 	if r.ScheduleDelay != nil {
-		o.GeneratorDelayP99Micros = micros(r.ScheduleDelay.Quantile(0.99))
+		o.LoadGeneratorDelayP99Micros = micros(r.ScheduleDelay.Quantile(0.99))
 	}
-	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.Requests)
-	o.ProxyCPUPercent, o.LoadCPUPercent = percent(proxy),
+	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.RequestCount)
+	o.ProxyCPUPercent, o.LoadGeneratorCPUPercent = percent(proxy),
 		percent(s.endUsage.loadGeneratorCPU-s.startUsage.loadGeneratorCPU)
 	if len(s.proxyCPUs) > 0 { // otherwise the load would count as noise
-		o.OtherCPUPercent = percent(s.endUsage.busyCPU-s.startUsage.busyCPU) - o.ProxyCPUPercent
-		if s.sharesLoadCPUs {
-			o.OtherCPUPercent -= o.LoadCPUPercent
+		o.UnrelatedProcessCPUPercent = percent(s.endUsage.busyCPU-s.startUsage.busyCPU) - o.ProxyCPUPercent
+		if s.sharesCPUsWithLoadGenerator {
+			o.UnrelatedProcessCPUPercent -= o.LoadGeneratorCPUPercent
 		}
 	}
 	return nil

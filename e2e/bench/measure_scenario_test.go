@@ -20,17 +20,17 @@ func TestRowsWithEnvoy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lab.Warmup = 50 * time.Millisecond
+	lab.WarmupDuration = 50 * time.Millisecond
 	rows := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(),
 		telemetryScenarios()[:2], wrkScenarios(),
 		filterScenarios(), []Scenario{
 			{Name: "closed", runLoad: closedLoopLoad(2, 5)}, {Name: "open", runLoad: openLoopLoad(2, 5, 200)},
-			{Name: "churn", runLoad: tunnelChurn(1, 5)},
+			{Name: "churn", runLoad: tunnelChurnLoad(1, 5)},
 			{Name: "bodies", runLoad: downloadLoop(1, 2, 1<<20)},
 			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)},
-			{Name: "fresh", runLoad: connectionChurn(2)},
+			{Name: "fresh", runLoad: connectionChurnLoad(2)},
 			{
-				Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
+				Name: "uploads", Policy: testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 				runLoad: uploadLoop(1, 2, 1<<20),
 			},
 		})
@@ -49,7 +49,7 @@ func TestRowsWithEnvoy(t *testing.T) {
 				t.Fatal(err)
 			}
 			if s.Requests == 0 || s.RequestsPerSec == 0 || s.P50Micros == 0 || s.P99Micros < s.P50Micros ||
-				s.Memory.Resident == 0 || s.UpstreamTunnels == 0 {
+				s.Memory.ResidentBytes == 0 || s.UpstreamTunnels == 0 {
 				t.Errorf("figures are missing: %+v", s)
 			}
 			if big := row.Name == "bodies" || row.Name == "downloads" ||

@@ -7,11 +7,11 @@ package bench
 func PerformanceGoals() []PerformanceTarget {
 	return []PerformanceTarget{
 		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/15),
-		cpuRatioTarget("CPU per request, 396 concurrent requests", ScenarioBusy, 1.0/15),
+		cpuRatioTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, 1.0/15),
 		cpuRatioTarget("CPU per unary gRPC call", "grpc", 1.0/12),
 		cpuRatioTarget("CPU per request with wrk and 200 connections", "wrk", 1.0/4),
 		httpOverheadTarget("100 concurrent requests", "2x50", "l4", 2),
-		httpOverheadTarget("396 concurrent requests", ScenarioBusy, "l4-4x99", 2.5),
+		httpOverheadTarget("396 concurrent requests", Scenario4Conns99Tunnels, "l4-4x99", 2.5),
 		httpOverheadTarget("5,000 requests/s", "open-5000", "l4-5000", 1.25),
 	}
 }
@@ -34,6 +34,6 @@ func httpOverheadTarget(description, httpScenario, tcpScenario string, limit flo
 		Description:   "CPU for HTTP relative to the same bytes over TCP, " + description,
 		ScenarioNames: []string{httpScenario, tcpScenario},
 		Unit:          UnitRatio, Limit: limit, IsRatio: true,
-		measuredValue: of(ProxyWaypoint), referenceValue: of(ProxyEnvoy),
+		computeWaypointValue: of(ProxyWaypoint), computeEnvoyValue: of(ProxyEnvoy),
 	}
 }

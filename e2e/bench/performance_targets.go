@@ -23,12 +23,12 @@ type PerformanceTarget struct {
 	// Noisy targets are not enforced in a run with slack. For example, Envoy is
 	// close to saturation at 5,000 requests per second, and its P99 latency
 	// varies between 1 ms and 160 ms from round to round.
-	Noisy bool
+	NotEnforcedWithSlack bool
 
-	measuredValue func(f summaryLookup) (float64, bool)
+	computeWaypointValue func(f summaryLookup) (float64, bool)
 	// referenceValue returns Envoy's value, for comparison. It is nil if the
 	// target is already a ratio to Envoy or if there is no such value.
-	referenceValue func(f summaryLookup) (float64, bool)
+	computeEnvoyValue func(f summaryLookup) (float64, bool)
 }
 
 // Values of [Target.Unit].
@@ -44,7 +44,7 @@ const (
 // TargetSlackFraction is the fraction by which a benchmark result may miss its
 // performance target when the check is lenient. Short runs use this tolerance
 // because they may take place on any machine.
-const TargetSlackFraction = 1.0 / 3
+const TargetToleranceFraction = 1.0 / 3
 
 // PerformanceTargets returns all targets in the order in which the report lists
 // them.
@@ -55,15 +55,15 @@ func PerformanceTargets() []PerformanceTarget {
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
 			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
-			measuredValue:  extraCPUPerRequest("policies-10000", "policies-1", ProxyWaypoint),
-			referenceValue: extraCPUPerRequest("policies-10000", "policies-1", ProxyEnvoy),
+			computeWaypointValue: extraCPUPerRequest("policies-10000", "policies-1", ProxyWaypoint),
+			computeEnvoyValue:    extraCPUPerRequest("policies-10000", "policies-1", ProxyEnvoy),
 		},
 		cpuRatioTarget("CPU per request, 5,000 requests/s", "open-5000", 2.0/5),
 		{
 			Description: "P99 latency at 5,000 requests/s on one core", ScenarioNames: []string{"open-5000"},
 			Unit:  UnitRatio,
-			Limit: 1.0 / 5, IsRatio: true, Noisy: true,
-			measuredValue: func(f summaryLookup) (float64, bool) {
+			Limit: 1.0 / 5, IsRatio: true, NotEnforcedWithSlack: true,
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
 				s := f("open-5000", ProxyWaypoint)
 				return s.P99LatencyRatio, s.P99LatencyRatio > 0
 			},
@@ -71,8 +71,8 @@ func PerformanceTargets() []PerformanceTarget {
 		{
 			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
 			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio,
-			Limit: 1.25, IsRatio: true, measuredValue: telemetryOverhead(ProxyWaypoint),
-			referenceValue: telemetryOverhead(ProxyEnvoy),
+			Limit: 1.25, IsRatio: true, computeWaypointValue: telemetryOverhead(ProxyWaypoint),
+			computeEnvoyValue: telemetryOverhead(ProxyEnvoy),
 		},
 		cpuRatioTarget("CPU per unary gRPC call", "grpc", 1.0/6),
 		cpuRatioTarget("CPU per request, each with a new tunnel", "churn", 1.0/6),
@@ -81,45 +81,46 @@ func PerformanceTargets() []PerformanceTarget {
 			Description: "Throughput per core with 1 MiB bodies", ScenarioNames: []string{"bodies-1MiB"},
 			Unit:  UnitRatio,
 			Limit: 1.3, HigherIsBetter: true, IsRatio: true,
-			measuredValue: func(f summaryLookup) (float64, bool) {
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
 				s := f("bodies-1MiB", ProxyWaypoint)
-				return ratio(1, s.CPURatio), s.CPURatio > 0
+				return ratio(1, s.CPURatioToReference), s.CPURatioToReference > 0
 			},
 		},
 		{
 			Description:   "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
 			ScenarioNames: []string{ScenarioTwoCoreScaling}, Unit: UnitRatio,
-			Limit: 1.7, HigherIsBetter: true, IsRatio: true, measuredValue: twoCoreSpeedup(ProxyWaypoint),
-			referenceValue: twoCoreSpeedup(ProxyEnvoy),
+			Limit: 1.7, HigherIsBetter: true, IsRatio: true, computeWaypointValue: twoCoreSpeedup(ProxyWaypoint),
+			computeEnvoyValue: twoCoreSpeedup(ProxyEnvoy),
 		},
 		{
 			Description:   "P99 latency with ten stalled downloads on the connection, relative to none",
 			ScenarioNames: []string{ScenarioSmallRequests, ScenarioStalledDownloads},
-			Unit:          UnitRatio, Limit: 2, IsRatio: true, measuredValue: stalledLatencyRatio(ProxyWaypoint),
-			referenceValue: stalledLatencyRatio(ProxyEnvoy),
+			Unit:          UnitRatio, Limit: 2, IsRatio: true,
+			computeWaypointValue: stalledDownloadLatencyRatio(ProxyWaypoint),
+			computeEnvoyValue:    stalledDownloadLatencyRatio(ProxyEnvoy),
 		},
 		highLatencyTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
 			ScenarioHighLatencyUpload),
 		highLatencyTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
 			ScenarioHighLatencyDownload),
 		memoryTarget("Resident memory when idle", ScenarioNoTraffic, 30e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.Resident }),
+			func(s *Sample) int64 { return s.Memory.ResidentBytes }),
 		memoryTarget("Anonymous memory when idle", ScenarioNoTraffic, 15<<20, UnitMebibytes,
-			func(s *Sample) int64 { return s.Memory.Anonymous }),
+			func(s *Sample) int64 { return s.Memory.AnonymousBytes }),
 		memoryTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, 100e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.Resident }),
+			func(s *Sample) int64 { return s.Memory.ResidentBytes }),
 		memoryTarget("Peak memory with eight 150 MB downloads", "downloads", 100e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.Peak }),
+			func(s *Sample) int64 { return s.Memory.PeakResidentBytes }),
 		memoryTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.Peak }),
+			func(s *Sample) int64 { return s.Memory.PeakResidentBytes }),
 		{
 			Description: "Startup time with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
 			Unit:  UnitRatio,
 			Limit: 1.0 / 5, IsRatio: true,
-			measuredValue: func(f summaryLookup) (float64, bool) {
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
 				a, b := f(ScenarioManyServices, ProxyWaypoint), f(ScenarioManyServices, ProxyEnvoy)
 				v := medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
-					return ratio(a.ReadySeconds, b.ReadySeconds)
+					return ratio(a.TimeToReadySeconds, b.TimeToReadySeconds)
 				})
 				return v, v > 0
 			},
@@ -128,34 +129,35 @@ func PerformanceTargets() []PerformanceTarget {
 			Description: "Resident memory with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
 			Unit:  UnitRatio,
 			Limit: 1.0 / 4, IsRatio: true,
-			measuredValue: func(f summaryLookup) (float64, bool) {
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
 				s := f(ScenarioManyServices, ProxyWaypoint)
-				return s.MemoryRatio, s.MemoryRatio > 0
+				return s.MemoryRatioToReference, s.MemoryRatioToReference > 0
 			},
 		},
 		{
 			Description:   "Time to apply an endpoint change with 10,000 services",
 			ScenarioNames: []string{ScenarioManyServices},
 			Unit:          UnitMillis, Limit: 5,
-			measuredValue: func(f summaryLookup) (float64, bool) {
-				m := f(ScenarioManyServices, ProxyWaypoint).Median.EndpointChangeMillis
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
+				m := f(ScenarioManyServices, ProxyWaypoint).MedianSample.EndpointUpdateLatencyMillis
 				return m, m > 0
 			},
 		},
 		{
 			Description: "Time to add a service to 10,000 services", ScenarioNames: []string{ScenarioManyServices},
 			Unit: UnitMillis, Limit: 100,
-			measuredValue: func(f summaryLookup) (float64, bool) {
-				m := f(ScenarioManyServices, ProxyWaypoint).Median.ServiceAddMillis
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
+				m := f(ScenarioManyServices, ProxyWaypoint).MedianSample.NewServiceLatencyMillis
 				return m, m > 0
 			},
 		},
 		{
-			Description: "Allocations per HTTP/1.1 request", ScenarioNames: []string{ScenarioBusy},
+			Description: "Allocations per HTTP/1.1 request", ScenarioNames: []string{Scenario4Conns99Tunnels},
 			Unit: UnitPerReq, Limit: 2,
-			measuredValue: func(f summaryLookup) (float64, bool) {
-				s := f(ScenarioBusy, ProxyWaypoint)
-				return s.Median.AllocsPerReq, s.Median.CPUMicrosPerReq > 0 && s.Median.AllocsPerReq > 0
+			computeWaypointValue: func(f summaryLookup) (float64, bool) {
+				s := f(Scenario4Conns99Tunnels, ProxyWaypoint)
+				return s.MedianSample.AllocsPerReq,
+					s.MedianSample.CPUMicrosPerReq > 0 && s.MedianSample.AllocsPerReq > 0
 			},
 		},
 	}
@@ -174,9 +176,9 @@ type summaryLookup func(scenarioName, proxyName string) Summary
 func cpuRatioTarget(description, scenarioName string, limit float64) PerformanceTarget {
 	return PerformanceTarget{Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio,
 		Limit: limit, IsRatio: true,
-		measuredValue: func(f summaryLookup) (float64, bool) {
+		computeWaypointValue: func(f summaryLookup) (float64, bool) {
 			s := f(scenarioName, ProxyWaypoint)
-			return s.CPURatio, s.CPURatio > 0
+			return s.CPURatioToReference, s.CPURatioToReference > 0
 		}}
 }
 
@@ -186,14 +188,14 @@ func memoryTarget(
 	get := func(proxyName string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
 			s := f(scenarioName, proxyName)
-			n := of(&s.Median)
+			n := of(&s.MedianSample)
 			return float64(n), n > 0
 		}
 	}
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
-		measuredValue:  get(ProxyWaypoint),
-		referenceValue: get(ProxyEnvoy),
+		computeWaypointValue: get(ProxyWaypoint),
+		computeEnvoyValue:    get(ProxyEnvoy),
 	}
 }
 
@@ -202,7 +204,7 @@ func extraCPUPerRequest(scenarioName, than, proxyName string) func(summaryLookup
 		a, b := f(scenarioName, proxyName), f(than, proxyName)
 		return medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
 			return a.CPUMicrosPerReq - b.CPUMicrosPerReq
-		}), a.Rounds > 0 && b.Rounds > 0
+		}), a.RoundCount > 0 && b.RoundCount > 0
 	}
 }
 
@@ -219,7 +221,7 @@ func telemetryOverhead(proxyName string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-func stalledLatencyRatio(proxyName string) func(summaryLookup) (float64, bool) {
+func stalledDownloadLatencyRatio(proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
 		v := medianOfPairedRounds(f(ScenarioStalledDownloads, proxyName).samples,
 			f(ScenarioSmallRequests, proxyName).samples,
@@ -237,20 +239,20 @@ func highLatencyTarget(description, scenarioName string) PerformanceTarget {
 		return func(f summaryLookup) (float64, bool) {
 			own := f(scenarioName, proxyName).samples
 			v := medianOfPairedRounds(own, own, func(a, _ *Sample) float64 {
-				return ratio(a.TransferSeconds, a.DirectTransferSeconds)
+				return ratio(a.HighLatencyTransferSeconds, a.TransferWithoutProxySeconds)
 			})
 			return v, v > 0
 		}
 	}
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: 1.5, IsRatio: true,
-		measuredValue: get(ProxyWaypoint), referenceValue: get(ProxyEnvoy),
+		computeWaypointValue: get(ProxyWaypoint), computeEnvoyValue: get(ProxyEnvoy),
 	}
 }
 
 func twoCoreSpeedup(proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		v := f(ScenarioTwoCoreScaling, proxyName).Median.TwoCoreSpeedup
+		v := f(ScenarioTwoCoreScaling, proxyName).MedianSample.TwoCoreSpeedup
 		return v, v > 0
 	}
 }
@@ -258,12 +260,12 @@ func twoCoreSpeedup(proxyName string) func(summaryLookup) (float64, bool) {
 // A TargetOutcome is a [PerformanceTarget] together with its measured value.
 type TargetOutcome struct {
 	PerformanceTarget
-	Measured   bool
-	Value      float64
-	EnvoyValue float64 // Envoy's value, or 0 if there is none
+	HasMeasurement      bool
+	WaypointMeasurement float64
+	EnvoyMeasurement    float64 // Envoy's value, or 0 if there is none
 	// Met reports whether the target was reached. WithinSlack reports whether
 	// it was reached or missed by at most TargetSlackFraction.
-	Met, WithinSlack bool
+	TargetMet, MetWithinTolerance bool
 }
 
 // EvaluateTargets compares the report's measurements with the given performance
@@ -282,16 +284,16 @@ func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 	var out []TargetOutcome
 	for _, t := range targets {
 		o := TargetOutcome{PerformanceTarget: t}
-		o.Value, o.Measured = t.measuredValue(find)
-		if t.referenceValue != nil {
-			o.EnvoyValue, _ = t.referenceValue(find) // 0 if not measured
+		o.WaypointMeasurement, o.HasMeasurement = t.computeWaypointValue(find)
+		if t.computeEnvoyValue != nil {
+			o.EnvoyMeasurement, _ = t.computeEnvoyValue(find) // 0 if not measured
 		}
-		if o.Measured {
-			bound := t.Limit * (1 + TargetSlackFraction)
-			o.Met, o.WithinSlack = o.Value <= t.Limit, o.Value <= bound
+		if o.HasMeasurement {
+			bound := t.Limit * (1 + TargetToleranceFraction)
+			o.TargetMet, o.MetWithinTolerance = o.WaypointMeasurement <= t.Limit, o.WaypointMeasurement <= bound
 			if t.HigherIsBetter {
-				bound = t.Limit / (1 + TargetSlackFraction)
-				o.Met, o.WithinSlack = o.Value >= t.Limit, o.Value >= bound
+				bound = t.Limit / (1 + TargetToleranceFraction)
+				o.TargetMet, o.MetWithinTolerance = o.WaypointMeasurement >= t.Limit, o.WaypointMeasurement >= bound
 			}
 		}
 		out = append(out, o)
@@ -305,11 +307,12 @@ func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 // scenarios. If allowSlack is true, values may miss their target by a third,
 // and targets marked Noisy are ignored.
 func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
-	bad := r.checkCostGrowth()
+	bad := r.checkCostScaling()
 	for _, o := range r.missedTargets(scenarios, allowSlack) {
-		if o.Measured {
+		if o.HasMeasurement {
 			bad = append(bad,
-				fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.Value), o.FormatLimit()))
+				fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.WaypointMeasurement),
+					o.FormatLimit()))
 		} else {
 			bad = append(bad, fmt.Sprintf("%s: not measured (rows %v)", o.Description, o.ScenarioNames))
 		}
@@ -320,7 +323,7 @@ func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 // ScenariosMissingTargets returns those of the given benchmark scenarios whose
 // results miss a performance target. If allowSlack is true, values may miss
 // their target by a third, and targets marked Noisy are ignored.
-func (r *Report) ScenariosMissingTargets(scenarios []Scenario, allowSlack bool) []Scenario {
+func (r *Report) ScenariosFailingTargets(scenarios []Scenario, allowSlack bool) []Scenario {
 	missed := r.missedTargets(scenarios, allowSlack)
 	return slices.DeleteFunc(slices.Clone(scenarios), func(scenarioName Scenario) bool {
 		return !slices.ContainsFunc(missed, func(o TargetOutcome) bool {
@@ -335,7 +338,7 @@ func (r *Report) missedTargets(scenarios []Scenario, allowSlack bool) []TargetOu
 		selected := !slices.ContainsFunc(o.ScenarioNames, func(name string) bool {
 			return !slices.ContainsFunc(scenarios, func(r Scenario) bool { return r.Name == name })
 		})
-		if selected && !o.Met && (!allowSlack || !o.WithinSlack && !o.Noisy) {
+		if selected && !o.TargetMet && (!allowSlack || !o.MetWithinTolerance && !o.NotEnforcedWithSlack) {
 			out = append(out, o)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // Write writes the report to w as Markdown, in the form of BENCHMARKS.md. The
 // report names command as the command that generated it.
-func (r *Report) Write(w io.Writer, rows []Scenario, command string) error {
+func (r *Report) WriteMarkdown(w io.Writer, rows []Scenario, command string) error {
 	var b strings.Builder
 	p := func(format string, args ...any) { fmt.Fprintf(&b, format, args...) }
 	m := r.Machine
@@ -41,7 +41,7 @@ a stock build, so it does not run Istio's metrics and peer metadata filters. gow
 		"notes](docs/contributing/performance.md) explain the gaps.\n\n" +
 		"| Measurement | Goal | gowaypoint | Envoy | Result |\n|---|---|---|---|---|\n")
 	r.writeTargetOutcomes(p, PerformanceGoals())
-	r.writeCostGrowthTable(p)
+	r.writeCostScalingTable(p)
 	p("\n## Scenarios\n\nA number in parentheses is the ratio to Envoy.\n")
 	for _, row := range rows {
 		r.writeScenarioTable(p, row)
@@ -54,17 +54,17 @@ a stock build, so it does not run Istio's metrics and peer metadata filters. gow
 func (r *Report) writeTargetOutcomes(p func(string, ...any), targets []PerformanceTarget) {
 	for _, o := range r.EvaluateTargets(targets) {
 		measured, envoy, result := "not measured in this run", "", ""
-		if o.Measured {
-			measured, result = o.FormatValue(o.Value), "missed"
-			if o.Met {
+		if o.HasMeasurement {
+			measured, result = o.FormatValue(o.WaypointMeasurement), "missed"
+			if o.TargetMet {
 				result = "met"
 			}
 		}
-		if o.EnvoyValue > 0 {
-			envoy = o.FormatValue(o.EnvoyValue)
+		if o.EnvoyMeasurement > 0 {
+			envoy = o.FormatValue(o.EnvoyMeasurement)
 		}
 		of := ""
-		if o.IsRatio && o.referenceValue == nil {
+		if o.IsRatio && o.computeEnvoyValue == nil {
 			of = " of Envoy's"
 		}
 		p("| %s | %s%s | %s | %s | %s |\n", o.Description, o.FormatLimit(), of, measured, envoy, result)
@@ -77,8 +77,8 @@ func (r *Report) writeTargetOutcomes(p func(string, ...any), targets []Performan
 func (r *Report) formatRoundCount() string {
 	least, most := 0, 0
 	for i, s := range r.Summary {
-		if most = max(most, s.Rounds); i == 0 || s.Rounds < least {
-			least = s.Rounds
+		if most = max(most, s.RoundCount); i == 0 || s.RoundCount < least {
+			least = s.RoundCount
 		}
 	}
 	if least == most {
@@ -90,38 +90,53 @@ func (r *Report) formatRoundCount() string {
 // A reportColumn is one column of a scenario's result table. A column is
 // omitted if no proxy has a value for it.
 type reportColumn struct {
-	name  string
-	value func(*Summary) string
+	name       string
+	formatCell func(*Summary) string
 }
 
 var reportColumns = []reportColumn{ //nolint:gochecknoglobals // read-only table
 	{"CPU per request", func(s *Summary) string {
-		return formatWithRatio(formatOrDash("%.1f µs", s.Median.CPUMicrosPerReq), s.CPURatio)
+		return formatWithRatio(formatOrDash("%.1f µs", s.MedianSample.CPUMicrosPerReq), s.CPURatioToReference)
 	}},
 	{
 		"requests/s",
 		func(s *Summary) string {
-			return formatWithRatio(formatOrDash("%.0f", s.Median.RequestsPerSec), s.RequestRateRatio)
+			return formatWithRatio(formatOrDash("%.0f", s.MedianSample.RequestsPerSec), s.RequestRateRatio)
 		},
 	},
-	{"p50", func(s *Summary) string { return formatOrDash("%.2f ms", s.Median.P50Micros/1000) }},
+	{"p50", func(s *Summary) string { return formatOrDash("%.2f ms", s.MedianSample.P50Micros/1000) }},
 	{"p99", func(s *Summary) string {
-		return formatWithRatio(formatOrDash("%.2f ms", s.Median.P99Micros/1000), s.P99LatencyRatio)
+		return formatWithRatio(formatOrDash("%.2f ms", s.MedianSample.P99Micros/1000), s.P99LatencyRatio)
 	}},
-	{"p99.9", func(s *Summary) string { return formatOrDash("%.2f ms", s.Median.P999Micros/1000) }},
-	{"CPU per MB", func(s *Summary) string { return formatOrDash("%.0f µs", s.Median.CPUMicrosPerMegabyte) }},
-	{"Gbit/s", func(s *Summary) string { return formatOrDash("%.2f", s.Median.GigabitsPerSecond) }},
-	{"allocations", func(s *Summary) string { return formatOrDash("%.2f", s.Median.AllocsPerReq) }},
-	{"speedup on 2 cores", func(s *Summary) string { return formatOrDash("%.2f", s.Median.TwoCoreSpeedup) }},
-	{"transfer time", func(s *Summary) string { return formatOrDash("%.2f s", s.Median.TransferSeconds) }},
-	{"without a waypoint", func(s *Summary) string { return formatOrDash("%.2f s", s.Median.DirectTransferSeconds) }},
-	{"ready after", func(s *Summary) string { return formatOrDash("%.2f s", s.Median.ReadySeconds) }},
-	{"endpoint changed", func(s *Summary) string { return formatOrDash("%.1f ms", s.Median.EndpointChangeMillis) }},
-	{"service added", func(s *Summary) string { return formatOrDash("%.0f ms", s.Median.ServiceAddMillis) }},
+	{"p99.9", func(s *Summary) string { return formatOrDash("%.2f ms", s.MedianSample.P999Micros/1000) }},
+	{"CPU per MB", func(s *Summary) string { return formatOrDash("%.0f µs", s.MedianSample.CPUMicrosPerMegabyte) }},
+	{"Gbit/s", func(s *Summary) string { return formatOrDash("%.2f", s.MedianSample.GigabitsPerSecond) }},
+	{"allocations", func(s *Summary) string { return formatOrDash("%.2f", s.MedianSample.AllocsPerReq) }},
+	{"speedup on 2 cores", func(s *Summary) string { return formatOrDash("%.2f", s.MedianSample.TwoCoreSpeedup) }},
+	{
+		"transfer time",
+		func(s *Summary) string { return formatOrDash("%.2f s", s.MedianSample.HighLatencyTransferSeconds) },
+	},
+	{
+		"without a waypoint",
+		func(s *Summary) string { return formatOrDash("%.2f s", s.MedianSample.TransferWithoutProxySeconds) },
+	},
+	{"ready after", func(s *Summary) string { return formatOrDash("%.2f s", s.MedianSample.TimeToReadySeconds) }},
+	{
+		"endpoint changed",
+		func(s *Summary) string { return formatOrDash("%.1f ms", s.MedianSample.EndpointUpdateLatencyMillis) },
+	},
+	{
+		"service added",
+		func(s *Summary) string { return formatOrDash("%.0f ms", s.MedianSample.NewServiceLatencyMillis) },
+	},
 	{"memory", func(s *Summary) string {
-		return formatWithRatio(formatMegabytes(reportedMemory(&s.Median))+" MB", s.MemoryRatio)
+		return formatWithRatio(formatMegabytes(reportedMemoryBytes(&s.MedianSample))+" MB", s.MemoryRatioToReference)
 	}},
-	{"anonymous memory", func(s *Summary) string { return formatMegabytes(s.Median.Memory.Anonymous) + " MB" }},
+	{
+		"anonymous memory",
+		func(s *Summary) string { return formatMegabytes(s.MedianSample.Memory.AnonymousBytes) + " MB" },
+	},
 }
 
 func formatWithRatio(text string, ratio float64) string {
@@ -138,7 +153,9 @@ func (r *Report) writeScenarioTable(p func(string, ...any), row Scenario) {
 			of = append(of, &r.Summary[i])
 		}
 	}
-	left := slices.DeleteFunc(slices.Clone(r.Skipped), func(e *SkipError) bool { return e.Scenario != row.Name })
+	left := slices.DeleteFunc(slices.Clone(r.SkippedScenarios), func(e *SkipError) bool {
+		return e.Scenario != row.Name
+	})
 	if len(of) == 0 && len(left) == 0 {
 		return
 	}
@@ -152,7 +169,7 @@ func (r *Report) writeScenarioTable(p func(string, ...any), row Scenario) {
 	var shown []reportColumn
 	for _, c := range reportColumns {
 		for _, s := range of {
-			if c.value(s) != "-" {
+			if c.formatCell(s) != "-" {
 				shown = append(shown, c)
 				break
 			}
@@ -166,7 +183,7 @@ func (r *Report) writeScenarioTable(p func(string, ...any), row Scenario) {
 	for _, s := range of {
 		p("| %s |", s.ProxyName)
 		for _, c := range shown {
-			p(" %s |", c.value(s))
+			p(" %s |", c.formatCell(s))
 		}
 		p("\n")
 	}

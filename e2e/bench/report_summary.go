@@ -9,15 +9,15 @@ import (
 // A Report holds all results of one run of the proxy benchmarks. It is saved as
 // JSON.
 type Report struct {
-	Machine        Machine      `json:"machine"`
-	ProxyNames     []string     `json:"subjects"`
-	ReferenceProxy string       `json:"reference"` // the subject that ratios refer to
-	Samples        []*Sample    `json:"samples"`
-	Summary        []Summary    `json:"summary"`
-	CostGrowth     []CostGrowth `json:"growth,omitempty"`
+	Machine        Machine       `json:"machine"`
+	ProxyNames     []string      `json:"subjects"`
+	ReferenceProxy string        `json:"reference"` // the subject that ratios refer to
+	Samples        []*Sample     `json:"samples"`
+	Summary        []Summary     `json:"summary"`
+	CostScaling    []CostScaling `json:"growth,omitempty"`
 	// Skipped lists the requested rows that could not be measured, each with
 	// its reason.
-	Skipped []*SkipError `json:"left_out,omitempty"`
+	SkippedScenarios []*SkipError `json:"left_out,omitempty"`
 }
 
 // A Summary holds the results of one benchmark scenario for one proxy. It
@@ -26,15 +26,15 @@ type Report struct {
 // the same round, so a machine whose speed changes from minute to minute
 // affects both alike.
 type Summary struct {
-	Scenario         string  `json:"row"`
-	ProxyName        string  `json:"subject"`
-	Rounds           int     `json:"rounds"`
-	Median           Sample  `json:"median"`
-	CPURatio         float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
-	RequestRateRatio float64 `json:"rate_ratio,omitempty"`
-	P99LatencyRatio  float64 `json:"p99_ratio,omitempty"`
+	Scenario            string  `json:"row"`
+	ProxyName           string  `json:"subject"`
+	RoundCount          int     `json:"rounds"`
+	MedianSample        Sample  `json:"median"`
+	CPURatioToReference float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
+	RequestRateRatio    float64 `json:"rate_ratio,omitempty"`
+	P99LatencyRatio     float64 `json:"p99_ratio,omitempty"`
 	// Resident memory, or peak for downloads.
-	MemoryRatio float64 `json:"memory_ratio,omitempty"`
+	MemoryRatioToReference float64 `json:"memory_ratio,omitempty"`
 
 	samples []*Sample
 }
@@ -71,17 +71,18 @@ func (r *Report) Summarize() {
 	for _, k := range order {
 		m := medians[k]
 		s := Summary{
-			Scenario: k.scenarioName, ProxyName: k.proxyName, Rounds: len(groups[k]), Median: m, samples: groups[k],
+			Scenario: k.scenarioName, ProxyName: k.proxyName, RoundCount: len(groups[k]), MedianSample: m,
+			samples: groups[k],
 		}
 		if k.proxyName != r.ReferenceProxy {
 			own, ref := groups[k], groups[key{k.scenarioName, r.ReferenceProxy}]
 			of := func(f func(*Sample) float64) float64 {
 				return medianOfPairedRounds(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
 			}
-			s.CPURatio = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
+			s.CPURatioToReference = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
 			s.RequestRateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
 			s.P99LatencyRatio = of(func(s *Sample) float64 { return s.P99Micros })
-			s.MemoryRatio = of(func(s *Sample) float64 { return float64(reportedMemory(s)) })
+			s.MemoryRatioToReference = of(func(s *Sample) float64 { return float64(reportedMemoryBytes(s)) })
 		}
 		r.Summary = append(r.Summary, s)
 	}
@@ -110,11 +111,11 @@ func ratio(a, b float64) float64 {
 // reportedMemory returns the proxy's memory usage to report for the sample s,
 // in bytes. For a scenario that transfers bodies it is the peak usage, because
 // usage during the transfer matters there. Otherwise it is the resident memory.
-func reportedMemory(s *Sample) int64 {
+func reportedMemoryBytes(s *Sample) int64 {
 	if s.GigabitsPerSecond > 0 {
-		return s.Memory.Peak
+		return s.Memory.PeakResidentBytes
 	}
-	return s.Memory.Resident
+	return s.Memory.ResidentBytes
 }
 
 // medianSample returns a sample in which each numeric field is the median of

@@ -10,7 +10,7 @@ import (
 
 func newSample(row, subject string, cpu, rate float64, resident int64) *Sample {
 	s := &Sample{Scenario: row, ProxyName: subject, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
-	s.Memory.Resident = resident
+	s.Memory.ResidentBytes = resident
 	return s
 }
 
@@ -26,24 +26,24 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 		t.Fatalf("summary %+v", r.Summary)
 	}
 	e, w := r.Summary[0], r.Summary[1]
-	if e.CPURatio != 0 || e.Median.CPUMicrosPerReq != 100 || e.Rounds != 3 {
+	if e.CPURatioToReference != 0 || e.MedianSample.CPUMicrosPerReq != 100 || e.RoundCount != 3 {
 		t.Errorf("reference %+v", e)
 	}
-	if w.CPURatio != 0.1 || w.RequestRateRatio != 10 || w.MemoryRatio != 0.4 {
+	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 10 || w.MemoryRatioToReference != 0.4 {
 		t.Errorf("ratios %+v", w)
 	}
 }
 
 func TestMedianOfTwoIsTheirMean(t *testing.T) {
 	m := medianSample([]*Sample{newSample("r", "s", 1, 10, 4), newSample("r", "s", 2, 20, 8)})
-	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.Resident != 6 {
+	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.ResidentBytes != 6 {
 		t.Errorf("%+v", m)
 	}
 }
 
 func TestBodyRowsReportPeakMemory(t *testing.T) {
-	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.MemoryUsage{Resident: 1, Peak: 2}}
-	if got := reportedMemory(s); got != 2 {
+	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.MemoryUsage{ResidentBytes: 1, PeakResidentBytes: 2}}
+	if got := reportedMemoryBytes(s); got != 2 {
 		t.Errorf("%d", got)
 	}
 }
@@ -56,7 +56,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6),
 			newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
 		}
-		s[1].AllocsPerReq, s[3].Memory.Anonymous = 1.5, 14<<20
+		s[1].AllocsPerReq, s[3].Memory.AnonymousBytes = 1.5, 14<<20
 		return s
 	}
 	for name, c := range map[string]struct {
@@ -72,7 +72,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
 		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
 		"megabytes": {
-			func(s []*Sample) { s[3].Memory.Resident = 31e6 }, false, []string{"31.0 MB; asked for is ≤ 30.0 MB"},
+			func(s []*Sample) { s[3].Memory.ResidentBytes = 31e6 }, false, []string{"31.0 MB; asked for is ≤ 30.0 MB"},
 		},
 		"without the reference": {
 			func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (rows [4x99])"},
@@ -127,7 +127,7 @@ func TestWriteMarkdownReport(t *testing.T) {
 	}
 	r.Summarize()
 	var b strings.Builder
-	if err := r.Write(&b, Scenarios(), "make bench"); err != nil {
+	if err := r.WriteMarkdown(&b, Scenarios(), "make bench"); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
@@ -145,7 +145,7 @@ func TestWriteMarkdownReport(t *testing.T) {
 
 func TestSelectRows(t *testing.T) {
 	rows, err := SelectScenarios("4x99,policies-1000", "")
-	if err != nil || len(rows) != 2 || rows[1].Policy.Count != 1000 {
+	if err != nil || len(rows) != 2 || rows[1].Policy.PolicyCount != 1000 {
 		t.Errorf("%+v, error %v", rows, err)
 	}
 	if _, err := SelectScenarios("4x98", ""); err == nil || !strings.Contains(err.Error(), "4x99") {
@@ -156,7 +156,7 @@ func TestSelectRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range all {
-		if r.FullSetOnly {
+		if r.OnlyInFullSuite {
 			t.Errorf("%s is extra", r.Name)
 		}
 	}

@@ -7,32 +7,33 @@ import (
 )
 
 // Print writes the results to w as a plain-text table.
-func (r *Report) Print(w io.Writer) error {
+func (r *Report) WriteTextTable(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	// Flush reports errors.
 	row := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\t\n", args...) }
 	row("row\tsubject\tµs/request\tratio\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 " +
 		"ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
 	for _, s := range r.Summary {
-		m := s.Median
+		m := s.MedianSample
 		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
 			s.Scenario, s.ProxyName,
-			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatio),
+			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatioToReference),
 			formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RequestRateRatio),
 			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000),
 			formatOrDash("%.3f", s.P99LatencyRatio), formatOrDash("%.3f", m.P999Micros/1000),
 			formatOrDash("%.2f", m.AllocsPerReq),
 			formatOrDash("%.2f", m.GigabitsPerSecond), formatOrDash("%.0f", m.CPUMicrosPerMegabyte),
-			formatMegabytes(m.Memory.Resident), formatMegabytes(m.Memory.Anonymous), formatMegabytes(m.Memory.Peak),
-			formatOrDash("%.3f", s.MemoryRatio),
-			formatOrDash("%.0f", m.ProxyCPUPercent), formatOrDash("%.0f", m.LoadCPUPercent),
-			formatOrDash("%.0f", m.OtherCPUPercent),
+			formatMegabytes(m.Memory.ResidentBytes), formatMegabytes(m.Memory.AnonymousBytes),
+			formatMegabytes(m.Memory.PeakResidentBytes),
+			formatOrDash("%.3f", s.MemoryRatioToReference),
+			formatOrDash("%.0f", m.ProxyCPUPercent), formatOrDash("%.0f", m.LoadGeneratorCPUPercent),
+			formatOrDash("%.0f", m.UnrelatedProcessCPUPercent),
 			fmt.Sprintf("%d/%d", m.UpstreamTunnels, m.UpstreamConnections))
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	for _, e := range r.Skipped {
+	for _, e := range r.SkippedScenarios {
 		if _, err := fmt.Fprintln(w, e.Error()); err != nil {
 			return err
 		}

@@ -14,20 +14,20 @@ const (
 	memoryReleaseTimeout = time.Minute
 	// memoryNoiseMB is the variation in resident memory, in MB, that is
 	// attributed to unrelated causes.
-	memoryNoiseMB = 3
+	memoryToleranceMB = 3
 )
 
 // MeasureRetainedMemory measures how much memory the proxy retains after
 // clients with idle tunnels disconnect. It waits up to a minute for the memory
 // to be released. The result shows how the retained memory grows with the
 // number of tunnels.
-func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) (CostGrowth, error) {
-	g := CostGrowth{
+func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) (CostScaling, error) {
+	g := CostScaling{
 		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
 		InputSizes: [3]int{99, 990, 9900},
 	}
 	_, err := l.measureOnCPUs(ctx, s,
-		Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *measurement) error {
+		Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *scenarioRun) error {
 			// Take the baseline after a first round of clients. The code and
 			// the pools that serve them stay resident by design.
 			if err := s.openAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
@@ -53,7 +53,7 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) 
 
 // openAndCloseTunnels opens the given number of tunnels, sends one request on
 // each, leaves them idle for a while, and then closes their connections.
-func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) error {
+func (s *scenarioRun) openAndCloseTunnels(ctx context.Context, tunnels int) error {
 	const each = 99
 	if _, err := s.openTunnels(ctx, tunnels/each, each); err != nil {
 		return err
@@ -67,15 +67,15 @@ func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) erro
 // waitForMemoryRelease waits up to memoryReleaseTimeout for the proxy's
 // resident memory to return to the given baseline. It returns the remaining
 // excess in MB, but never less than memoryNoiseMB.
-func (s *measurement) waitForMemoryRelease(ctx context.Context, baseline proxyproc.MemoryUsage) (float64, error) {
+func (s *scenarioRun) waitForMemoryRelease(ctx context.Context, baseline proxyproc.MemoryUsage) (float64, error) {
 	for end := time.Now().Add(memoryReleaseTimeout); ; time.Sleep(time.Second) {
 		m, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
 			return 0, err
 		}
-		more := float64(m.Resident-baseline.Resident) / 1e6
-		if more <= memoryNoiseMB || time.Now().After(end) {
-			return max(more, memoryNoiseMB), nil
+		more := float64(m.ResidentBytes-baseline.ResidentBytes) / 1e6
+		if more <= memoryToleranceMB || time.Now().After(end) {
+			return max(more, memoryToleranceMB), nil
 		}
 	}
 }

@@ -31,33 +31,33 @@ type Scenario struct {
 	// request.
 	UseJWT bool
 	// addFilter, if non-nil, adds an HTTP filter before the router.
-	addFilter func(context.Context, *filterSetup) error
+	addHTTPFilter func(context.Context, *filterSetup) error
 	// FullSetOnly marks a row that no target depends on. Such a row runs only
 	// in the full set or when it is selected by name.
-	FullSetOnly bool
+	OnlyInFullSuite bool
 	// InShortSet marks a row that also runs in CI, because its results are
 	// ratios that remain valid on a noisy machine.
-	InShortSet bool
+	InShortSuite bool
 
 	// warmUp sends sequential requests in a tunnel, plus a request that the
 	// policy must deny. If it is nil, warmHTTP1 is used.
-	warmUp  func(*measurement, *load.Tunnel) error
-	runLoad func(context.Context, *measurement) error
+	warmUp  func(*scenarioRun, *load.Tunnel) error
+	runLoad func(context.Context, *scenarioRun) error
 	// customMeasure, if non-nil, takes over the whole measurement. It is for
 	// rows that need a different mesh or more than one proxy process.
-	customMeasure func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
+	measureOverride func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }
 
 // These are the names of the benchmark scenarios that performance targets refer
 // to.
 const (
-	ScenarioBusy           = "4x99"
-	ScenarioIdleTunnels    = "idle-9900"
-	ScenarioNoTraffic      = "idle"
-	ScenarioTwoCoreScaling = "one-connection-2cores"
-	ScenarioManyServices   = "services-10000"
-	ScenarioTelemetryOff   = "telemetry-off-2x50"
-	ScenarioTelemetryOn    = "telemetry-on-2x50"
+	Scenario4Conns99Tunnels = "4x99"
+	ScenarioIdleTunnels     = "idle-9900"
+	ScenarioNoTraffic       = "idle"
+	ScenarioTwoCoreScaling  = "one-connection-2cores"
+	ScenarioManyServices    = "services-10000"
+	ScenarioTelemetryOff    = "telemetry-off-2x50"
+	ScenarioTelemetryOn     = "telemetry-on-2x50"
 )
 
 // Scenarios returns all benchmark scenarios.
@@ -65,53 +65,54 @@ func Scenarios() []Scenario {
 	rows := []Scenario{
 		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", runLoad: closedLoopLoad(1, 1)},
 		{
-			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSet: true,
+			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSuite: true,
 			runLoad: closedLoopLoad(2, 50),
 		},
 		{
-			Name: ScenarioBusy, Description: "closed loop, 4 connections × 99 tunnels", InShortSet: true,
+			Name: Scenario4Conns99Tunnels, Description: "closed loop, 4 connections × 99 tunnels", InShortSuite: true,
 			runLoad: closedLoopLoad(4, 99),
 		},
 		{
-			Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", FullSetOnly: true,
+			Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", OnlyInFullSuite: true,
 			runLoad: closedLoopLoad(50, 8),
 		},
 		{
 			Name: "open-5000", Description: "open loop, 5,000 requests/s over 8 connections × 50 tunnels",
-			InShortSet: true, runLoad: openLoopLoad(8, 50, 5000),
+			InShortSuite: true, runLoad: openLoopLoad(8, 50, 5000),
 		},
 		{
 			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
-			InShortSet: true, runLoad: tunnelChurn(2, 25),
+			InShortSuite: true, runLoad: tunnelChurnLoad(2, 25),
 		},
 		{
-			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", FullSetOnly: true,
-			runLoad: connectionChurn(8),
+			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", OnlyInFullSuite: true,
+			runLoad: connectionChurnLoad(8),
 		},
 		{
-			Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSet: true,
-			runLoad: idleTunnels(0, 0),
+			Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSuite: true,
+			runLoad: idleTunnelLoad(0, 0),
 		},
 		{
 			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
-			InShortSet: true, runLoad: idleTunnels(100, 99),
+			InShortSuite: true, runLoad: idleTunnelLoad(100, 99),
 		},
 		{
 			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
-			InShortSet: true, runLoad: downloadLoop(2, 8, 1<<20),
+			InShortSuite: true, runLoad: downloadLoop(2, 8, 1<<20),
 		},
 		{
 			Name: "bodies-0", Description: "closed loop, responses without a body, 2 connections × 50 tunnels",
-			FullSetOnly: true, runLoad: downloadLoop(2, 50, 0),
+			OnlyInFullSuite: true, runLoad: downloadLoop(2, 50, 0),
 		},
 		{
 			Name: "bodies-16KiB", Description: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels",
-			FullSetOnly: true, runLoad: downloadLoop(2, 50, 16<<10),
+			OnlyInFullSuite: true, runLoad: downloadLoop(2, 50, 16<<10),
 		},
 		{
 			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
-			FullSetOnly: true,
-			Policy:      testmesh.Policy{Method: "POST"}, warmUp: warmUpload, runLoad: uploadLoop(2, 8, 1<<20),
+			OnlyInFullSuite: true,
+			Policy:          testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+			runLoad: uploadLoop(2, 8, 1<<20),
 		},
 		{
 			Name: "downloads", Description: "eight concurrent 150 MB downloads",
@@ -132,7 +133,7 @@ func Scenarios() []Scenario {
 		rows = append(rows, Scenario{
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
 				"closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
-			Policy: testmesh.Policy{Count: n, MatchPrincipal: true}, FullSetOnly: n != 1 && n != 10_000,
+			Policy: testmesh.Policy{PolicyCount: n, MatchPrincipal: true}, OnlyInFullSuite: n != 1 && n != 10_000,
 			runLoad: closedLoopLoad(2, 50),
 		})
 	}
@@ -158,8 +159,8 @@ func SelectScenarios(names, set string) ([]Scenario, error) {
 				ScenarioSetDefault, ScenarioSetFull)
 		}
 		for _, r := range Scenarios() {
-			if set == ScenarioSetFull || !r.FullSetOnly && set == ScenarioSetDefault ||
-				r.InShortSet && set == ScenarioSetShort {
+			if set == ScenarioSetFull || !r.OnlyInFullSuite && set == ScenarioSetDefault ||
+				r.InShortSuite && set == ScenarioSetShort {
 				out = append(out, r)
 			}
 		}

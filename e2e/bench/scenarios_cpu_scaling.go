@@ -15,7 +15,7 @@ import (
 // costlyPolicyCount is the number of path template policies for which
 // gowaypoint needs about 100 µs per decision. The proxy then dominates the CPU
 // usage, even if it shares a CPU with the load generator and the backend.
-const costlyPolicyCount = 1500
+const cpuBoundPolicyCount = 1500
 
 // cpuScalingScenarios returns the benchmark scenario that loads a single HBONE
 // connection, first with the proxy on one CPU and then on two.
@@ -23,10 +23,10 @@ func cpuScalingScenarios() []Scenario {
 	return []Scenario{{
 		Name: ScenarioTwoCoreScaling,
 		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that "+
-			"cannot be indexed", costlyPolicyCount),
-		InShortSet: true, customMeasure: measureTwoCoreSpeedup,
-		Policy: testmesh.Policy{Count: costlyPolicyCount, UsePathTemplates: true},
-		runLoad: func(ctx context.Context, s *measurement) error {
+			"cannot be indexed", cpuBoundPolicyCount),
+		InShortSuite: true, measureOverride: measureTwoCoreSpeedup,
+		Policy: testmesh.Policy{PolicyCount: cpuBoundPolicyCount, UsePathTemplates: true},
+		runLoad: func(ctx context.Context, s *scenarioRun) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {
 				return err
@@ -36,7 +36,7 @@ func cpuScalingScenarios() []Scenario {
 			if err != nil {
 				return err
 			}
-			return s.recordResult(load.RunClosedLoop(ctx, ts, r, s.loadWindow()))
+			return s.recordResult(load.RunClosedLoop(ctx, ts, r, s.measurementWindow()))
 		},
 	}}
 }
@@ -45,7 +45,7 @@ func cpuScalingScenarios() []Scenario {
 // and then on two, one of which may be shared with the load generator. It
 // returns the two-CPU sample, with TwoCoreSpeedup set.
 func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
-	one, two, ok := l.chooseScalingCPUs()
+	one, two, ok := l.chooseOneAndTwoCoreCPUs()
 	if !ok {
 		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: "there is one processor only"}
 	}
@@ -65,7 +65,7 @@ func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, s
 // The first CPU is one of the proxy's. The second is another of the proxy's or,
 // if it has no other, the machine's highest-numbered remaining CPU. ok is false
 // if there is no second CPU.
-func (l *Lab) chooseScalingCPUs() (one, two []int, ok bool) {
+func (l *Lab) chooseOneAndTwoCoreCPUs() (one, two []int, ok bool) {
 	own := l.ProxyCPUs
 	if len(own) == 0 {
 		own = []int{runtime.NumCPU() - 1}

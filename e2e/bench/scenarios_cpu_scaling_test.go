@@ -9,7 +9,7 @@ import (
 func TestChooseScalingCPUs(t *testing.T) {
 	last := runtime.NumCPU() - 1
 	if last == 0 {
-		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseScalingCPUs(); ok {
+		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseOneAndTwoCoreCPUs(); ok {
 			t.Error("two processors were found on a machine with one")
 		}
 		return
@@ -20,7 +20,7 @@ func TestChooseScalingCPUs(t *testing.T) {
 		{[]int{1, 0, 2}, []int{1}, []int{1, 0}}, // both are taken from ProxyCPUs
 		{nil, []int{last}, []int{last, last - 1}},
 	} {
-		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseScalingCPUs()
+		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseOneAndTwoCoreCPUs()
 		if !ok || !slices.Equal(one, c.one) || !slices.Equal(two, c.two) {
 			t.Errorf("%v: %v and %v, want %v and %v", c.own, one, two, c.one, c.two)
 		}
@@ -33,7 +33,7 @@ func TestSkipIsRecordedOnce(t *testing.T) {
 		r.RecordSkip(&SkipError{Scenario: "a", ProxyName: "envoy", Reason: "x"})
 	}
 	r.RecordSkip(&SkipError{Scenario: "a", ProxyName: "waypoint", Reason: "x"})
-	if len(r.Skipped) != 2 {
-		t.Errorf("%d notes, want 2", len(r.Skipped))
+	if len(r.SkippedScenarios) != 2 {
+		t.Errorf("%d notes, want 2", len(r.SkippedScenarios))
 	}
 }

@@ -54,8 +54,8 @@ func fairnessScenarios() []Scenario {
 // one download. If it is nil, there are no downloads.
 func smallRequestsDuringDownloads(
 	download func(*load.Tunnel, *load.Request) error,
-) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		target := s.target
 		target.GrantWindowOnRead = true
 		c, err := load.Dial(ctx, target)
@@ -82,11 +82,11 @@ func smallRequestsDuringDownloads(
 					}
 				}()
 			}
-			if err := s.checkNotStarved(ts[0]); err != nil {
+			if err := s.checkSmallRequestsNotStarved(ts[0]); err != nil {
 				return err
 			}
 		}
-		w := s.loadWindow()
+		w := s.measurementWindow()
 		w.Duration = min(w.Duration, 3*time.Second) // thousands of requests suffice for a P99
 		if err := s.recordResult(load.RunOpenLoop(ctx, ts, s.request, smallRequestsPerSecond, w)); err != nil {
 			return err
@@ -105,7 +105,7 @@ func smallRequestsDuringDownloads(
 // sends requests for one second. If one gets no response, it returns a
 // *SkipError, because a proxy that lets the downloads use the whole window
 // cannot be measured.
-func (s *measurement) checkNotStarved(t *load.Tunnel) error {
+func (s *scenarioRun) checkSmallRequestsNotStarved(t *load.Tunnel) error {
 	const filling, timeout = time.Second, 3 * time.Second
 	for end := time.Now().Add(filling); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		done := make(chan error, 1)

@@ -31,32 +31,33 @@ import (
 func filterScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:        "lua-2x50",
-			Description: "like 2x50, with a Lua script that reads one request header and sets another",
-			addFilter:   addLuaFilter, runLoad: closedLoopLoad(2, 50),
+			Name:          "lua-2x50",
+			Description:   "like 2x50, with a Lua script that reads one request header and sets another",
+			addHTTPFilter: addLuaFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name:        "buffer-2x50",
 			Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy:      testmesh.Policy{Method: "POST"}, addFilter: addBufferFilter, warmUp: warmBufferFilter,
+			Policy:      testmesh.Policy{AllowedMethod: "POST"}, addHTTPFilter: addBufferFilter,
+			warmUp:  warmUpBufferFilter,
 			runLoad: closedLoopLoad(2, 50),
 		},
 		{
-			Name:        "ext-proc-2x50",
-			Description: "like 2x50, with an external processor (ext_proc) that adds a request header",
-			addFilter:   addExtProcFilter, runLoad: closedLoopLoad(2, 50),
+			Name:          "ext-proc-2x50",
+			Description:   "like 2x50, with an external processor (ext_proc) that adds a request header",
+			addHTTPFilter: addExtProcFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name: "wasm-2x50",
 			Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees " +
 				"the response",
-			addFilter: addWasmFilter, runLoad: closedLoopLoad(2, 50),
+			addHTTPFilter: addWasmFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name: "ratelimit-2x50",
 			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs " +
 				"local_ratelimit with a total limit only",
-			addFilter: addRateLimitFilter, runLoad: closedLoopLoad(2, 50),
+			addHTTPFilter: addRateLimitFilter, runLoad: closedLoopLoad(2, 50),
 		},
 	}
 }
@@ -84,7 +85,7 @@ func (e *filterSetup) close() {
 func (e *filterSetup) addFilter(kind string, config map[string]any) {
 	config["@type"] = "type.googleapis.com/envoy.extensions.filters.http." + kind
 	e.config.EditResources = func(r *testmesh.Resources) {
-		r.AddFilter("envoy.filters.http.router", map[string]any{"name": "added", "typed_config": config})
+		r.InsertHTTPFilter("envoy.filters.http.router", map[string]any{"name": "added", "typed_config": config})
 		if e.extProcServer != nil {
 			r.AddGRPCCluster("processor", e.extProcAddr)
 		}
@@ -148,25 +149,25 @@ func addRateLimitFilter(_ context.Context, e *filterSetup) error {
 
 // bufferFilterLimit is the maximum request body size of the buffer filter, in
 // bytes.
-const bufferFilterLimit = 1000
+const bufferFilterMaxBodyBytes = 1000
 
 func addBufferFilter(_ context.Context, e *filterSetup) error {
-	*e.request = *e.target.NewUploadRequest(bufferFilterLimit / 2)
-	e.addFilter("buffer.v3.Buffer", map[string]any{"max_request_bytes": bufferFilterLimit})
+	*e.request = *e.target.NewUploadRequest(bufferFilterMaxBodyBytes / 2)
+	e.addFilter("buffer.v3.Buffer", map[string]any{"max_request_bytes": bufferFilterMaxBodyBytes})
 	return nil
 }
 
 // warmBufferFilter warms up the proxy and verifies that the policy and the
 // buffer filter's size limit are enforced.
-func warmBufferFilter(s *measurement, t *load.Tunnel) error {
+func warmUpBufferFilter(s *scenarioRun, t *load.Tunnel) error {
 	for range warmupRequestCount {
 		if err := t.Do(s.request); err != nil {
 			return err
 		}
 	}
 	const wantBody = "Payload Too Large"
-	long := s.target.NewUploadRequest(bufferFilterLimit + 1)
-	long.WantStatus, long.WantLength, long.WantBody = 413, int64(len(wantBody)), []byte(wantBody)
+	long := s.target.NewUploadRequest(bufferFilterMaxBodyBytes + 1)
+	long.WantStatus, long.WantBodyLength, long.WantBody = 413, int64(len(wantBody)), []byte(wantBody)
 	return errors.Join(t.Do(s.target.NewDeniedGetRequest("/")), t.Do(long))
 }
 

@@ -32,14 +32,14 @@ func highLatencyScenarios() []Scenario {
 		highLatencyBodyBytes/1_000_000)
 	return []Scenario{
 		{
-			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(what, "from the client"), InShortSet: true,
-			Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
+			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(what, "from the client"), InShortSuite: true,
+			Policy: testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewUploadRequest(highLatencyBodyBytes)
 			}),
 		},
 		{
-			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(what, "to the client"), InShortSet: true,
+			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(what, "to the client"), InShortSuite: true,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
 			}),
@@ -47,25 +47,25 @@ func highLatencyScenarios() []Scenario {
 	}
 }
 
-func highLatencyTransfer(request func(load.Target) *load.Request) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) (err error) {
+func highLatencyTransfer(request func(load.Target) *load.Request) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) (err error) {
 		r := request(s.target)
-		if s.sample.TransferSeconds, err = s.timeHighLatencyRequest(ctx, s.target, r); err != nil {
+		if s.sample.HighLatencyTransferSeconds, err = s.timeHighLatencyRequest(ctx, s.target, r); err != nil {
 			return err
 		}
 		pod, direct := s.lab.loopbackAddr(2), s.target
-		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
+		direct.Addr, direct.ConnectAuthority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
 			netip.AddrPortFrom(pod, testmesh.ServicePort).String()
 		// The backend accepts only the waypoint.
-		direct.TLS = s.lab.waypoint.TLSConfig(s.lab.pod.SPIFFE)
-		s.sample.DirectTransferSeconds, err = s.timeHighLatencyRequest(ctx, direct, r)
+		direct.TLS = s.lab.waypointIdentity.TLSConfig(s.lab.podIdentity.SPIFFE)
+		s.sample.TransferWithoutProxySeconds, err = s.timeHighLatencyRequest(ctx, direct, r)
 		return err
 	}
 }
 
 // timeHighLatencyRequest sends r to the target over a simulated high-latency
 // link and returns the time the request took, in seconds.
-func (s *measurement) timeHighLatencyRequest(
+func (s *scenarioRun) timeHighLatencyRequest(
 	ctx context.Context, to load.Target, r *load.Request,
 ) (seconds float64, err error) {
 	link, err := load.NewDelayedLink(netip.AddrPortFrom(s.lab.loopbackAddr(1), 0).String(), to.Addr, linkDelay,

@@ -12,7 +12,7 @@ import (
 
 // openTunnels dials the given number of HBONE connections, opens tunnelsPerConn
 // tunnels on each connection, and completes one request on every tunnel.
-func (s *measurement) openTunnels(ctx context.Context, conns, tunnelsPerConn int) ([]*load.Tunnel, error) {
+func (s *scenarioRun) openTunnels(ctx context.Context, conns, tunnelsPerConn int) ([]*load.Tunnel, error) {
 	cs, err := s.dial(ctx, conns)
 	if err != nil {
 		return nil, err
@@ -20,45 +20,45 @@ func (s *measurement) openTunnels(ctx context.Context, conns, tunnelsPerConn int
 	return load.OpenTunnels(ctx, cs, tunnelsPerConn, s.request)
 }
 
-func (s *measurement) dial(ctx context.Context, n int) ([]*load.Conn, error) {
+func (s *scenarioRun) dial(ctx context.Context, n int) ([]*load.Conn, error) {
 	cs, err := load.DialAll(ctx, s.target, n)
 	s.conns = append(s.conns, cs...)
 	return cs, err
 }
 
-func closedLoopLoad(conns, tunnelsPerConn int) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func closedLoopLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
 		if err != nil {
 			return err
 		}
-		return s.recordResult(load.RunClosedLoop(ctx, ts, s.request, s.loadWindow()))
+		return s.recordResult(load.RunClosedLoop(ctx, ts, s.request, s.measurementWindow()))
 	}
 }
 
-func openLoopLoad(conns, tunnelsPerConn, rate int) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func openLoopLoad(conns, tunnelsPerConn, rate int) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
 		if err != nil {
 			return err
 		}
-		return s.recordResult(load.RunOpenLoop(ctx, ts, s.request, rate, s.loadWindow()))
+		return s.recordResult(load.RunOpenLoop(ctx, ts, s.request, rate, s.measurementWindow()))
 	}
 }
 
-func tunnelChurn(conns, tunnelsPerConn int) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func tunnelChurnLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
 		}
-		return s.recordResult(load.RunTunnelChurn(ctx, cs, tunnelsPerConn, s.request, s.loadWindow()))
+		return s.recordResult(load.RunTunnelChurn(ctx, cs, tunnelsPerConn, s.request, s.measurementWindow()))
 	}
 }
 
-func connectionChurn(atATime int) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
-		return s.recordResult(load.RunConnectionChurn(ctx, s.target, atATime, s.request, s.loadWindow()))
+func connectionChurnLoad(atATime int) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
+		return s.recordResult(load.RunConnectionChurn(ctx, s.target, atATime, s.request, s.measurementWindow()))
 	}
 }
 
@@ -67,8 +67,8 @@ func connectionChurn(atATime int) func(context.Context, *measurement) error {
 // both proxies release pages with a delay.
 const memorySettleTime = 5 * time.Second
 
-func idleTunnels(conns, tunnelsPerConn int) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func idleTunnelLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
 		if err != nil {
 			return err
@@ -90,8 +90,8 @@ func idleTunnels(conns, tunnelsPerConn int) func(context.Context, *measurement) 
 	}
 }
 
-func concurrentDownloads(n int, size, rate int64) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func concurrentDownloads(n int, size, rate int64) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, n, 1)
 		if err != nil {
 			return err
@@ -101,7 +101,7 @@ func concurrentDownloads(n int, size, rate int64) func(context.Context, *measure
 		}
 		r := s.target.NewGetRequest(fmt.Sprintf("/bytes/%d", size), size)
 		r.ReadBytesPerSecond = rate
-		w := s.loadWindow()
+		w := s.measurementWindow()
 		w.Duration = 2 * time.Minute // used as a timeout
 		if err := s.recordResult(load.RunOncePerTunnel(ctx, ts, r, w)); err != nil {
 			return err
@@ -111,14 +111,14 @@ func concurrentDownloads(n int, size, rate int64) func(context.Context, *measure
 	}
 }
 
-func downloadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func downloadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
 		if err != nil {
 			return err
 		}
 		r := s.target.NewGetRequest(fmt.Sprintf("/bytes/%d", size), size)
-		if err := s.recordResult(load.RunClosedLoop(ctx, ts, r, s.loadWindow())); err != nil {
+		if err := s.recordResult(load.RunClosedLoop(ctx, ts, r, s.measurementWindow())); err != nil {
 			return err
 		}
 		if size > 0 {
@@ -128,8 +128,8 @@ func downloadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *
 	}
 }
 
-func uploadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func uploadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
@@ -139,7 +139,7 @@ func uploadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *me
 		if err != nil {
 			return err
 		}
-		if err := s.recordResult(load.RunClosedLoop(ctx, ts, r, s.loadWindow())); err != nil {
+		if err := s.recordResult(load.RunClosedLoop(ctx, ts, r, s.measurementWindow())); err != nil {
 			return err
 		}
 		s.recordThroughput(size)
@@ -149,7 +149,7 @@ func uploadLoop(conns, tunnelsPerConn int, size int64) func(context.Context, *me
 
 // recordThroughput adds the throughput and the CPU time per megabyte to the
 // sample, for bodies of size bytes.
-func (s *measurement) recordThroughput(size int64) {
+func (s *scenarioRun) recordThroughput(size int64) {
 	s.sample.GigabitsPerSecond = s.sample.RequestsPerSec * float64(size) * 8 / 1e9
 	s.sample.CPUMicrosPerMegabyte = s.sample.CPUMicrosPerReq / (float64(size) / 1e6)
 }

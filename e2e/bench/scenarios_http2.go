@@ -18,15 +18,16 @@ const ScenarioGRPC = "grpc"
 func http2Scenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: ScenarioGRPC, InShortSet: true,
+			Name: ScenarioGRPC, InShortSuite: true,
 			Description:  "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
-			PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"},
-			warmUp: warmHTTP2(unaryCall, deniedHTTP2Request("GET")), runLoad: http2StreamLoad(2, 4, 25, unaryCall),
+			PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{AllowedMethod: "POST"},
+			warmUp:  warmUpHTTP2(newUnaryGRPCRequest, deniedHTTP2Request("GET")),
+			runLoad: http2StreamLoad(2, 4, 25, newUnaryGRPCRequest),
 		},
 		{
 			Name: "http2", Description: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams",
-			FullSetOnly:  true,
-			PortProtocol: testmesh.HTTP2, warmUp: warmHTTP2(http2Get, deniedHTTP2Request("POST")),
+			OnlyInFullSuite: true,
+			PortProtocol:    testmesh.HTTP2, warmUp: warmUpHTTP2(http2Get, deniedHTTP2Request("POST")),
 			runLoad: http2StreamLoad(2, 4, 25, http2Get),
 		},
 	}
@@ -35,8 +36,8 @@ func http2Scenarios() []Scenario {
 // An http2RequestBuilder builds an HTTP/2 request for a load target.
 type http2RequestBuilder func(load.Target) *load.HTTP2Request
 
-func unaryCall(t load.Target) *load.HTTP2Request {
-	return t.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+func newUnaryGRPCRequest(t load.Target) *load.HTTP2Request {
+	return t.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 }
 
 func http2Get(t load.Target) *load.HTTP2Request { return t.HTTP2Get("/", backend.DefaultBodyLength) }
@@ -45,8 +46,8 @@ func deniedHTTP2Request(method string) http2RequestBuilder {
 	return func(t load.Target) *load.HTTP2Request { return t.NewDeniedHTTP2Request(method, "/") }
 }
 
-func warmHTTP2(allowed, denied http2RequestBuilder) func(*measurement, *load.Tunnel) error {
-	return func(s *measurement, t *load.Tunnel) error {
+func warmUpHTTP2(allowed, denied http2RequestBuilder) func(*scenarioRun, *load.Tunnel) error {
+	return func(s *scenarioRun, t *load.Tunnel) error {
 		c, m := t.StartHTTP2(), allowed(s.target)
 		for range warmupRequestCount {
 			if err := c.Do(m); err != nil {
@@ -57,8 +58,8 @@ func warmHTTP2(allowed, denied http2RequestBuilder) func(*measurement, *load.Tun
 	}
 }
 
-func http2StreamLoad(conns, tunnels, each int, allowed http2RequestBuilder) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+func http2StreamLoad(conns, tunnels, each int, allowed http2RequestBuilder) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
@@ -68,6 +69,6 @@ func http2StreamLoad(conns, tunnels, each int, allowed http2RequestBuilder) func
 		if err != nil {
 			return err
 		}
-		return s.recordResult(load.RunStreamLoop(ctx, inners, each, m, s.loadWindow()))
+		return s.recordResult(load.RunHTTP2ClosedLoop(ctx, inners, each, m, s.measurementWindow()))
 	}
 }

@@ -28,10 +28,10 @@ const ScenarioJWT = "jwt-2x50"
 
 func jwtScenarios() []Scenario {
 	return []Scenario{{
-		Name:        ScenarioJWT,
-		Description: "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
-		InShortSet:  true,
-		UseJWT:      true, warmUp: warmJWT, runLoad: closedLoopLoad(2, 50),
+		Name:         ScenarioJWT,
+		Description:  "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
+		InShortSuite: true,
+		UseJWT:       true, warmUp: warmUpWithJWT, runLoad: closedLoopLoad(2, 50),
 	}}
 }
 
@@ -68,7 +68,7 @@ func addJWTAuthentication(config *testmesh.Config, request *load.Request) error 
 	if err != nil {
 		return err
 	}
-	config.EditResources = func(r *testmesh.Resources) { r.AddFilter("envoy.filters.http.rbac", filter) }
+	config.EditResources = func(r *testmesh.Resources) { r.InsertHTTPFilter("envoy.filters.http.rbac", filter) }
 	request.AddHeader("authorization: Bearer " + token)
 	return nil
 }
@@ -100,17 +100,18 @@ func jwtFilter(keys string) (map[string]any, error) {
 
 // warmJWT warms up the proxy and verifies that it rejects a token with an
 // invalid signature.
-func warmJWT(s *measurement, t *load.Tunnel) error {
+func warmUpWithJWT(s *scenarioRun, t *load.Tunnel) error {
 	for range warmupRequestCount {
 		if err := t.Do(s.request); err != nil {
 			return err
 		}
 	}
 	const wantBody = "Jwt verification fails"
-	at := bytes.LastIndexByte(s.request.Raw, '.') + 10 // an offset in the signature
+	at := bytes.LastIndexByte(s.request.WireBytes, '.') + 10 // an offset in the signature
 	forged := &load.Request{
-		Raw: bytes.Clone(s.request.Raw), WantStatus: 401, WantLength: int64(len(wantBody)), WantBody: []byte(wantBody),
+		WireBytes: bytes.Clone(s.request.WireBytes), WantStatus: 401, WantBodyLength: int64(len(wantBody)),
+		WantBody: []byte(wantBody),
 	}
-	forged.Raw[at] = 'A' + (forged.Raw[at]+1)%26
+	forged.WireBytes[at] = 'A' + (forged.WireBytes[at]+1)%26
 	return errors.Join(t.Do(forged), t.Close())
 }

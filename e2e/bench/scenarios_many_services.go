@@ -47,10 +47,10 @@ func manyServicesScenarios() []Scenario {
 	var rows []Scenario
 	for _, n := range []int{1, 1000, 10_000} {
 		rows = append(rows, Scenario{
-			Name:        "services-" + strconv.Itoa(n),
-			Description: fmt.Sprintf("configuration of %d services: time to ready, memory, one change", n),
-			FullSetOnly: n != 10_000,
-			customMeasure: func(ctx context.Context, l *Lab, s proxyproc.ProxyKind, row Scenario) (*Sample, error) {
+			Name:            "services-" + strconv.Itoa(n),
+			Description:     fmt.Sprintf("configuration of %d services: time to ready, memory, one change", n),
+			OnlyInFullSuite: n != 10_000,
+			measureOverride: func(ctx context.Context, l *Lab, s proxyproc.ProxyKind, row Scenario) (*Sample, error) {
 				return l.measureManyServices(ctx, s, row, n)
 			},
 		})
@@ -75,7 +75,7 @@ type manyServicesMeasurement struct {
 	controlPlane *testmesh.ControlPlane
 	// pods holds the backend addresses of the services that receive requests.
 	// The pods of all other services do not exist.
-	pods         [2]netip.Addr
+	podAddrs     [2]netip.Addr
 	backends     [2]*backend.Server
 	serviceCount int
 	clientTarget load.Target
@@ -89,21 +89,23 @@ func (l *Lab) measureManyServices(
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	sc := &manyServicesMeasurement{lab: l, serviceCount: n, pods: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)}}
-	for i, pod := range sc.pods {
+	sc := &manyServicesMeasurement{
+		lab: l, serviceCount: n, podAddrs: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)},
+	}
+	for i, pod := range sc.podAddrs {
 		sc.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
 			netip.AddrPortFrom(pod, testmesh.ServicePort).String(),
-			l.pod.TLSConfig(l.waypoint.SPIFFE))
+			l.podIdentity.TLSConfig(l.waypointIdentity.SPIFFE))
 		if err != nil {
 			return nil, err
 		}
 		defer sc.backends[i].Close()
 	}
 	config := testmesh.Config{
-		ListenIP: l.loopbackAddr(3), PodIP: sc.pods[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy,
+		ListenIP: l.loopbackAddr(3), PodIP: sc.podAddrs[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy,
 	}
 	sc.resources, err = testmesh.ManyServicesConfig{
-		Config: config, Count: n, PodAddr: sc.podAddr, StockEnvoy: s.IsStockEnvoy,
+		Config: config, ServiceCount: n, PodAddr: sc.podAddr, ForStockEnvoy: s.IsStockEnvoy,
 	}.Resources()
 	if err != nil {
 		return nil, err
@@ -116,14 +118,15 @@ func (l *Lab) measureManyServices(
 	}
 	defer sc.controlPlane.Close()
 	sc.clientTarget = load.Target{
-		Addr: config.HBONEAddress(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE),
+		Addr: config.HBONEAddress(), TLS: l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
 		LocalAddr: &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
 	}
 
 	runtime.GC() // collect setup garbage before timing
 	began := time.Now()
 	proxy, err := s.Start(ctx, proxyproc.ProxySetup{
-		Config: config, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1), CPUs: l.ProxyCPUs,
+		Config: config, Identity: l.waypointIdentity, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1),
+		CPUs:         l.ProxyCPUs,
 		ControlPlane: sc.controlPlane,
 	})
 	if err != nil {
@@ -148,7 +151,7 @@ func logTail(s string) string { return s[max(0, len(s)-4096):] }
 // backend.
 func (sc *manyServicesMeasurement) podAddr(i int) netip.Addr {
 	if i >= sc.serviceCount-1 {
-		return sc.pods[0]
+		return sc.podAddrs[0]
 	}
 	// Truncation is intended.
 	return netip.AddrFrom4([4]byte{10, 128 | byte(i>>16&127), byte(i >> 8), byte(i)})
@@ -156,7 +159,7 @@ func (sc *manyServicesMeasurement) podAddr(i int) netip.Addr {
 
 func (sc *manyServicesMeasurement) serviceTarget(i int) load.Target {
 	t := sc.clientTarget
-	t.Authority = netip.AddrPortFrom(testmesh.ServiceVIP(i), testmesh.ServicePort).String()
+	t.ConnectAuthority = netip.AddrPortFrom(testmesh.ServiceVIP(i), testmesh.ServicePort).String()
 	t.Host = testmesh.ServiceName(i) + ":8080"
 	return t
 }
@@ -167,12 +170,12 @@ func (sc *manyServicesMeasurement) run(
 	if err := sc.waitForService(ctx, sc.serviceCount-1); err != nil {
 		return err
 	}
-	sample.ReadySeconds = time.Since(began).Seconds()
+	sample.TimeToReadySeconds = time.Since(began).Seconds()
 	used, err := proxyproc.CPUTime(proxy.PID())
 	if err != nil {
 		return err
 	}
-	sample.ReadyCPUSeconds = used.Seconds()
+	sample.StartupCPUSeconds = used.Seconds()
 	if err := sc.checkNoNACK(); err != nil {
 		return err
 	}
@@ -185,18 +188,18 @@ func (sc *manyServicesMeasurement) run(
 		return err
 	}
 	sc.lab.saveProfile(proxy, sample, "heap", 0)
-	endpoint, err := sc.changeEndpoints(ctx)
+	endpoint, err := sc.timeEndpointUpdates(ctx)
 	if err != nil {
 		return fmt.Errorf("an endpoint that changes: %w", err)
 	}
 	var profiling sync.WaitGroup // idle unless profiling is enabled
 	profiling.Go(func() { sc.lab.saveProfile(proxy, sample, "profile", addedServiceCount*serviceAddInterval) })
-	service, err := sc.addServices(ctx)
+	service, err := sc.timeServiceAdditions(ctx)
 	profiling.Wait()
 	if err != nil {
 		return fmt.Errorf("a service that is added: %w", err)
 	}
-	sample.EndpointChangeMillis, sample.ServiceAddMillis = medianMillis(endpoint), medianMillis(service)
+	sample.EndpointUpdateLatencyMillis, sample.NewServiceLatencyMillis = medianMillis(endpoint), medianMillis(service)
 	slog.Debug("configuration", "row", sample.Scenario, "subject", sample.ProxyName, "endpoint", endpoint,
 		"service", service)
 	return sc.checkNoNACK()
@@ -227,7 +230,7 @@ func (sc *manyServicesMeasurement) waitForService(ctx context.Context, i int) er
 	defer c.Close()
 	get := defaultRequest(t)
 	for {
-		err := doInNewTunnel(c, get)
+		err := sendRequestInNewTunnel(c, get)
 		if err == nil {
 			return nil
 		}
@@ -240,7 +243,7 @@ func (sc *manyServicesMeasurement) waitForService(ctx context.Context, i int) er
 }
 
 // doInNewTunnel opens a tunnel on c, sends r through it and closes it.
-func doInNewTunnel(c *load.Conn, r *load.Request) error {
+func sendRequestInNewTunnel(c *load.Conn, r *load.Request) error {
 	t, err := c.OpenTunnel()
 	if err != nil {
 		return err
@@ -250,7 +253,7 @@ func doInNewTunnel(c *load.Conn, r *load.Request) error {
 
 // changeEndpoints repeatedly moves the last service between the two pods and
 // returns the time that each change took to apply.
-func (sc *manyServicesMeasurement) changeEndpoints(ctx context.Context) ([]time.Duration, error) {
+func (sc *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]time.Duration, error) {
 	last := sc.serviceCount - 1
 	t := sc.serviceTarget(last)
 	c, err := load.Dial(ctx, t)
@@ -268,16 +271,16 @@ func (sc *manyServicesMeasurement) changeEndpoints(ctx context.Context) ([]time.
 	// the second backend.
 	for n := range endpointChangeCount + 2 {
 		to := (n + 1) % 2
-		e, err := sc.resources.Endpoints(last, sc.pods[to])
+		e, err := sc.resources.Endpoints(last, sc.podAddrs[to])
 		if err != nil {
 			return nil, err
 		}
-		before := sc.backends[to].Requests()
+		before := sc.backends[to].RequestCount()
 		began, err := sc.controlPlane.Push([]*discoveryv3.Resource{e})
 		if err != nil {
 			return nil, err
 		}
-		for sc.backends[to].Requests() == before {
+		for sc.backends[to].RequestCount() == before {
 			if err := ctx.Err(); err != nil {
 				return nil, err
 			}
@@ -295,10 +298,10 @@ func (sc *manyServicesMeasurement) changeEndpoints(ctx context.Context) ([]time.
 
 // addServices adds services one at a time and returns, for each, the time from
 // the push to the first response.
-func (sc *manyServicesMeasurement) addServices(ctx context.Context) ([]time.Duration, error) {
+func (sc *manyServicesMeasurement) timeServiceAdditions(ctx context.Context) ([]time.Duration, error) {
 	var durations []time.Duration
 	for i := sc.serviceCount; i < sc.serviceCount+addedServiceCount; i++ {
-		push, err := sc.resources.PrepareServiceAddition(sc.controlPlane, i)
+		push, err := sc.resources.ResourcesForAddedService(sc.controlPlane, i)
 		if err != nil {
 			return nil, err
 		}

@@ -14,18 +14,18 @@ import (
 // tunnels, because the same bytes pass through the same tunnels without being
 // parsed.
 func tcpScenarios() []Scenario {
-	row := func(name, description string, run func(context.Context, *measurement) error) Scenario {
+	row := func(name, description string, run func(context.Context, *scenarioRun) error) Scenario {
 		return Scenario{
 			Name: name, Description: "TCP echo with 500-byte messages, " + description, PortProtocol: testmesh.TCP,
 			Policy: testmesh.Policy{MatchPrincipal: true},
-			warmUp: warmTCP, runLoad: run,
+			warmUp: warmUpTCP, runLoad: run,
 		}
 	}
 	return []Scenario{
-		row("l4", "closed loop, 2 connections × 50 tunnels", echoLoop(2, 50, load.RunEchoLoop)),
-		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", echoLoop(4, 99, load.RunEchoLoop)),
+		row("l4", "closed loop, 2 connections × 50 tunnels", tcpEchoLoad(2, 50, load.RunEchoLoop)),
+		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", tcpEchoLoad(4, 99, load.RunEchoLoop)),
 		row("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels",
-			echoLoop(8, 50,
+			tcpEchoLoad(8, 50,
 				func(
 					ctx context.Context, ts []*load.Tunnel, message []byte, w load.MeasurementWindow,
 				) (*load.Result, error) {
@@ -34,10 +34,10 @@ func tcpScenarios() []Scenario {
 	}
 }
 
-func echoLoop(
+func tcpEchoLoad(
 	conns, each int, send func(context.Context, []*load.Tunnel, []byte, load.MeasurementWindow) (*load.Result, error),
-) func(context.Context, *measurement) error {
-	return func(ctx context.Context, s *measurement) error {
+) func(context.Context, *scenarioRun) error {
+	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
@@ -47,14 +47,14 @@ func echoLoop(
 		if err != nil {
 			return err
 		}
-		return s.recordResult(send(ctx, ts, message, s.loadWindow()))
+		return s.recordResult(send(ctx, ts, message, s.measurementWindow()))
 	}
 }
 
 // warmTCP warms up the proxy with echo messages and verifies that an
 // unauthorized client is denied. That client may succeed in opening a tunnel,
 // because Envoy evaluates the policy only when the first bytes arrive.
-func warmTCP(s *measurement, t *load.Tunnel) error {
+func warmUpTCP(s *scenarioRun, t *load.Tunnel) error {
 	message := backend.EchoMessage()
 	for range warmupRequestCount {
 		if err := t.Echo(message); err != nil {
@@ -65,7 +65,7 @@ func warmTCP(s *measurement, t *load.Tunnel) error {
 		return err
 	}
 	target := s.target
-	target.TLS = s.lab.deniedClient.TLSConfig(s.lab.waypoint.SPIFFE)
+	target.TLS = s.lab.deniedClientIdentity.TLSConfig(s.lab.waypointIdentity.SPIFFE)
 	c, err := load.Dial(context.Background(), target)
 	if err != nil {
 		return err

@@ -21,11 +21,12 @@ func telemetryScenarios() []Scenario {
 		size := fmt.Sprintf("%dx%d", load.conns, load.each)
 		rows = append(rows, Scenario{
 			Name: "access-log-" + size, Description: "as " + size +
-				", with an access log in Istio's default format on standard output, which is a pipe", FullSetOnly: true,
-			AccessLog: true, runLoad: closedLoopLoad(load.conns, load.each),
+				", with an access log in Istio's default format on standard output, which is a pipe",
+			OnlyInFullSuite: true,
+			AccessLog:       true, runLoad: closedLoopLoad(load.conns, load.each),
 		}, Scenario{
 			Name: "tracing-100-" + size, Description: "as " + size +
-				", with a span of each request in Zipkin's JSON to a collector", FullSetOnly: true,
+				", with a span of each request in Zipkin's JSON to a collector", OnlyInFullSuite: true,
 			Tracing: true, runLoad: closedLoopLoad(load.conns, load.each),
 		})
 	}
@@ -45,9 +46,9 @@ func telemetryScenarios() []Scenario {
 // and trace spans during a benchmark. A receiver is nil if the scenario does
 // not use it.
 type telemetrySinks struct {
-	accessLogLines *sink.LineCounter
-	spans          *sink.SpanCounter
-	samplePercent  float64 // percentage of requests that are traced
+	accessLogLineCounter *sink.LineCounter
+	spanCounter          *sink.SpanCounter
+	traceSamplePercent   float64 // percentage of requests that are traced
 }
 
 // startTelemetrySinks starts the access log and span receivers that the
@@ -57,42 +58,43 @@ func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup
 	var t telemetrySinks
 	var err error
 	if scenario.AccessLog {
-		if t.accessLogLines, err = sink.NewLineCounter(); err != nil {
+		if t.accessLogLineCounter, err = sink.NewLineCounter(); err != nil {
 			return nil, err
 		}
-		setup.Config.Telemetry.AccessLog, setup.Stdout = true, t.accessLogLines.PipeWriter()
+		setup.Config.Telemetry.EnableAccessLog, setup.Stdout = true, t.accessLogLineCounter.PipeWriter()
 	}
 	if scenario.Tracing {
 		collector := l.loopbackAddr(4)
-		if t.spans, err = sink.NewSpanCounter(netip.AddrPortFrom(collector,
-			testmesh.CollectorPort).String()); err != nil {
+		if t.spanCounter, err = sink.NewSpanCounter(netip.AddrPortFrom(collector,
+			testmesh.ZipkinCollectorPort).String()); err != nil {
 			t.close()
 			return nil, err
 		}
-		setup.Config.Telemetry.Collector, setup.Config.Telemetry.SamplePercent = collector, scenario.TraceSamplePercent
-		t.samplePercent = setup.Config.Telemetry.EffectiveSamplePercent()
+		setup.Config.Telemetry.ZipkinCollectorAddr, setup.Config.Telemetry.SamplePercent = collector,
+			scenario.TraceSamplePercent
+		t.traceSamplePercent = setup.Config.Telemetry.EffectiveSamplePercent()
 	}
 	setup.Config.Telemetry.DisableMetrics = scenario.DisableMetrics
 	return &t, nil
 }
 
 func (t *telemetrySinks) close() {
-	if t.accessLogLines != nil {
-		t.accessLogLines.Close()
+	if t.accessLogLineCounter != nil {
+		t.accessLogLineCounter.Close()
 	}
-	if t.spans != nil {
-		t.spans.Close()
+	if t.spanCounter != nil {
+		t.spanCounter.Close()
 	}
 }
 
 // stdoutError returns the beginning of the proxy's standard output as an error,
 // for use in diagnostics. It returns nil if standard output went to the proxy's
 // log.
-func (t *telemetrySinks) stdoutError() error {
-	if t.accessLogLines == nil {
+func (t *telemetrySinks) proxyStdoutAsError() error {
+	if t.accessLogLineCounter == nil {
 		return nil
 	}
-	return errors.New(t.accessLogLines.InitialOutput())
+	return errors.New(t.accessLogLineCounter.InitialOutput())
 }
 
 // telemetryFlushTimeout is how long to wait for the last log lines and spans.
@@ -114,15 +116,15 @@ func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) er
 		return nil
 	}
 	var lines, spans error
-	if t.accessLogLines != nil {
-		lines = wait("lines", requests-requests/100, t.accessLogLines.Count)
+	if t.accessLogLineCounter != nil {
+		lines = wait("lines", requests-requests/100, t.accessLogLineCounter.Count)
 	}
-	if t.spans != nil {
+	if t.spanCounter != nil {
 		least := requests - requests/100
-		if t.samplePercent < 100 { // sampling is random; require half
-			least = int64(float64(requests) * t.samplePercent / 200)
+		if t.traceSamplePercent < 100 { // sampling is random; require half
+			least = int64(float64(requests) * t.traceSamplePercent / 200)
 		}
-		spans = wait("spans", least, t.spans.Count)
+		spans = wait("spans", least, t.spanCounter.Count)
 	}
 	return errors.Join(lines, spans)
 }

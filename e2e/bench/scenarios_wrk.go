@@ -20,7 +20,7 @@ func wrkScenarios() []Scenario {
 	}}
 }
 
-func runWrk(ctx context.Context, s *measurement) error {
+func runWrk(ctx context.Context, s *scenarioRun) error {
 	path, err := load.FindWrk()
 	if errors.Is(err, load.ErrNoWrk) {
 		return &SkipError{Scenario: s.sample.Scenario, ProxyName: s.sample.ProxyName, Reason: err.Error()}
@@ -30,7 +30,7 @@ func runWrk(ctx context.Context, s *measurement) error {
 	}
 	wrk := load.Wrk{Path: path, Threads: 4, Conns: 200, Host: s.target.Host, MinBodyLength: backend.DefaultBodyLength}
 	if binary := os.Getenv(ztunnel.BinaryEnvVar); binary != "" {
-		service, err := netip.ParseAddrPort(s.target.Authority)
+		service, err := netip.ParseAddrPort(s.target.ConnectAuthority)
 		if err != nil {
 			return err
 		}
@@ -39,8 +39,8 @@ func runWrk(ctx context.Context, s *measurement) error {
 			return err
 		}
 		defer client.Close()
-		wrk.URL, wrk.RunInNamespace = "http://"+s.target.Authority+"/", client.Do
-		r, err := wrk.Run(ctx, s.loadWindow())
+		wrk.URL, wrk.RunInNamespace = "http://"+s.target.ConnectAuthority+"/", client.Do
+		r, err := wrk.Run(ctx, s.measurementWindow())
 		return s.recordResult(r, err)
 	}
 	entry, err := load.NewForwarder(netip.AddrPortFrom(s.lab.loopbackAddr(1), 0).String(), s.target)
@@ -49,6 +49,6 @@ func runWrk(ctx context.Context, s *measurement) error {
 	}
 	defer entry.Close()
 	wrk.URL = "http://" + entry.Addr() + "/"
-	r, err := wrk.Run(ctx, s.loadWindow())
+	r, err := wrk.Run(ctx, s.measurementWindow())
 	return errors.Join(s.recordResult(r, err), entry.Err())
 }

@@ -17,7 +17,7 @@ func (e *SkipError) Error() string {
 // RecordSkip adds e to the report's list of benchmark scenarios that could not
 // be measured, unless an earlier round has already added an equal error.
 func (r *Report) RecordSkip(e *SkipError) {
-	if !slices.ContainsFunc(r.Skipped, func(o *SkipError) bool { return *o == *e }) {
-		r.Skipped = append(r.Skipped, e)
+	if !slices.ContainsFunc(r.SkippedScenarios, func(o *SkipError) bool { return *o == *e }) {
+		r.SkippedScenarios = append(r.SkippedScenarios, e)
 	}
 }

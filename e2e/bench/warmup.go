@@ -15,7 +15,7 @@ const warmupRequestCount = 200
 // warmUp opens a single tunnel and runs warmTunnel on it, or warmHTTP1 if
 // warmTunnel is nil. Warming up also verifies that the policy is enforced,
 // because a proxy that allows everything would have an unfair advantage.
-func (s *measurement) warmUp(ctx context.Context, warmTunnel func(*measurement, *load.Tunnel) error) error {
+func (s *scenarioRun) warmUp(ctx context.Context, warmTunnel func(*scenarioRun, *load.Tunnel) error) error {
 	c, err := load.Dial(ctx, s.target)
 	if err != nil {
 		return err
@@ -26,12 +26,12 @@ func (s *measurement) warmUp(ctx context.Context, warmTunnel func(*measurement, 
 		return err
 	}
 	if warmTunnel == nil {
-		warmTunnel = warmHTTP1
+		warmTunnel = warmUpHTTP1
 	}
 	return warmTunnel(s, t)
 }
 
-func warmHTTP1(s *measurement, t *load.Tunnel) error {
+func warmUpHTTP1(s *scenarioRun, t *load.Tunnel) error {
 	for range warmupRequestCount {
 		if err := t.Do(s.request); err != nil {
 			return err
@@ -42,7 +42,7 @@ func warmHTTP1(s *measurement, t *load.Tunnel) error {
 
 // warmUpload warms up the proxy with small uploads and verifies that the policy
 // denies a GET.
-func warmUpload(s *measurement, t *load.Tunnel) error {
+func warmUpWithUploads(s *scenarioRun, t *load.Tunnel) error {
 	small := s.target.NewUploadRequest(1)
 	for range warmupRequestCount {
 		if err := t.Do(small); err != nil {

@@ -104,7 +104,7 @@ func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chro
 }
 
 // readText returns the text content of the element that matches selector.
-func readText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
+func readElementText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 	t.Helper()
 	text, err := chromedp.Run(ctx, chromedp.TextContent(selector))
 	if err != nil {
@@ -119,7 +119,7 @@ func waitForText(ctx context.Context, t *testing.T, selector chromedp.CSS, text 
 	t.Helper()
 	got := ""
 	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(200 * time.Millisecond) {
-		if got = readText(ctx, t, selector); strings.Contains(got, text) {
+		if got = readElementText(ctx, t, selector); strings.Contains(got, text) {
 			return
 		}
 	}
@@ -162,7 +162,7 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=curl", nil)
 	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=admin", http.Header{"X-Demo-As": {"admin"}})
 	waitForText(ctx, t, "#requests", "/hello?by=admin")
-	if rows := readText(ctx, t, "#requests"); strings.Contains(rows, "by=curl") {
+	if rows := readElementText(ctx, t, "#requests"); strings.Contains(rows, "by=curl") {
 		t.Errorf("another client's request is shown:\n%s", rows)
 	}
 

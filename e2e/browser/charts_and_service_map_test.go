@@ -58,7 +58,7 @@ func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 }
 
 // sendRepeatedly sends requests to the given Services until the test ends.
-func sendRepeatedly(t *testing.T, d demoURLs, services ...string) {
+func sendRequestsUntilTestEnds(t *testing.T, d demoURLs, services ...string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(); <-done })
@@ -91,7 +91,7 @@ func TestChartsAndMap(t *testing.T) {
 	}
 	write(string(manifests))
 	d := startDemo(t, file)
-	sendRepeatedly(t, d, "catalog", "cart", "orders")
+	sendRequestsUntilTestEnds(t, d, "catalog", "cart", "orders")
 	ctx, scriptErrors := startBrowser(t)
 	const orders = "orders.shop.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
@@ -113,7 +113,7 @@ func TestChartsAndMap(t *testing.T) {
 	waitForText(ctx, t, "#map-details", "Policies of cart.shop: shop/no-frontend")
 	waitForText(ctx, t, "#map-details", "Latest decision by policy shop/no-frontend")
 	waitForText(ctx, t, "#requests", "denied 403")
-	if rows := readText(ctx, t, "#requests"); strings.Contains(rows, "catalog") {
+	if rows := readElementText(ctx, t, "#requests"); strings.Contains(rows, "catalog") {
 		t.Errorf("requests of another edge are shown:\n%s", rows)
 	}
 	click(ctx, t, `th[data-column="denied"] button`)

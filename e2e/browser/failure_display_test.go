@@ -138,11 +138,11 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 		getSelection().selectAllChildren(name);
 		return name.textContent;
 	})()`)
-	before := readText(ctx, t, "#services")
+	before := readElementText(ctx, t, "#services")
 	for range 30 {
 		sendRequest(t, "GET", d.trafficURL+"/hello", nil)
 	}
-	for began := time.Now(); readText(ctx, t, "#services") == before; time.Sleep(100 * time.Millisecond) {
+	for began := time.Now(); readElementText(ctx, t, "#services") == before; time.Sleep(100 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatal("the figures do not change")
 		}

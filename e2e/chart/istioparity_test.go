@@ -19,7 +19,7 @@ import (
 
 // istioDir returns the directory of the pinned Istio source in the module
 // cache, and downloads the source if necessary.
-func istioDir(t *testing.T) string {
+func istioSourceDir(t *testing.T) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "istio.io/istio").Output()
 	var module struct{ Dir, Error string }
@@ -77,7 +77,7 @@ func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 // istiod creates, except for the differences listed in the test. It detects
 // changes to Istio's template when the pinned Istio version is upgraded.
 func TestPodMatchesIstioTemplate(t *testing.T) {
-	istio := istioDir(t)
+	istio := istioSourceDir(t)
 	const key = "default/namespace"
 	stock := istioTemplateObjects(t, istio)
 	_, rendered := mustRender(t, "istio: {network: network-1}\nwaypoints: [{name: namespace, namespace: default}]")
@@ -97,7 +97,8 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	// adds metadata. Istio's test has neither.
 	removeEnv(wantC, "PROXY_CONFIG")
 	removeEnv(gotC, "PROXY_CONFIG")
-	if v := removeEnv(gotC, "ISTIO_META_ENABLE_HBONE"); v != ambientMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
+	if v := removeEnv(gotC,
+		"ISTIO_META_ENABLE_HBONE"); v != istioAmbientProxyMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
 		t.Errorf("ISTIO_META_ENABLE_HBONE is %q, unlike in Istio's ambient profile", v)
 	}
 	// Istio's test sets no resources, so compare with the defaults in Istio's
@@ -149,7 +150,7 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 // Gateways rely on that logic to stop istiod from doing so, and may need to
 // change with it.
 func TestIstiodIsManagedRuleUnchanged(t *testing.T) {
-	raw, err := os.ReadFile(filepath.Join(istioDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
+	raw, err := os.ReadFile(filepath.Join(istioSourceDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +191,7 @@ func istioDefaultResources(t *testing.T, istio string) corev1.ResourceRequiremen
 	return values.Defaults.Global.Waypoint.Resources
 }
 
-func ambientMetadata(t *testing.T, istio string) map[string]string {
+func istioAmbientProxyMetadata(t *testing.T, istio string) map[string]string {
 	t.Helper()
 	var profile struct {
 		MeshConfig struct {

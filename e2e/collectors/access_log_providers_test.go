@@ -28,7 +28,7 @@ spec:
   accessLogging:
   - providers: [{name: http-als}, {name: tcp-als}, {name: otel-logs}]
 `, nil)
-	client := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
+	client := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false)
 	req, err := http.NewRequest(http.MethodGet, "http://echo-v1/logged", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-User", "alice")
@@ -37,7 +37,7 @@ spec:
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
-	conn, err := m.Client("sleep").OpenTunnel(t.Context(), "10.96.0.11:90")
+	conn, err := m.ClientPod("sleep").OpenTunnel(t.Context(), "10.96.0.11:90")
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "0123456789")
 	testutil.NoError(t, err)

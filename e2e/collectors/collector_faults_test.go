@@ -31,13 +31,13 @@ extensionProviders:
 // spanCounts holds the waypoint's counters of sent, dropped and failed spans.
 type spanCounts struct{ sent, dropped, failed int }
 
-var spanMetric = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(?:\{\S*\})? (\d+)$`)
+var spanMetricRegexp = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(?:\{\S*\})? (\d+)$`)
 
 func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
 	t.Helper()
 	var text strings.Builder
 	testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&text))
-	found := spanMetric.FindAllStringSubmatch(text.String(), -1)
+	found := spanMetricRegexp.FindAllStringSubmatch(text.String(), -1)
 	if len(found) != 3 {
 		t.Fatalf("metrics of spans: %q", found)
 	}
@@ -59,7 +59,8 @@ func TestCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}
 	images, telemetry := map[string]fake.Image{
-		"otlp-tls": forwardingImage(portalloc.ClaimAddress(t)), "als": forwardingImage(portalloc.ClaimAddress(t)),
+		"otlp-tls": tcpForwarderPodImage(portalloc.ClaimAddress(t)),
+		"als":      tcpForwarderPodImage(portalloc.ClaimAddress(t)),
 	}, ""
 	protocols := []string{"zipkin", "grpc", "http"}
 	for i, kind := range protocols {
@@ -67,7 +68,7 @@ func TestCollectorFaults(t *testing.T) {
 		collectors[kind] = p
 		images[map[string]string{
 			"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http",
-		}[kind]] = forwardingImage(p.address)
+		}[kind]] = tcpForwarderPodImage(p.address)
 		name := "app-" + kind
 		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD",
 			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, kind)
@@ -85,7 +86,7 @@ func TestCollectorFaults(t *testing.T) {
 		testCollectorKilled, testCollectorBusy, testCollectorSlow, testCollectorUnresponsive,
 	} {
 		for i, kind := range protocols {
-			client := m.Client("sleep").HTTPClient(fmt.Sprintf("10.96.8.%d:80", i+1), false)
+			client := m.ClientPod("sleep").HTTPClient(fmt.Sprintf("10.96.8.%d:80", i+1), false)
 			fault(t, m, collectors[kind], func(n int) {
 				t.Helper()
 				for range n {
@@ -112,14 +113,14 @@ func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRe
 	sendRequests(150)
 	fake.Eventually(t, p.protocol+": the spans arrive", func() error { return checkEqual(p.spanCount(), 150) })
 	sendRequests(50) // some of these spans may be in flight
-	p.kill()
+	p.killCurrentProcess()
 	sendRequests(50)
 	p.start(t, behaviorAccept)
 	sendRequests(50)
 	fake.Eventually(t, p.protocol+": all spans arrive", func() error {
 		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 300})
 	})
-	p.kill() // also reads the collector's remaining output
+	p.killCurrentProcess() // also reads the collector's remaining output
 	if err := checkEqual(p.spanCount(), 300); err != nil {
 		t.Errorf("%s: %v", p.protocol, err)
 	}
@@ -129,17 +130,17 @@ func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRe
 // delivered to the next collector at the same address, and that permanently
 // rejected spans are counted as failed.
 func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
-	for _, behavior := range []string{behaviorReject, behaviorExhausted} {
+	for _, behavior := range []string{behaviorReject, behaviorResourceExhausted} {
 		before, received := readSpanCounts(t, m), p.spanCount()
 		p.start(t, behavior)
 		sendRequests(30)
 		// Status 500 and RESOURCE_EXHAUSTED without RetryInfo are permanent
 		// errors.
-		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorExhausted {
+		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorResourceExhausted {
 			fake.Eventually(t, p.protocol+": a collector that "+behavior, func() error {
 				return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30})
 			})
-			p.kill()
+			p.killCurrentProcess()
 			continue
 		}
 		fake.Eventually(t, p.protocol+": it is asked twice", func() error {
@@ -148,12 +149,12 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 			}
 			return nil
 		})
-		p.kill()
+		p.killCurrentProcess()
 		p.start(t, behaviorAccept)
 		fake.Eventually(t, p.protocol+": after a collector that "+behavior, func() error {
 			return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 30})
 		})
-		p.kill()
+		p.killCurrentProcess()
 		if err := checkEqual(p.spanCount()-received, 30); err != nil {
 			t.Errorf("%s: %v", p.protocol, err)
 		}
@@ -169,7 +170,7 @@ func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 	fake.Eventually(t, p.protocol+": a collector that "+behaviorSlow, func() error {
 		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 900})
 	})
-	p.kill()
+	p.killCurrentProcess()
 	if err := checkEqual(p.spanCount()-received, 900); err != nil {
 		t.Error(err)
 	}

@@ -35,15 +35,15 @@ const (
 // These constants are the behaviors of a collector subprocess and the lines
 // that it prints.
 const (
-	behaviorAccept       = "takes spans"
-	behaviorSlow         = "takes 200 ms for each batch"
-	behaviorReject       = "refuses what comes"      // 503 or UNAVAILABLE
-	behaviorExhausted    = "has no room"             // RESOURCE_EXHAUSTED
-	behaviorUnresponsive = "reads and never answers" //
-	readyLine            = "ready"                   // the first line of output
+	behaviorAccept            = "takes spans"
+	behaviorSlow              = "takes 200 ms for each batch"
+	behaviorReject            = "refuses what comes"      // 503 or UNAVAILABLE
+	behaviorResourceExhausted = "has no room"             // RESOURCE_EXHAUSTED
+	behaviorUnresponsive      = "reads and never answers" //
+	collectorReadyLine        = "ready"                   // the first line of output
 	// rejectionLine is printed once for each rejected batch. All other lines
 	// after readyLine hold the trace ID and span ID of an accepted span.
-	rejectionLine = "refused"
+	batchRejectedLine = "refused"
 )
 
 // TestMain runs the tests. If collectorProtocolEnv is set, it runs a collector
@@ -63,10 +63,10 @@ func runCollector(protocol, address, behavior string) error {
 	consume, err := consumer.NewTraces(func(_ context.Context, t ptrace.Traces) error {
 		switch behavior {
 		case behaviorReject:
-			fmt.Println(rejectionLine)
+			fmt.Println(batchRejectedLine)
 			return errors.New("busy")
-		case behaviorExhausted:
-			fmt.Println(rejectionLine)
+		case behaviorResourceExhausted:
+			fmt.Println(batchRejectedLine)
 			return status.Error(codes.ResourceExhausted, "no room")
 		case behaviorUnresponsive:
 			select {}
@@ -95,7 +95,7 @@ func runCollector(protocol, address, behavior string) error {
 	if _, err := startReceiver(f, config, consume, consumertest.NewNop()); err != nil {
 		return err
 	}
-	fmt.Println(readyLine)
+	fmt.Println(collectorReadyLine)
 	return nil
 }
 
@@ -104,7 +104,7 @@ func runCollector(protocol, address, behavior string) error {
 type collectorProcess struct {
 	protocol, address string
 
-	kill func()
+	killCurrentProcess func()
 
 	mu              sync.Mutex
 	receivedSpans   map[string]bool
@@ -132,9 +132,9 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			p.mu.Lock()
 			switch line := lines.Text(); {
-			case line == readyLine:
+			case line == collectorReadyLine:
 				close(listening)
-			case line == rejectionLine:
+			case line == batchRejectedLine:
 				p.rejectedBatches++
 			case strings.Contains(line, " "):
 				p.receivedSpans[line] = true
@@ -142,12 +142,12 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 			p.mu.Unlock()
 		}
 	}()
-	p.kill = sync.OnceFunc(func() {
+	p.killCurrentProcess = sync.OnceFunc(func() {
 		_ = cmd.Process.Kill() // the process may have exited
 		<-exited               // all of its output has been read
 		_ = cmd.Wait()         // the process was killed
 	})
-	t.Cleanup(p.kill)
+	t.Cleanup(p.killCurrentProcess)
 	select {
 	case <-listening:
 	case <-exited:

@@ -67,7 +67,7 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 	byGRPC, byHTTP := portalloc.ClaimAddress(t), portalloc.ClaimAddress(t)
 	m, _, _ := startMesh(t, otlpGRPCLogsYAML+otlpHTTPLogsYAML+tracingTelemetry("echo-v1", "otel-grpc")+
 		tracingTelemetry("echo-v2", "otel-http"), map[string]fake.Image{
-		"otlp-grpc": forwardingImage(byGRPC), "otlp-http": forwardingImage(byHTTP),
+		"otlp-grpc": tcpForwarderPodImage(byGRPC), "otlp-http": tcpForwarderPodImage(byHTTP),
 	})
 	c := &collector{}
 	start := func() (stop func()) {
@@ -132,7 +132,7 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 // of the echo service every 20 ms until ctx is done. It returns the number of
 // requests sent.
 func sendRequestsUntilDone(ctx context.Context, t *testing.T, m *fake.Mesh, version int) (n int) {
-	client := m.Client("sleep").HTTPClient(fmt.Sprintf("10.96.0.1%d:80", version), false)
+	client := m.ClientPod("sleep").HTTPClient(fmt.Sprintf("10.96.0.1%d:80", version), false)
 	for ; ctx.Err() == nil; n++ {
 		resp, err := client.Get(fmt.Sprintf("http://echo/v%d/%d", version, n))
 		if err != nil {

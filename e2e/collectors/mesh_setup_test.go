@@ -133,9 +133,10 @@ func startMesh(
 ) (*fake.Mesh, *collector, *accessLogService) {
 	t.Helper()
 	c, als := startCollector(t), startLogService(t)
-	all := map[string]fake.Image{"zipkin": forwardingImage(c.zipkinAddr), "otlp-grpc": forwardingImage(c.otlpGRPCAddr),
-		"otlp-http": forwardingImage(c.otlpHTTPAddr),
-		"otlp-tls":  forwardingImage(c.otlpTLSAddr), "als": forwardingImage(als.addr)}
+	all := map[string]fake.Image{"zipkin": tcpForwarderPodImage(c.zipkinAddr),
+		"otlp-grpc": tcpForwarderPodImage(c.otlpGRPCAddr),
+		"otlp-http": tcpForwarderPodImage(c.otlpHTTPAddr),
+		"otlp-tls":  tcpForwarderPodImage(c.otlpTLSAddr), "als": tcpForwarderPodImage(als.addr)}
 	for name, image := range images {
 		all[name] = image
 	}

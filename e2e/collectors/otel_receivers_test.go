@@ -116,7 +116,7 @@ func startReceiver(
 // forwardingImage returns a simulated pod application that relays each
 // connection to targetAddr. It lets a server that opens its own listener appear
 // as a pod in the fake mesh.
-func forwardingImage(targetAddr string) fake.Image {
+func tcpForwarderPodImage(targetAddr string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		for {
 			c, err := l.Accept()
@@ -144,7 +144,7 @@ func forwardingImage(targetAddr string) fake.Image {
 // its resource.
 type receivedSpan struct {
 	ptrace.Span
-	service string
+	serviceName string
 }
 
 // attribute returns the named attribute as a string, or "" if the span does not

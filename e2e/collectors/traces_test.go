@@ -54,7 +54,7 @@ status: {podIP: POD}
 
 // An instrumentedApp instruments a client and a backend with the libraries of
 // one tracing system.
-type instrumentedApp struct {
+type tracingInstrumentation struct {
 	wrapTransport func(http.RoundTripper) http.RoundTripper
 	wrapHandler   func(http.Handler) http.Handler
 	// startTrace starts a trace. The end function ends its root span, which the
@@ -62,7 +62,7 @@ type instrumentedApp struct {
 	startTrace func() (ctx context.Context, id pcommon.TraceID, end func())
 }
 
-func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
+func newOpenTelemetryApp(t *testing.T, c *collector) tracingInstrumentation {
 	provider := func(name string) *sdktrace.TracerProvider {
 		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPCAddr),
 			otlptracegrpc.WithInsecure())
@@ -72,7 +72,7 @@ func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 	}
 	client, backend := provider("client"), provider("backend")
 	w3c := otelhttp.WithPropagators(propagation.TraceContext{})
-	return instrumentedApp{
+	return tracingInstrumentation{
 		wrapTransport: func(rt http.RoundTripper) http.RoundTripper {
 			return otelhttp.NewTransport(rt, otelhttp.WithTracerProvider(client), w3c)
 		},
@@ -86,7 +86,7 @@ func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 	}
 }
 
-func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
+func newZipkinApp(t *testing.T, c *collector) tracingInstrumentation {
 	tracer := func(name string) *zipkingo.Tracer {
 		reporter := zipkinreporter.NewReporter("http://"+c.zipkinAddr+"/api/v2/spans", zipkinreporter.BatchSize(1))
 		t.Cleanup(func() { _ = reporter.Close() }) // unsent spans are no longer needed
@@ -98,7 +98,7 @@ func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
 		return tr
 	}
 	client, backend := tracer("client"), tracer("backend")
-	return instrumentedApp{
+	return tracingInstrumentation{
 		wrapTransport: func(rt http.RoundTripper) http.RoundTripper {
 			tr, err := zipkinhttp.NewTransport(client, zipkinhttp.RoundTripper(rt))
 			testutil.NoError(t, err)
@@ -173,11 +173,11 @@ func TestSpansFormOneTrace(t *testing.T) {
 // checkTrace sends a request within a new trace and checks the four resulting
 // spans: those of the test, the client, the waypoint and the backend.
 func checkTrace(
-	t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, authority, name, path string, status int,
+	t *testing.T, m *fake.Mesh, c *collector, app tracingInstrumentation, authority, name, path string, status int,
 ) {
 	t.Helper()
 	ctx, id, end := app.startTrace()
-	client := m.Client("sleep").HTTPClient(authority, false)
+	client := m.ClientPod("sleep").HTTPClient(authority, false)
 	client.Transport = app.wrapTransport(client.Transport)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+name+path, nil)
 	testutil.NoError(t, err)
@@ -194,7 +194,7 @@ func checkTrace(
 	spans := c.waitForTrace(t, id, 4)
 	by := map[string]receivedSpan{}
 	for _, s := range spans {
-		by[s.service+" "+s.Kind().String()] = s
+		by[s.serviceName+" "+s.Kind().String()] = s
 	}
 	outside, waypoint, inside := by["client Client"], by["waypoint.default Server"], by["backend Server"]
 	if outside.Span == (ptrace.Span{}) || waypoint.Span == (ptrace.Span{}) || inside.Span == (ptrace.Span{}) {
@@ -242,7 +242,7 @@ func TestUnsupportedTracersAreReported(t *testing.T) {
 		}
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {
-		resp, err := m.Client("sleep").HTTPClient(authority, false).Get("http://echo/")
+		resp, err := m.ClientPod("sleep").HTTPClient(authority, false).Get("http://echo/")
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {

@@ -88,7 +88,7 @@ func TestTelemetryTracingSettings(t *testing.T) {
 		for i := 0; i+1 < len(headers); i += 2 {
 			req.Header.Set(headers[i], replaceAll(headers[i+1], "TRACE", hex.EncodeToString(id[:])))
 		}
-		resp, err := m.Client("sleep").HTTPClient(authority[name], false).Do(req)
+		resp, err := m.ClientPod("sleep").HTTPClient(authority[name], false).Do(req)
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {

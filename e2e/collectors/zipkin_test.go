@@ -46,7 +46,7 @@ func TestZipkinServer(t *testing.T) {
 	}))
 	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+
 		tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
-		"zipkin": forwardingImage(addr),
+		"zipkin": tcpForwarderPodImage(addr),
 		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) }, // test server
 	})
 
@@ -63,7 +63,7 @@ func TestZipkinServer(t *testing.T) {
 	}
 	for path, status := range map[string]int{"/hello": http.StatusOK, "/broken": http.StatusServiceUnavailable} {
 		ctx, id, end := app.startTrace()
-		client := m.Client("sleep").HTTPClient("10.96.8.1:80", false)
+		client := m.ClientPod("sleep").HTTPClient("10.96.8.1:80", false)
 		client.Transport = app.wrapTransport(client.Transport)
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shop"+path, nil)
 		testutil.NoError(t, err)

@@ -104,12 +104,12 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 			t.Parallel()
 			faulty := strings.Replace(declaredManifests, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				PortProtocol: testmesh.HTTP, EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) {
+				PortProtocol: testmesh.HTTP, EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) {
 					installHTTPPolicies(t, r, faulty)
 				}, ServeTunnel: serveOK,
 			})
 			ca := writeCAFiles(t, lab.CA)
-			lab.ForEachSideParallel(func(s *sidebyside.Side) {
+			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
 				want := 1
 				if fault.name == "none" {
 					want = 0
@@ -159,23 +159,26 @@ spec:
 			t.Parallel()
 			faulty := strings.Replace(declared+policy, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				PortProtocol: testmesh.TCP, EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+				PortProtocol: testmesh.TCP, EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 					if installTCPPolicies(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)
 						r.Endpoints = nil // otherwise Unmarshal would merge old values
-						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.NetworkPrefix+".2",
-							s.NetworkPrefix+".9")), &r.Endpoints))
+						testutil.NoError(t,
+							json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.LoopbackNetworkPrefix+".2",
+								s.LoopbackNetworkPrefix+".9")), &r.Endpoints))
 					}
 				},
 				// Send nothing and close with the client.
-				ServeTunnel: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
+				ServeTunnel: func(_ *sidebyside.ProxySide, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
 			})
 			if fault.name == "nobody is there" {
-				lab.ForEachSide(func(s *sidebyside.Side) { s.Pod.RejectStatus.Store(http.StatusServiceUnavailable) })
+				lab.ForEachSide(func(s *sidebyside.ProxySide) {
+					s.DestinationPod.ConnectRejectStatus.Store(http.StatusServiceUnavailable)
+				})
 			}
 			ca := writeCAFiles(t, lab.CA)
-			lab.ForEachSideParallel(func(s *sidebyside.Side) {
+			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
 				want := fault.ours
 				if s == lab.Envoy {
 					want = fault.envoy
@@ -201,7 +204,7 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 
 // runConformance runs `waypoint conformance` against s with the manifests in
 // configDir, and returns its output and exit code.
-func runConformance(t *testing.T, configDir, ca string, s *sidebyside.Side) (out []byte, code int) {
+func runConformance(t *testing.T, configDir, ca string, s *sidebyside.ProxySide) (out []byte, code int) {
 	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
 		"--waypoint", s.HBONEAddress(), // the binary under test
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
@@ -242,7 +245,7 @@ func filtersAsJSON[F proto.Message](t *testing.T, filters []F) (all []any) {
 // installHTTPPolicies replaces the HTTP RBAC filters in r with those that
 // istiod would generate from the policies in text.
 func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})
@@ -263,7 +266,7 @@ func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 }
 
 // serveOK is the pod's application. It responds to every request with 200.
-func serveOK(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveOK(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	r := bufio.NewReader(c)
 	for {
 		req, err := http.ReadRequest(r)

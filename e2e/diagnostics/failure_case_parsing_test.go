@@ -15,7 +15,7 @@ import (
 type failureTable struct {
 	meshConfig, manifests string
 	manifestsAfterStart   string
-	dnsNames              map[string][]string
+	dnsRecords            map[string][]string
 	cases                 []failureCase
 }
 
@@ -32,19 +32,19 @@ type failureTable struct {
 // proxy's report. A denial has a "policy" line instead of "cause", and a
 // configuration problem has a "problem" line.
 type failureCase struct {
-	title                               string
-	requests                            []string
-	cause, denyingPolicy, configProblem string
-	reason, hint                        string
+	title                                           string
+	requestLines                                    []string
+	wantCause, wantDenyingPolicy, wantConfigProblem string
+	wantReason, wantHint                            string
 	// applicationStatus is the status of a response that the application sent,
 	// for rows that are neither failures nor denials.
 	applicationStatus string
 	// service, if set, is the Service that the client called, as
 	// NAME.NAMESPACE. The log, /top and /tap must all show the request under
 	// it.
-	service string
+	calledService string
 	// backend and rewrittenPath are what /tap must show next to the request.
-	backend, rewrittenPath string
+	wantTapBackend, wantTapRewrittenPath string
 }
 
 func readFailureTable(t *testing.T, path string) (f failureTable) {
@@ -62,10 +62,10 @@ func readFailureTable(t *testing.T, path string) (f failureTable) {
 		case "apply":
 			f.manifestsAfterStart = body
 		case "names":
-			f.dnsNames = map[string][]string{}
+			f.dnsRecords = map[string][]string{}
 			for line := range strings.Lines(body) {
 				if words := strings.Fields(line); len(words) > 0 {
-					f.dnsNames[words[0]] = words[1:]
+					f.dnsRecords[words[0]] = words[1:]
 				}
 			}
 		case "troubles":
@@ -93,24 +93,25 @@ func parseFailureCase(t *testing.T, block string) (r failureCase) {
 		request := ""
 		switch {
 		case set("ask", &request):
-			r.requests = append(r.requests, request)
-		case set("cause", &r.cause), set("policy", &r.denyingPolicy), set("problem", &r.configProblem),
-			set("reason", &r.reason),
-			set("look at", &r.hint):
-		case set("application", &r.applicationStatus), set("service", &r.service), set("backend", &r.backend),
-			set("rewritten", &r.rewrittenPath):
+			r.requestLines = append(r.requestLines, request)
+		case set("cause", &r.wantCause), set("policy", &r.wantDenyingPolicy), set("problem", &r.wantConfigProblem),
+			set("reason", &r.wantReason),
+			set("look at", &r.wantHint):
+		case set("application", &r.applicationStatus), set("service", &r.calledService),
+			set("backend", &r.wantTapBackend),
+			set("rewritten", &r.wantTapRewrittenPath):
 		case r.title == "":
 			r.title = strings.TrimSuffix(line, ".")
 		default:
 			t.Fatalf("%q says nothing in %q", line, block)
 		}
 	}
-	if r.reason == "" || r.cause+r.denyingPolicy+r.configProblem+r.applicationStatus == "" {
+	if r.wantReason == "" || r.wantCause+r.wantDenyingPolicy+r.wantConfigProblem+r.applicationStatus == "" {
 		t.Fatalf("%q has no reason, or nothing that it is about", block)
 	}
 	return r
 }
 
 func (r *failureCase) String() string {
-	return fmt.Sprintf("%s: %s", r.cause+r.denyingPolicy+r.configProblem+r.applicationStatus, r.title)
+	return fmt.Sprintf("%s: %s", r.wantCause+r.wantDenyingPolicy+r.wantConfigProblem+r.applicationStatus, r.title)
 }

@@ -46,7 +46,7 @@ func TestFailureReportsAgree(t *testing.T) {
 	keys := httptest.NewServer(http.NotFoundHandler()) // a JWKS endpoint that always returns 404
 	t.Cleanup(keys.Close)
 	old, oldFile := newExpiredCert(t)
-	misbehavingImages["expired"] = tlsServerImage(old)
+	misbehavingPodApps["expired"] = tlsServerImage(old)
 	manifests := strings.NewReplacer("{keys}", keys.URL, "{expired}", oldFile)
 	// These placeholders make request headers exceed the size limit or the
 	// count limit.
@@ -61,22 +61,22 @@ func TestFailureReportsAgree(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			f, log := readFailureTable(t, path), &logRecorder{}
 			m := fake.Start(t, fake.Options{
-				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsNames,
-				Images:     misbehavingImages,
+				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsRecords,
+				Images:     misbehavingPodApps,
 				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
 			})
-			w := &observedMesh{m, log, startAdmin(t, m.Waypoint)}
+			w := &meshWithDiagnostics{m, log, startAdmin(t, m.Waypoint)}
 			if f.manifestsAfterStart != "" {
 				m.Istiod.Apply(f.manifestsAfterStart)
 			}
 			for _, r := range f.cases {
 				t.Run(r.String(), func(t *testing.T) {
 					live := w.watchFailedRequests(t)
-					for _, line := range r.requests {
-						m.Do(t, requestReplacer.Replace(line))
+					for _, line := range r.requestLines {
+						m.RunFixtureLine(t, requestReplacer.Replace(line))
 					}
 					fake.Eventually(t, "all agree", func() error { return w.checkFailureReports(&r) })
-					if r.service != "" {
+					if r.calledService != "" {
 						w.checkServiceAttribution(t, &r, live)
 					}
 				})
@@ -86,7 +86,7 @@ func TestFailureReportsAgree(t *testing.T) {
 }
 
 // An observedMesh is a mesh together with its waypoint's log and admin server.
-type observedMesh struct {
+type meshWithDiagnostics struct {
 	mesh  *fake.Mesh
 	log   *logRecorder
 	admin *admin.Server
@@ -95,32 +95,32 @@ type observedMesh struct {
 // checkFailureReports verifies that the waypoint's log, its /top admin endpoint
 // and its metrics all report the request failure that r describes. The error
 // names the first of them that does not.
-func (w *observedMesh) checkFailureReports(r *failureCase) error {
+func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	var top admin.TopSnapshot
 	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
 		return err
 	}
 	metrics := string(w.httpGet(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
 	matchesRow := func(reason, lookAt string) bool {
-		return strings.Contains(reason, r.reason) && strings.Contains(lookAt, r.hint)
+		return strings.Contains(reason, r.wantReason) && strings.Contains(lookAt, r.wantHint)
 	}
 	var logged, series string
 	shown := false
 	switch {
-	case r.cause != "":
-		logged, series = " failed\" .* cause="+r.cause+" ", `waypoint_failures_total{cause="`+r.cause+`"}`
-		for _, f := range top.Failures {
-			shown = shown || f.Cause.String() == r.cause && matchesRow(f.Reason, f.TroubleshootingHint)
+	case r.wantCause != "":
+		logged, series = " failed\" .* cause="+r.wantCause+" ", `waypoint_failures_total{cause="`+r.wantCause+`"}`
+		for _, f := range top.FailureCounts {
+			shown = shown || f.Cause.String() == r.wantCause && matchesRow(f.Reason, f.TroubleshootingHint)
 		}
-	case r.denyingPolicy != "":
-		logged, series = " denied\" .* policy="+r.denyingPolicy+" ",
-			`waypoint_authz_decisions_total{policy="`+r.denyingPolicy+`"`
-		shown = slices.ContainsFunc(top.Policies, func(p admin.PolicyDecisionCount) bool {
-			return p.Policy == r.denyingPolicy && p.Result == "denied" && p.Decisions > 0
+	case r.wantDenyingPolicy != "":
+		logged, series = " denied\" .* policy="+r.wantDenyingPolicy+" ",
+			`waypoint_authz_decisions_total{policy="`+r.wantDenyingPolicy+`"`
+		shown = slices.ContainsFunc(top.PolicyDecisionCounts, func(p admin.PolicyDecisionCount) bool {
+			return p.Policy == r.wantDenyingPolicy && p.Result == "denied" && p.Decisions > 0
 		})
 	case r.applicationStatus != "":
 		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
-		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.FailureCount) bool {
+		shown = slices.ContainsFunc(top.App404And429Counts, func(c diagnosis.FailureCount) bool {
 			return matchesRow(c.Reason, c.TroubleshootingHint)
 		})
 		// Istio's metric has no response flag for a status that the application
@@ -130,20 +130,20 @@ func (w *observedMesh) checkFailureReports(r *failureCase) error {
 				!strings.Contains(line, `response_flags="-"`)
 		}), "")
 	default:
-		logged, series = "problem="+r.configProblem+" ", `waypoint_problems{problem="`+r.configProblem+`"}`
+		logged, series = "problem="+r.wantConfigProblem+" ", `waypoint_problems{problem="`+r.wantConfigProblem+`"}`
 		for _, p := range top.Problems {
-			shown = shown || string(p.Kind) == r.configProblem && matchesRow(p.Reason, p.Hint)
+			shown = shown || string(p.Kind) == r.wantConfigProblem && matchesRow(p.Reason, p.Hint)
 		}
 	}
-	if r.service != "" && r.denyingPolicy == "" {
-		logged += ".*service=" + r.service + "."
+	if r.calledService != "" && r.wantDenyingPolicy == "" {
+		logged += ".*service=" + r.calledService + "."
 	}
-	if !w.log.hasLineWith(append(strings.Split(logged, ".*"), r.reason, r.hint)...) {
-		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.reason, r.hint, w.log)
+	if !w.log.hasLineWith(append(strings.Split(logged, ".*"), r.wantReason, r.wantHint)...) {
+		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.wantReason, r.wantHint, w.log)
 	}
 	if !shown {
-		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.Failures,
-			top.Policies, top.Problems)
+		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.FailureCounts,
+			top.PolicyDecisionCounts, top.Problems)
 	}
 	if !hasNonzeroSeries(metrics, series) {
 		return fmt.Errorf("%s is not above 0", series)
@@ -163,7 +163,7 @@ func hasNonzeroSeries(metrics, series string) bool {
 	return false
 }
 
-func (w *observedMesh) httpGet(addr, path string) []byte {
+func (w *meshWithDiagnostics) httpGet(addr, path string) []byte {
 	w.mesh.T.Helper()
 	resp, err := http.Get("http://" + addr + path) // a port that the test opened
 	testutil.NoError(w.mesh.T, err)

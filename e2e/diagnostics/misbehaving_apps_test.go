@@ -14,7 +14,7 @@ import (
 
 // misbehavingImages holds applications that misbehave or that use a different
 // protocol than their port's name declares.
-var misbehavingImages = map[string]fake.Image{
+var misbehavingPodApps = map[string]fake.Image{
 	"http1": func(_ *fake.Pod, l net.Listener) {
 		// Returns when the listener is closed.
 		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(l)
@@ -27,17 +27,17 @@ var misbehavingImages = map[string]fake.Image{
 	// The kernel accepts the connections, but the application never reads them.
 	"hangs": func(*fake.Pod, net.Listener) {},
 	// A TLS server's alert for a plaintext request.
-	"alert":   fixedReplyImage("\x15\x03\x01\x00\x02\x02\x46"),
-	"closes":  fixedReplyImage(""),
-	"garbage": fixedReplyImage("this is no HTTP\r\n\r\n"),
-	"long":    fixedReplyImage("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
-	"old":     fixedReplyImage("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
-	"twice-chunked": fixedReplyImage(
+	"alert":   fixedReplyPodApp("\x15\x03\x01\x00\x02\x02\x46"),
+	"closes":  fixedReplyPodApp(""),
+	"garbage": fixedReplyPodApp("this is no HTTP\r\n\r\n"),
+	"long":    fixedReplyPodApp("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
+	"old":     fixedReplyPodApp("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
+	"twice-chunked": fixedReplyPodApp(
 		"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
 	"one-request": closeOnSecondRequest,
-	"endless": replyAndStayOpenImage(
+	"endless": replyAndStayOpenPodApp(
 		"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),
-	"cut": fixedReplyImage("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
+	"cut": fixedReplyPodApp("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
 }
 
 func tlsServerImage(c tls.Certificate) fake.Image {
@@ -51,7 +51,7 @@ func tlsServerImage(c tls.Certificate) fake.Image {
 
 // fixedReplyImage returns an application that reads a request, writes text and
 // closes the connection.
-func fixedReplyImage(text string) fake.Image {
+func fixedReplyPodApp(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEachConn(l, func(c net.Conn) {
 			if _, err := c.Read(make([]byte, 4096)); err == nil {
@@ -76,7 +76,7 @@ func closeOnSecondRequest(_ *fake.Pod, l net.Listener) {
 
 // replyAndStayOpenImage returns an application that sends text after a request
 // and then keeps the connection open.
-func replyAndStayOpenImage(text string) fake.Image {
+func replyAndStayOpenPodApp(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEachConn(l, func(c net.Conn) {
 			if _, err := c.Read(make([]byte, 4096)); err == nil {

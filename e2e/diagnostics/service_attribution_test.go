@@ -28,7 +28,7 @@ func bearerTokenHeader(claims string) string {
 // watchFailedRequests returns a channel of the failed requests that the
 // waypoint's tap reports. It also starts the /top statistics, which are
 // collected only while they are being viewed.
-func (w *observedMesh) watchFailedRequests(t *testing.T) <-chan *tap.Request {
+func (w *meshWithDiagnostics) watchFailedRequests(t *testing.T) <-chan *tap.Request {
 	t.Helper()
 	w.httpGet(w.admin.AdminAddr().String(), "/top")
 	watcher, err := w.mesh.Waypoint.Tap().Watch(tap.Filter{Status: "failed"})
@@ -40,7 +40,7 @@ func (w *observedMesh) watchFailedRequests(t *testing.T) <-chan *tap.Request {
 // checkServiceAttribution verifies that the failed request of r is attributed
 // to the Service that the client called. It checks both the live request feed,
 // which the channel delivers, and the per-route request counts.
-func (w *observedMesh) checkServiceAttribution(t *testing.T, r *failureCase, live <-chan *tap.Request) {
+func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCase, live <-chan *tap.Request) {
 	t.Helper()
 	host := func(service string) string {
 		if service == "" {
@@ -49,25 +49,26 @@ func (w *observedMesh) checkServiceAttribution(t *testing.T, r *failureCase, liv
 		return service + ".svc.cluster.local"
 	}
 	var got *tap.Request
-	for timeout := time.After(30 * time.Second); got == nil || got.Service != host(r.service) || got.Cause != r.cause; {
+	for timeout := time.After(30 * time.Second); got == nil || got.Service != host(r.calledService) ||
+		got.Cause != r.wantCause; {
 		select {
 		case got = <-live:
 		case <-timeout:
-			t.Fatalf("no live request to %s with cause %q; the last one was %+v", r.service, r.cause, got)
+			t.Fatalf("no live request to %s with cause %q; the last one was %+v", r.calledService, r.wantCause, got)
 		}
 	}
-	if got.Backend != host(r.backend) || got.RewrittenPath != r.rewrittenPath ||
+	if got.Backend != host(r.wantTapBackend) || got.RewrittenPath != r.wantTapRewrittenPath ||
 		r.applicationStatus != "" && got.RespondedBy != "application" {
 		t.Errorf("unexpected live request: %+v", got)
 	}
 	fake.Eventually(t, "the route's counts", func() error {
 		var top admin.TopSnapshot
 		testutil.NoError(t, json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top))
-		if !slices.ContainsFunc(top.Routes, func(c metrics.RouteCounts) bool {
-			return c.Service == host(r.service) && c.Backend == host(r.backend) &&
-				(r.cause == "" || c.Errors > 0) && (r.denyingPolicy == "" || c.Denied > 0)
+		if !slices.ContainsFunc(top.RouteCounts, func(c metrics.RouteCounts) bool {
+			return c.Service == host(r.calledService) && c.Backend == host(r.wantTapBackend) &&
+				(r.wantCause == "" || c.Errors > 0) && (r.wantDenyingPolicy == "" || c.Denied > 0)
 		}) {
-			return fmt.Errorf("routes: %+v", top.Routes)
+			return fmt.Errorf("routes: %+v", top.RouteCounts)
 		}
 		return nil
 	})

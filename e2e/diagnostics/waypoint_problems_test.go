@@ -24,8 +24,8 @@ import (
 func TestWaypointProblemsAreReported(t *testing.T) {
 	log := &logRecorder{}
 	m := fake.Start(t, fake.Options{LogHandler: slog.NewTextHandler(log, nil)})
-	w := &observedMesh{m, log, startAdmin(t, m.Waypoint)}
-	expectReport := func(w *observedMesh, r failureCase) {
+	w := &meshWithDiagnostics{m, log, startAdmin(t, m.Waypoint)}
+	expectReport := func(w *meshWithDiagnostics, r failureCase) {
 		t.Helper()
 		fake.Eventually(t, r.title, func() error { return w.checkFailureReports(&r) })
 	}
@@ -45,14 +45,14 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 	}
 	dial()
 	expectReport(w, failureCase{
-		title: "clients do not trust the waypoint", configProblem: "clients_refused",
-		reason: "clients reject the waypoint's certificate", hint: "the same root certificate",
+		title: "clients do not trust the waypoint", wantConfigProblem: "clients_refused",
+		wantReason: "clients reject the waypoint's certificate", wantHint: "the same root certificate",
 	})
 	cfg.VerifyConnection = nil // the client now trusts any server
 	dial()
 	expectReport(w, failureCase{
-		title: "the waypoint does not trust its clients", configProblem: "clients_refused",
-		reason: "the waypoint rejects the certificates of clients", hint: "the same root certificate",
+		title: "the waypoint does not trust its clients", wantConfigProblem: "clients_refused",
+		wantReason: "the waypoint rejects the certificates of clients", wantHint: "the same root certificate",
 	})
 
 	late := &logRecorder{}
@@ -64,15 +64,16 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 	})
 	testutil.NoError(t, err)
 	go func() { _ = s.Run(t.Context()) }() // runs until the test ends
-	expectReport(&observedMesh{m, late, startAdmin(t, s)}, failureCase{
-		title: "no certificate yet", configProblem: "certificate", reason: "no workload certificate has been issued",
-		hint: "Check the logs of istiod",
+	expectReport(&meshWithDiagnostics{m, late, startAdmin(t, s)}, failureCase{
+		title: "no certificate yet", wantConfigProblem: "certificate",
+		wantReason: "no workload certificate has been issued",
+		wantHint:   "Check the logs of istiod",
 	})
 
 	m.Istiod.Stop()
 	expectReport(w, failureCase{
-		title: "istiod is away", configProblem: "istiod_away", reason: "istiod is unreachable",
-		hint: "Check that istiod is running",
+		title: "istiod is away", wantConfigProblem: "istiod_away", wantReason: "istiod is unreachable",
+		wantHint: "Check that istiod is running",
 	})
 }
 
@@ -90,10 +91,10 @@ func TestNewCauseIsLoggedImmediately(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: manifests.String(), LogHandler: slog.NewTextHandler(log, nil)})
 	for begin := time.Now(); time.Since(begin) < 12*time.Second; {
 		for i := range 40 {
-			m.Do(t, fmt.Sprintf("GET s%d:80/ => 503", i))
+			m.RunFixtureLine(t, fmt.Sprintf("GET s%d:80/ => 503", i))
 		}
 	}
-	m.Do(t, "GET echo:80/ do-status:500 => 500")
+	m.RunFixtureLine(t, "GET echo:80/ do-status:500 => 500")
 	sentAt := time.Now()
 	fake.Eventually(t, "the new cause", func() error {
 		if !log.hasLineWith("cause=endpoint_error") {

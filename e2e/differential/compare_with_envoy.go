@@ -27,7 +27,7 @@ const (
 type Failure struct {
 	PolicySet   *pair.PolicySet
 	Request     *pair.Request
-	Conn        *pair.ConnSpec
+	ConnSpec    *pair.ConnSpec
 	Description string
 }
 
@@ -40,10 +40,10 @@ type Report struct {
 	DeniedCount, MatchedPolicyCount int
 	// MalformedByReason counts the requests that Envoy rejected before they
 	// reached its filters, by Envoy's reason.
-	MalformedByReason map[string]int
+	MalformedRequestCountByReason map[string]int
 	// DeliberateDifferences counts the pairs whose difference is explained, by
 	// exception.
-	DeliberateDifferences map[oracle.EnvoyDeviation]int
+	CountsByKnownDeviation map[oracle.EnvoyDeviation]int
 	// Failures holds the first few failures. FailureCount is the total number.
 	Failures     []Failure
 	FailureCount int
@@ -52,18 +52,20 @@ type Report struct {
 }
 
 func newReport() *Report {
-	return &Report{MalformedByReason: map[string]int{}, DeliberateDifferences: map[oracle.EnvoyDeviation]int{}}
+	return &Report{
+		MalformedRequestCountByReason: map[string]int{}, CountsByKnownDeviation: map[oracle.EnvoyDeviation]int{},
+	}
 }
 
 // maxFailures is the number of failures that a report keeps.
-const maxFailures = 8
+const maxReportedFailures = 8
 
 // CompareHTTP compares the decisions of package authz with those of the Envoy e
 // on at least the given number of policy set and HTTP request pairs, generated
 // from seed. It stops early after maxFailures failures.
 func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
-	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxFailures; load++ {
+	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxReportedFailures; load++ {
 		sets, compiled, err := generatePolicySets(seed, load, false)
 		if err != nil {
 			return r, err
@@ -84,7 +86,7 @@ func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int
 // failures.
 func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
-	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxFailures; load++ {
+	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxReportedFailures; load++ {
 		sets, compiled, err := generatePolicySets(^seed, load, true)
 		if err != nil {
 			return r, err
@@ -122,18 +124,18 @@ func generatePolicySets(seed, load uint64, network bool) ([]*pair.PolicySet, []*
 		var s *pair.PolicySet
 		origin := "RBAC"
 		if i%2 == 0 {
-			s = w.RawRBACSet(network)
+			s = w.RandomRBACPolicySet(network)
 		} else {
 			origin = "AuthorizationPolicy"
 			var err error
-			if s, err = w.IstioPolicySet(network); err != nil {
+			if s, err = w.RandomIstioPolicySet(network); err != nil {
 				return nil, nil, fmt.Errorf("seed %d, load %d, set %d: %w", seed, load, i, err)
 			}
 		}
-		s.Origin = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
+		s.GeneratorAndSeed = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
 		c, err := s.Compile()
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: %w", s.Origin, err)
+			return nil, nil, fmt.Errorf("%s: %w", s.GeneratorAndSeed, err)
 		}
 		sets, compiled = append(sets, s), append(compiled, c)
 	}
@@ -162,7 +164,7 @@ func (r *Report) runBatch(
 		port := e.Port(c.Listener)
 		group.Go(func() error {
 			return e.RunQueries(ctx, c, queries[k], func(q reference.Query, reply *reference.Reply) {
-				r.checkReply(c, port, sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
+				r.compareEnvoyReply(c, port, sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
 			})
 		})
 	}
@@ -171,14 +173,14 @@ func (r *Report) runBatch(
 
 // checkReply compares Envoy's reply to one HTTP request with authz's outcome,
 // and records the result in r.
-func (r *Report) checkReply(
+func (r *Report) compareEnvoyReply(
 	c *pair.ConnSpec, port uint16, s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request,
 	reply *reference.Reply,
 ) {
 	fail := func(description string) { r.recordFailure(s, request, c, description) }
 	view, ok := request.ToAuthzRequest(c, port)
 	if reason := reply.MalformedReason(); reason != "" {
-		r.withLock(func() { r.MalformedByReason[reason]++ })
+		r.withLock(func() { r.MalformedRequestCountByReason[reason]++ })
 		return
 	}
 	if !ok {
@@ -222,7 +224,7 @@ func (r *Report) recordComparison(
 		}
 		for e := range oracle.DeviationNames {
 			if exceptions&e != 0 {
-				r.DeliberateDifferences[e]++
+				r.CountsByKnownDeviation[e]++
 			}
 		}
 	})
@@ -233,7 +235,7 @@ func (r *Report) recordComparison(
 // because they often have the same cause.
 func (r *Report) recordFailure(s *pair.PolicySet, request *pair.Request, c *pair.ConnSpec, description string) {
 	r.withLock(func() {
-		if r.FailureCount++; len(r.Failures) < maxFailures &&
+		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&
 			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != s) {
 			r.Failures = append(r.Failures, Failure{s, request, c, description})
 		}
@@ -253,11 +255,11 @@ func (r *Report) String() string {
 		r.ComparisonCount,
 		r.PolicySetCount, r.DeniedCount, r.MatchedPolicyCount, r.FailureCount)
 	for e, name := range oracle.DeviationNames {
-		if n := r.DeliberateDifferences[e]; n > 0 {
+		if n := r.CountsByKnownDeviation[e]; n > 0 {
 			fmt.Fprintf(&b, "%8d differ deliberately: %s\n", n, name)
 		}
 	}
-	for reason, n := range r.MalformedByReason {
+	for reason, n := range r.MalformedRequestCountByReason {
 		fmt.Fprintf(&b, "%8d more requests that Envoy's parser refused: %s\n", n, reason)
 	}
 	return b.String()

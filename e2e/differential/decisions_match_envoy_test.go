@@ -27,11 +27,13 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.Shrink(ctx, e); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.Origin, f.Description, f.Conn, f.Request.AppendHTTP1(nil, ""),
-			f.FormatFixture(e.Port(f.Conn.Listener)))
+		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.GeneratorAndSeed, f.Description, f.ConnSpec,
+			f.Request.AppendHTTP1(nil, ""),
+			f.FormatFixture(e.Port(f.ConnSpec.Listener)))
 	}
 	if r.FailureCount > len(r.Failures) {
-		t.Errorf("%d pairs differ; of each set at most one is shown, and no more than %d", r.FailureCount, maxFailures)
+		t.Errorf("%d pairs differ; of each set at most one is shown, and no more than %d", r.FailureCount,
+			maxReportedFailures)
 	}
 }
 
@@ -51,6 +53,6 @@ func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.ShrinkTCP(ctx); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.Origin, f.Description, f.Conn, f.FormatFixture(0))
+		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.GeneratorAndSeed, f.Description, f.ConnSpec, f.FormatFixture(0))
 	}
 }

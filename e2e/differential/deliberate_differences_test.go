@@ -47,10 +47,10 @@ func TestDeliberateDifferences(t *testing.T) {
 			twice("user-agent", "bot", "curl"), true, false, oracle.DeviationRepeatedHeader},
 		{"a DENY of a host in capitals", "base", rbacv3.RBAC_DENY,
 			`{"header": {"name": ":authority", "string_match": {"exact": "H"}}}`,
-			nil, true, false, oracle.DeviationHostCase},
+			nil, true, false, oracle.DeviationHostCaseInsensitive},
 		{"an ALLOW of all hosts but one, in capitals", "base", rbacv3.RBAC_ALLOW,
 			`{"not_id": {"header": {"name": ":authority", "string_match": {"exact": "H"}}}}`,
-			nil, true, false, oracle.DeviationHostCase},
+			nil, true, false, oracle.DeviationHostCaseInsensitive},
 		{"a DENY of the peer that forwards for somebody", "base", rbacv3.RBAC_DENY,
 			`{"remote_ip": {"address_prefix": "127.0.0.0", "prefix_len": 8}}`,
 			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "192.0.2.1"}}, true, false,
@@ -64,19 +64,19 @@ func TestDeliberateDifferences(t *testing.T) {
 		{"a DENY of a range, and the address in IPv6 form", "base", rbacv3.RBAC_DENY,
 			`{"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
 			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false,
-			oracle.DeviationMappedAddress},
+			oracle.DeviationIPv4MappedAddress},
 		{"an ALLOW of all but that range", "base", rbacv3.RBAC_ALLOW,
 			`{"not_id": {"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
 			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false,
-			oracle.DeviationMappedAddress},
+			oracle.DeviationIPv4MappedAddress},
 		{"a DENY of a range, and that address in filter state", "base", rbacv3.RBAC_DENY,
 			`{"filter_state": {"key": "` + pair.AddressFilterStateKey +
 				`", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}]}}}`,
-			nil, true, false, oracle.DeviationMappedAddress},
+			nil, true, false, oracle.DeviationIPv4MappedAddress},
 		{"an ALLOW of all but that range, in filter state", "base", rbacv3.RBAC_ALLOW,
 			`{"filter_state": {"key": "` + pair.AddressFilterStateKey +
 				`", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": true}}}`,
-			nil, true, false, oracle.DeviationMappedAddress},
+			nil, true, false, oracle.DeviationIPv4MappedAddress},
 		{"an ALLOW of whoever is authenticated, and a client without a certificate", "tls", rbacv3.RBAC_ALLOW,
 			`{"authenticated": {}}`,
 			nil, true, false, oracle.DeviationNoCertificate},
@@ -97,9 +97,9 @@ func TestDeliberateDifferences(t *testing.T) {
 					},
 				}}}},
 			}
-			conn := plainConnTo(c.listener)
+			conn := plainConnSpecForListener(c.listener)
 			request := &pair.Request{
-				IsHTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: c.lines,
+				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: c.lines,
 				FilterStateAddress: "::ffff:10.0.0.1",
 			}
 			envoy := envoyOutcome(t, s, conn, request)
@@ -125,7 +125,7 @@ func TestDeliberateDifferences(t *testing.T) {
 
 // plainConnTo returns a connection to the named listener, without a PROXY
 // header or a client certificate.
-func plainConnTo(listener string) *pair.ConnSpec {
+func plainConnSpecForListener(listener string) *pair.ConnSpec {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == listener })
 	c := &pair.ConnSpec{Listener: &pair.EnvoyListeners[i], Source: loopback, Destination: loopback}

@@ -46,28 +46,33 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
 			PolicySetIndex: i,
-			Request:        &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines},
+			Request: &pair.Request{
+				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: lines,
+			},
 		})
 	}
 	e, ctx := sharedEnvoy(t), context.Background()
 	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		t.Fatal(err)
 	}
-	err := e.RunQueries(ctx, plainConnTo("base"), queries, func(q reference.Query, reply *reference.Reply) {
-		name := names[q.PolicySetIndex]
-		if reason := reply.MalformedReason(); reason != "" {
-			t.Errorf("%s: %s", name, reason)
-			return
-		}
-		outcome, err := reply.Outcome()
-		if err != nil {
-			t.Error(err)
-		}
-		if want := slices.Contains(oracle.InlineHeaders, name); outcome.Allowed != want || authz.OneLine(name) != want {
-			t.Errorf("%s: envoy keeps it on one line: %v; the oracle says %v, authz %v", name, outcome.Allowed, want,
-				authz.OneLine(name))
-		}
-	})
+	err := e.RunQueries(ctx, plainConnSpecForListener("base"), queries,
+		func(q reference.Query, reply *reference.Reply) {
+			name := names[q.PolicySetIndex]
+			if reason := reply.MalformedReason(); reason != "" {
+				t.Errorf("%s: %s", name, reason)
+				return
+			}
+			outcome, err := reply.Outcome()
+			if err != nil {
+				t.Error(err)
+			}
+			if want := slices.Contains(oracle.InlineHeaders, name); outcome.Allowed != want ||
+				authz.OneLine(name) != want {
+				t.Errorf("%s: envoy keeps it on one line: %v; the oracle says %v, authz %v", name,
+					outcome.Allowed, want,
+					authz.OneLine(name))
+			}
+		})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			i, description, err := firstFailingCandidate(ctx, e, f.Conn, candidates)
+			i, description, err := firstFailingCandidate(ctx, e, f.ConnSpec, candidates)
 			if i >= 0 {
 				f.Description = description
 			}
@@ -44,7 +44,7 @@ func firstFailingCandidate(
 	first, description := -1, ""
 	err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 		r := newReport()
-		r.checkReply(c, e.Port(c.Listener), sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
+		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
 			first, description = q.PolicySetIndex, r.Failures[0].Description
 		}
@@ -55,7 +55,7 @@ func firstFailingCandidate(
 // FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
 func (f *Failure) FormatFixture(listenPort uint16) string {
-	view, _ := f.Request.ToAuthzRequest(f.Conn, listenPort)
+	view, _ := f.Request.ToAuthzRequest(f.ConnSpec, listenPort)
 	return formatFixture(f.PolicySet, f.Request, view)
 }
 
@@ -69,7 +69,8 @@ func (f *Failure) ShrinkTCP(ctx context.Context) error {
 			var sessions []reference.TCPSession
 			for i, p := range candidates {
 				sets = append(sets, p.PolicySet)
-				sessions = append(sessions, reference.TCPSession{PolicySetIndex: i, Conn: f.Conn, Request: p.Request})
+				sessions = append(sessions,
+					reference.TCPSession{PolicySetIndex: i, Conn: f.ConnSpec, Request: p.Request})
 			}
 			outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
 			if err != nil {
@@ -81,8 +82,8 @@ func (f *Failure) ShrinkTCP(ctx context.Context) error {
 					return -1, err
 				}
 				r := newReport()
-				view, _ := p.Request.ToAuthzRequest(f.Conn, 0)
-				if r.recordComparison(p.PolicySet, compiled, p.Request, f.Conn, view,
+				view, _ := p.Request.ToAuthzRequest(f.ConnSpec, 0)
+				if r.recordComparison(p.PolicySet, compiled, p.Request, f.ConnSpec, view,
 					outcomes[i]); len(r.Failures) > 0 {
 					f.Description = r.Failures[0].Description
 					return i, nil

@@ -42,7 +42,7 @@ func TestPathNormalization(t *testing.T) {
 			var queries []reference.Query
 			for _, target := range pathTestTargets() {
 				queries = append(queries, reference.Query{
-					Request: &pair.Request{IsHTTP: true, Method: "GET", Target: target, Host: "h"},
+					Request: &pair.Request{IsHTTP: true, Method: "GET", RequestTarget: target, Host: "h"},
 				})
 			}
 			seen, rejected := 0, map[string]int{}
@@ -53,15 +53,15 @@ func TestPathNormalization(t *testing.T) {
 				case reason == "":
 					seen++
 					if !ok {
-						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target,
+						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.RequestTarget,
 							reply.DiffRequestAttributes(view))
 					} else if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
-						t.Errorf("%q: %s", q.Request.Target, mismatch)
+						t.Errorf("%q: %s", q.Request.RequestTarget, mismatch)
 					}
 				case strings.Contains(reason, "path_normalization_failed"):
 					rejected[reason]++
 					if ok {
-						t.Errorf("%q: envoy cannot normalise it, pathnorm says %q", q.Request.Target, view.Path)
+						t.Errorf("%q: envoy cannot normalise it, pathnorm says %q", q.Request.RequestTarget, view.Path)
 					}
 				default: // rejected by the parser in every mode
 					rejected[reason]++

@@ -28,7 +28,7 @@ func TestRegexInLatin1(t *testing.T) {
 		"\xe9", "\xc9", "é", "É", "日", "\xc6\x97\xa5", "k", "K", "s", "a", "\xb5", "\xff", "\xdf", "\xe5", "\xd7", "_",
 		"\xe9K", `\xE9`,
 	}
-	conn := plainConnTo("base")
+	conn := plainConnSpecForListener("base")
 	for _, expr := range exprs {
 		text := &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: expr}},
@@ -46,7 +46,7 @@ func TestRegexInLatin1(t *testing.T) {
 		}
 		for _, v := range values {
 			request := &pair.Request{
-				IsHTTP: true, Method: "GET", Target: "/", Host: "h",
+				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h",
 				HeaderLines: []pair.HeaderLine{{Name: "x-a", Value: v}},
 			}
 			envoy := envoyOutcome(t, s, conn, request)

@@ -14,8 +14,8 @@ const maxBackgroundRequests = 20000
 // handles request lines with the option "meanwhile" (repeat until the test
 // ends) or "aside" (send once).
 func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
-	if x.stopBackground == nil {
-		x.stopBackground = make(chan struct{})
+	if x.stopBackgroundCh == nil {
+		x.stopBackgroundCh = make(chan struct{})
 	}
 	own := &fixtureRunner{t: x.t, mesh: x.mesh, fixture: x.fixture, httpClients: httpClients{}}
 	started := make(chan struct{})
@@ -37,7 +37,7 @@ func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 				return
 			}
 			select {
-			case <-x.stopBackground:
+			case <-x.stopBackgroundCh:
 				return
 			case <-time.After(2 * time.Millisecond):
 			}
@@ -49,8 +49,8 @@ func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 // stopBackgroundRequests stops the fixture requests that run in the background,
 // and waits for them to finish.
 func (x *fixtureRunner) stopBackgroundRequests() {
-	if x.stopBackground != nil {
-		close(x.stopBackground)
+	if x.stopBackgroundCh != nil {
+		close(x.stopBackgroundCh)
 		x.backgroundRequests.Wait()
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-const benchService = `
+const benchmarkServiceYAML = `
 apiVersion: v1
 kind: Service
 metadata: {name: %[1]s}
@@ -43,7 +43,7 @@ status: {podIP: %[3]s}
 ---
 `
 
-const benchPolicy = `
+const benchmarkPolicyYAML = `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: allow-get}
@@ -64,11 +64,12 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 	pod := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 5, byte(i + 1)}) }
 	var b strings.Builder
 	for i := range n {
-		fmt.Fprintf(&b, benchService, testmesh.ServiceName(i), testmesh.ServiceVIP(i), pod(i))
+		fmt.Fprintf(&b, benchmarkServiceYAML, testmesh.ServiceName(i), testmesh.ServiceVIP(i), pod(i))
 	}
-	m := Start(t, Options{Manifests: b.String() + benchPolicy})
+	m := Start(t, Options{Manifests: b.String() + benchmarkPolicyYAML})
 	many, err := testmesh.ManyServicesConfig{
-		Config: testmesh.Config{ListenIP: pod(0), PodIP: pod(0), VIP: testmesh.ServiceVIP(0)}, Count: n, PodAddr: pod,
+		Config:       testmesh.Config{ListenIP: pod(0), PodIP: pod(0), VIP: testmesh.ServiceVIP(0)},
+		ServiceCount: n, PodAddr: pod,
 	}.Resources()
 	testutil.NoError(t, err)
 	l, err := many.Listener(n)
@@ -78,7 +79,7 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 		unmarshalListener(t, l.GetResource())
 	chains, ranges := map[string]string{}, map[string]string{}
 	for _, c := range theirs.GetFilterChains() {
-		chains[c.GetName()] = toStableJSON(t, stripNodeSpecifics(t, c))
+		chains[c.GetName()] = toStableJSON(t, stripNodeSpecificSettings(t, c))
 	}
 	for _, r := range ipRanges(t, theirs) {
 		ranges[r.GetRanges()[0].GetAddressPrefix()] = toStableJSON(t, r)
@@ -88,7 +89,7 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 	}
 	for i := range n {
 		c, r := got.GetFilterChains()[i], ipRanges(t, got)[i]
-		checkSameLines(t, "chain "+c.GetName(), toStableJSON(t, stripNodeSpecifics(t, c)), chains[c.GetName()])
+		checkSameLines(t, "chain "+c.GetName(), toStableJSON(t, stripNodeSpecificSettings(t, c)), chains[c.GetName()])
 		checkSameLines(t, "range of "+c.GetName(), toStableJSON(t, r), ranges[testmesh.ServiceVIP(i).String()])
 
 		cluster := many.Cluster(i)
@@ -135,7 +136,7 @@ func ipRanges(t *testing.T, l *listenerv3.Listener) []*matcherv3.IPMatcher_IPRan
 
 // stripNodeSpecifics removes the settings that depend on this mesh and its node
 // from the HTTP filter chain c, and returns c.
-func stripNodeSpecifics(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChain {
+func stripNodeSpecificSettings(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	for _, f := range c.GetFilters() {
 		if !f.GetTypedConfig().MessageIs(&hcmv3.HttpConnectionManager{}) {

@@ -49,15 +49,15 @@ status:
 // tunnels that it opens.
 type keepAliveClient struct {
 	*http.Client
-	tunnels atomic.Int64
+	tunnelCount atomic.Int64
 }
 
 func (m *Mesh) newKeepAliveClient(pod, addr string, h2 bool) *keepAliveClient {
-	k := &keepAliveClient{Client: m.Client(pod).HTTPClient(addr, h2)}
+	k := &keepAliveClient{Client: m.ClientPod(pod).HTTPClient(addr, h2)}
 	tr := k.Transport.(*http.Transport)
 	dial := tr.DialContext
 	tr.DialContext = func(ctx context.Context, n, a string) (net.Conn, error) {
-		k.tunnels.Add(1)
+		k.tunnelCount.Add(1)
 		return dial(ctx, n, a)
 	}
 	if !h2 {
@@ -181,7 +181,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	stop()
 	wg.Wait()
 	for i, c := range append(clients, load...) {
-		if n := c.tunnels.Load(); n != 1 {
+		if n := c.tunnelCount.Load(); n != 1 {
 			t.Errorf("client %d opened %d tunnels: the point is one that was kept", i, n)
 		}
 	}
@@ -227,7 +227,7 @@ func TestIstiodRestart(t *testing.T) {
 		})
 		expect([]string{"/a", "/b"}[round], 403)
 	}
-	if n := c.tunnels.Load(); n != 1 {
+	if n := c.tunnelCount.Load(); n != 1 {
 		t.Errorf("%d tunnels", n)
 	}
 }

@@ -15,7 +15,7 @@ import (
 func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
-	c := m.Client("sleep").HTTPClient("10.96.0.10:80", true)
+	c := m.ClientPod("sleep").HTTPClient("10.96.0.10:80", true)
 	body, client := io.Pipe()
 	defer func() { _ = client.Close() }()
 	ended := make(chan string, 1)

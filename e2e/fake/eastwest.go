@@ -51,7 +51,7 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 	for _, to := range p.mesh.Istiod.serviceEndpoints(r.Host) {
 		if real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008")); ok &&
 			to.Network == p.Network {
-			p.Tunnels.Add(1)
+			p.TunnelCount.Add(1)
 			relayTunnel(w, r, real)
 			return
 		}
@@ -77,12 +77,12 @@ func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	// The objects were validated earlier.
-	_ = forEachOfKind(i.objects, "Service", func(svc *corev1.Service) error {
+	_ = forEachOfKind(i.clusterObjects, "Service", func(svc *corev1.Service) error {
 		for _, port := range svc.Spec.Ports {
 			if authority != fmt.Sprintf("%s.%s.svc.cluster.local:%d", svc.Name, svc.Namespace, port.Port) {
 				continue
 			}
-			return forEachOfKind(i.objects, "Pod", func(pod *corev1.Pod) error {
+			return forEachOfKind(i.clusterObjects, "Pod", func(pod *corev1.Pod) error {
 				if pod.Namespace == svc.Namespace &&
 					labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) {
 					out = append(out,
@@ -119,6 +119,6 @@ func (p *Pod) serveHBONE(c *tls.Conn, connect http.HandlerFunc) {
 		_ = c.Close()
 		return
 	}
-	p.Connections.Add(1)
+	p.ConnectionCount.Add(1)
 	(&http2.Server{}).ServeConn(c, &http2.ServeConnOpts{Handler: connect})
 }

@@ -33,17 +33,17 @@ import (
 // each of its messages.
 func serveExtProc(p *Pod, l net.Listener) {
 	s := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20))
-	servicev3.RegisterExternalProcessorServer(s, modelRouter{name: p.Name})
+	servicev3.RegisterExternalProcessorServer(s, llmRouterExtProcServer{name: p.Name})
 	_ = s.Serve(l)
 	s.Stop()
 }
 
-type modelRouter struct {
+type llmRouterExtProcServer struct {
 	servicev3.UnimplementedExternalProcessorServer
 	name string
 }
 
-func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error {
+func (m llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	set := func(pairs ...string) (out []*corev3.HeaderValueOption) {
 		for i := 0; i < len(pairs); i += 2 {
 			out = append(out, &corev3.HeaderValueOption{

@@ -93,7 +93,7 @@ type fixture struct {
 	description           string
 	meshConfig            string
 	wantUnsupportedConfig []string
-	wantLog               []string
+	wantFailureLogLines   []string
 	skipEnvoyReason       string
 	dnsRecords            map[string][]string
 	sections              []fixtureSection
@@ -111,29 +111,29 @@ type fixtureRequest struct {
 	lineNumber int
 	sourceText string
 
-	retryUntilMatch bool
-	repeatCount     int
-	method, target  string
-	path            string
-	options         map[string]string // valueless options map to ""
-	headers         [][2]string
-	want            []expectation
+	retryUntilExpected bool
+	repeatCount        int
+	method, target     string
+	path               string
+	options            map[string]string // valueless options map to ""
+	headers            [][2]string
+	expectedOutcomes   []expectation
 }
 
 // An expectation is one expected outcome of a request line, such as pod=NAME.
 type expectation struct {
-	key         string // "status", "pod", "header NAME", etc.
-	isSubstring bool   // written with ~ instead of =
-	value       string
+	outcomeField   string // "status", "pod", "header NAME", etc.
+	matchSubstring bool   // written with ~ instead of =
+	wantValue      string
 }
 
 // envoyExpectation returns the expectation that replaces all others when the
 // line runs against a real Envoy. It returns nil if the same expectations apply
 // to both proxies.
 func (r *fixtureRequest) envoyExpectation() (*expectation, error) {
-	for _, e := range r.want {
-		if e.key == "envoy" {
-			out, err := parseExpectation(e.value)
+	for _, e := range r.expectedOutcomes {
+		if e.outcomeField == "envoy" {
+			out, err := parseExpectation(e.wantValue)
 			return &out, err
 		}
 	}
@@ -167,7 +167,7 @@ func readFixture(path string) (*fixture, error) {
 		case "log":
 			for _, line := range text {
 				if line = strings.TrimSpace(line); line != "" {
-					f.wantLog = append(f.wantLog, line)
+					f.wantFailureLogLines = append(f.wantFailureLogLines, line)
 				}
 			}
 		case "names":
@@ -234,7 +234,7 @@ func parseRequest(line string) (*fixtureRequest, error) {
 	}
 	r := &fixtureRequest{sourceText: strings.TrimSpace(line), repeatCount: 1, options: map[string]string{}}
 	if len(words) > 0 && words[0] == "await" {
-		r.retryUntilMatch, words = true, words[1:]
+		r.retryUntilExpected, words = true, words[1:]
 	}
 	if len(words) > 0 && words[0][0] == 'x' {
 		if r.repeatCount, err = strconv.Atoi(words[0][1:]); err != nil {
@@ -267,7 +267,7 @@ func parseRequest(line string) (*fixtureRequest, error) {
 			if err != nil {
 				return nil, err
 			}
-			r.want = append(r.want, e)
+			r.expectedOutcomes = append(r.expectedOutcomes, e)
 		default:
 			k, v, op, err := parseKeyValueWord(w)
 			if err != nil {
@@ -280,7 +280,7 @@ func parseRequest(line string) (*fixtureRequest, error) {
 			}
 		}
 	}
-	if len(r.want) == 0 {
+	if len(r.expectedOutcomes) == 0 {
 		return nil, fmt.Errorf("no outcome in %q", line)
 	}
 	if hasKey(r.options, "together") && (hasKey(r.options, "new") || r.method == "TCP" || r.method == "WS") {
@@ -296,20 +296,20 @@ func parseExpectation(w string) (expectation, error) {
 	case err != nil:
 		return expectation{}, err
 	case op == ":":
-		return expectation{key: "header " + k, value: v}, nil
+		return expectation{outcomeField: "header " + k, wantValue: v}, nil
 	case op == "~" && strings.Contains(k, "-"): // Only header names have a hyphen.
-		return expectation{key: "header " + k, isSubstring: true, value: v}, nil
+		return expectation{outcomeField: "header " + k, matchSubstring: true, wantValue: v}, nil
 	case op == "~":
-		return expectation{key: k, isSubstring: true, value: v}, nil
+		return expectation{outcomeField: k, matchSubstring: true, wantValue: v}, nil
 	case k == "closed", k == "gave-up", k == "cut":
-		return expectation{key: k, value: "yes"}, nil
+		return expectation{outcomeField: k, wantValue: "yes"}, nil
 	case op == "":
 		if _, err := strconv.Atoi(k); err != nil {
 			return expectation{}, fmt.Errorf("%q is no outcome", w)
 		}
-		return expectation{key: "status", value: k}, nil
+		return expectation{outcomeField: "status", wantValue: k}, nil
 	}
-	return expectation{key: k, value: v}, nil
+	return expectation{outcomeField: k, wantValue: v}, nil
 }
 
 // parseKeyValueWord splits w, which has the form key=value, key~value,

@@ -31,15 +31,15 @@ func (x *fixtureRunner) sendRequest(r *fixtureRequest) (*requestOutcome, error) 
 	if name == "" {
 		name = "sleep"
 	}
-	from := x.mesh.Client(name)
+	from := x.mesh.ClientPod(name)
 	if r.method == "TCP" {
 		return x.doTCP(r, from)
 	}
 	if c := x.webSockets[r.target]; c != nil {
-		return exchangeWebSocketMessage(c, r, &requestOutcome{values: map[string]string{}})
+		return exchangeWebSocketMessage(c, r, &requestOutcome{valuesByOutcomeField: map[string]string{}})
 	}
 	x.mesh.Istiod.mu.Lock()
-	addr, err := x.mesh.Istiod.objects.resolveTarget(r.target)
+	addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
 	x.mesh.Istiod.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	for _, h := range r.headers {
 		req.Header.Add(h[0], h[1])
 	}
-	o := &requestOutcome{requestID: id, values: map[string]string{}}
+	o := &requestOutcome{requestID: id, valuesByOutcomeField: map[string]string{}}
 	if hasKey(r.options, "patience") {
 		d, err := time.ParseDuration(r.options["patience"])
 		if err != nil {
@@ -124,17 +124,17 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	}
 	resp, err := c.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) && hasKey(r.options, "patience") {
-		o.values["gave-up"] = "yes"
+		o.valuesByOutcomeField["gave-up"] = "yes"
 		return o, nil
 	}
 	var connect hbonepeer.StatusError
 	if errors.As(err, &connect) {
-		o.values["no-tunnel"] = fmt.Sprint(int(connect))
+		o.valuesByOutcomeField["no-tunnel"] = fmt.Sprint(int(connect))
 		return o, nil
 	}
 	var reset http2.StreamError
 	if errors.As(err, &reset) {
-		o.values["reset"] = reset.Code.String()
+		o.valuesByOutcomeField["reset"] = reset.Code.String()
 		return o, nil
 	}
 	if err != nil {
@@ -142,19 +142,20 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	}
 	b, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
-	if err != nil && slices.ContainsFunc(r.want, func(e expectation) bool { return e.key == "cut" }) {
-		o.values["cut"], err = "yes", nil
+	if err != nil &&
+		slices.ContainsFunc(r.expectedOutcomes, func(e expectation) bool { return e.outcomeField == "cut" }) {
+		o.valuesByOutcomeField["cut"], err = "yes", nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	o.values["status"] = fmt.Sprint(resp.StatusCode)
-	o.values["body"], o.values["length"] = string(b), strconv.Itoa(len(b))
-	o.values["pod"] = resp.Header.Get("X-Pod")
+	o.valuesByOutcomeField["status"] = fmt.Sprint(resp.StatusCode)
+	o.valuesByOutcomeField["body"], o.valuesByOutcomeField["length"] = string(b), strconv.Itoa(len(b))
+	o.valuesByOutcomeField["pod"] = resp.Header.Get("X-Pod")
 	for k := range resp.Header {
-		o.values["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
+		o.valuesByOutcomeField["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
 	}
-	o.values["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
+	o.valuesByOutcomeField["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
 	return o, nil
 }
 
@@ -163,10 +164,10 @@ func (x *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (
 	defer cancel()
 	host, _, _ := strings.Cut(r.target, ":")
 	c, resp, err := from.DialWebSocket(ctx, addr, host, r.path)
-	o := &requestOutcome{values: map[string]string{}}
+	o := &requestOutcome{valuesByOutcomeField: map[string]string{}}
 	if resp != nil {
-		o.values["status"] = fmt.Sprint(resp.StatusCode)
-		o.values["pod"] = resp.Header.Get("X-Pod")
+		o.valuesByOutcomeField["status"] = fmt.Sprint(resp.StatusCode)
+		o.valuesByOutcomeField["pod"] = resp.Header.Get("X-Pod")
 		_ = resp.Body.Close()
 	}
 	if err != nil {
@@ -193,13 +194,13 @@ func exchangeWebSocketMessage(c *websocket.Conn, r *fixtureRequest, o *requestOu
 	if err == nil {
 		var b []byte
 		_, b, err = c.ReadMessage()
-		o.values["recv"] = string(b)
+		o.valuesByOutcomeField["recv"] = string(b)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, err
 	}
 	if err != nil {
-		o.values["closed"] = "yes"
+		o.valuesByOutcomeField["closed"] = "yes"
 	}
 	return o, nil
 }
@@ -232,7 +233,7 @@ func (l *recordingConn) Close() error                     { return nil }
 // fixture.
 type tcpSession struct {
 	net.Conn
-	unread      []byte          // received but not yet returned
+	unreadBytes []byte          // received but not yet returned
 	readErr     error           // the error that ended reading
 	pendingRead chan readResult // nil if no read is in flight
 }
@@ -249,7 +250,7 @@ type readResult struct {
 // next call, so that reads are never concurrent.
 func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 	late := time.After(limit)
-	for len(s.unread) < n && s.readErr == nil {
+	for len(s.unreadBytes) < n && s.readErr == nil {
 		if s.pendingRead == nil {
 			s.pendingRead = make(chan readResult, 1)
 			go func(to chan<- readResult) {
@@ -260,34 +261,34 @@ func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 		}
 		select {
 		case p := <-s.pendingRead:
-			s.unread, s.readErr, s.pendingRead = append(s.unread, p.bytes...), p.err, nil
+			s.unreadBytes, s.readErr, s.pendingRead = append(s.unreadBytes, p.bytes...), p.err, nil
 		case <-late:
 			return "", nil
 		}
 	}
-	text := string(s.unread[:min(n, len(s.unread))])
-	if s.unread = s.unread[len(text):]; len(text) < n {
+	text := string(s.unreadBytes[:min(n, len(s.unreadBytes))])
+	if s.unreadBytes = s.unreadBytes[len(text):]; len(text) < n {
 		return text, s.readErr
 	}
 	return text, nil
 }
 
 func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, error) {
-	o := &requestOutcome{values: map[string]string{}}
+	o := &requestOutcome{valuesByOutcomeField: map[string]string{}}
 	s := x.tcpSessions[r.target]
 	if s == nil {
-		addr, err := x.mesh.Istiod.objects.resolveTarget(r.target)
+		addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
 		if err != nil {
 			return nil, err
 		}
 		c, err := from.OpenTunnel(context.Background(), addr)
 		var connect hbonepeer.StatusError
 		if errors.As(err, &connect) {
-			o.values["no-tunnel"] = fmt.Sprint(int(connect))
+			o.valuesByOutcomeField["no-tunnel"] = fmt.Sprint(int(connect))
 			return o, nil
 		}
 		if err != nil { // reset before the 200 was seen
-			o.values["closed"] = "yes"
+			o.valuesByOutcomeField["closed"] = "yes"
 			return o, nil
 		}
 		s = &tcpSession{Conn: c}
@@ -299,7 +300,7 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 	}
 	if first := clientHello(r.options["hello"]) + r.options["send"]; first != "" {
 		if _, err := io.WriteString(s, first); err != nil {
-			o.values["recv"] = "write: " + err.Error()
+			o.valuesByOutcomeField["recv"] = "write: " + err.Error()
 		}
 	}
 	if hasKey(r.options, "end") {
@@ -307,24 +308,24 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 	}
 	want := 1
 	for _, e := range r.expectations() {
-		if e.key == "recv" {
-			want = max(1, len(strings.Split(e.value, "|")[0]))
+		if e.outcomeField == "recv" {
+			want = max(1, len(strings.Split(e.wantValue, "|")[0]))
 		}
 	}
 	limit := 30 * time.Second
 	for _, e := range r.expectations() {
 		switch {
-		case e.key == "recv" && e.value == "":
+		case e.outcomeField == "recv" && e.wantValue == "":
 			limit = 300 * time.Millisecond
-		case e.key == "recv" && strings.HasPrefix(e.value, "|"):
+		case e.outcomeField == "recv" && strings.HasPrefix(e.wantValue, "|"):
 			// Receiving nothing is acceptable, so stop waiting before the
 			// waypoint's 15 s timeout for the first byte.
 			limit = 5 * time.Second
 		}
 	}
 	text, err := s.readN(want, limit)
-	if o.values["recv"] = text; err != nil && text == "" {
-		o.values["closed"], o.values["recv"] = "yes", "closed: "+err.Error()
+	if o.valuesByOutcomeField["recv"] = text; err != nil && text == "" {
+		o.valuesByOutcomeField["closed"], o.valuesByOutcomeField["recv"] = "yes", "closed: "+err.Error()
 	}
 	return o, nil
 }

@@ -31,29 +31,29 @@ type fixtureRunner struct {
 	accessLogChecks []accessLogCheck
 	// unloggedRequestIDs lists the request IDs that must be absent from the
 	// access log once the expected lines have appeared.
-	unloggedRequestIDs []string
+	wantUnloggedRequestIDs []string
 	// unsupportedConfigSeen records the lines of the fixture's census section
 	// that have been observed.
 	unsupportedConfigSeen map[string]bool
 	// backgroundRequests tracks the background lines, which run until
 	// stopBackground is closed.
 	backgroundRequests sync.WaitGroup
-	stopBackground     chan struct{}
+	stopBackgroundCh   chan struct{}
 }
 
 // A requestOutcome is the observed result of one request.
 type requestOutcome struct {
-	values    map[string]string // by expectation key
-	requestID string            // x-request-id, or "" if there is none
-	duration  time.Duration
+	valuesByOutcomeField map[string]string // by expectation key
+	requestID            string            // x-request-id, or "" if there is none
+	duration             time.Duration
 }
 
 // An accessLogCheck is an expectation about the access log. It is checked
 // later, because the log is written asynchronously.
 type accessLogCheck struct {
-	request   *fixtureRequest
-	requestID string
-	field     string
+	request        *fixtureRequest
+	requestID      string
+	accessLogField string
 	expectation
 }
 
@@ -140,7 +140,7 @@ func (m *Mesh) ReplayRequests(path string) {
 }
 
 // Do runs one request line in the fixture syntax and checks its outcome.
-func (m *Mesh) Do(t testing.TB, line string) {
+func (m *Mesh) RunFixtureLine(t testing.TB, line string) {
 	t.Helper()
 	r, err := parseRequest(line)
 	testutil.NoError(t, err)
@@ -185,7 +185,7 @@ func (x *fixtureRunner) checkUnsupportedConfig() {
 func unsupportedConfigProblems(r *config.Report) (problems []string) {
 	for _, e := range r.UnsupportedFields {
 		if e.Class == xdsfields.FailClosed ||
-			e.Class == xdsfields.Reported && strings.HasPrefix(e.Reason, "this field is not supported") {
+			e.Class == xdsfields.IgnoredAndReported && strings.HasPrefix(e.Reason, "this field is not supported") {
 			problems = append(problems,
 				fmt.Sprintf("%s %s: %s (%s: %s)", e.Class, e.Path, e.Reason, e.Resource, e.ExampleValue))
 		}
@@ -215,7 +215,7 @@ func (x *fixtureRunner) runRequest(r *fixtureRequest) {
 			x.accessLogChecks = append(x.accessLogChecks, logs...)
 			return
 		}
-		if !r.retryUntilMatch || time.Now().After(deadline) {
+		if !r.retryUntilExpected || time.Now().After(deadline) {
 			x.t.Errorf("%s:%d: %s\n\t%s", x.fixture.path, r.lineNumber, r.sourceText, strings.Join(problems, "\n\t"))
 			return
 		}
@@ -265,28 +265,29 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 		if err != nil {
 			return append(problems, err.Error()), nil
 		}
-		seen[o.values["pod"]] = true
+		seen[o.valuesByOutcomeField["pod"]] = true
 		for _, e := range r.expectations() {
-			switch e.key {
+			switch e.outcomeField {
 			case "pods", "spread":
 			case "after", "within":
-				d, err := time.ParseDuration(e.value)
-				if err != nil || (o.duration < d) == (e.key == "after") {
+				d, err := time.ParseDuration(e.wantValue)
+				if err != nil || (o.duration < d) == (e.outcomeField == "after") {
 					problems = append(problems,
-						fmt.Sprintf("took %s, want %s %s (%v)", o.duration, e.key, e.value, err))
+						fmt.Sprintf("took %s, want %s %s (%v)", o.duration, e.outcomeField, e.wantValue, err))
 				}
 			case "details":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_code_details", e})
 			case "unlogged":
-				x.unloggedRequestIDs = append(x.unloggedRequestIDs, o.requestID)
+				x.wantUnloggedRequestIDs = append(x.wantUnloggedRequestIDs, o.requestID)
 			case "flags":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_flags", e})
 			default:
-				if field, ok := strings.CutPrefix(e.key, "log."); ok {
+				if field, ok := strings.CutPrefix(e.outcomeField, "log."); ok {
 					logs = append(logs, accessLogCheck{r, o.requestID, field, e})
-				} else if got := o.values[strings.ToLower(e.key)]; !e.matches(got) {
+				} else if got := o.valuesByOutcomeField[strings.ToLower(e.outcomeField)]; !e.matches(got) {
 					problems = append(problems,
-						fmt.Sprintf("%s is %q, want %q; all: %q", e.key, got, e.value, o.values))
+						fmt.Sprintf("%s is %q, want %q; all: %q", e.outcomeField, got, e.wantValue,
+							o.valuesByOutcomeField))
 				}
 			}
 		}
@@ -295,11 +296,11 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 		}
 	}
 	for _, e := range r.expectations() {
-		if e.key == "spread" && e.value != fmt.Sprint(len(seen)) {
-			problems = append(problems, fmt.Sprintf("responses came from %d pods, want %s", len(seen), e.value))
+		if e.outcomeField == "spread" && e.wantValue != fmt.Sprint(len(seen)) {
+			problems = append(problems, fmt.Sprintf("responses came from %d pods, want %s", len(seen), e.wantValue))
 		}
-		if e.key == "pods" {
-			want := strings.Split(e.value, ",")
+		if e.outcomeField == "pods" {
+			want := strings.Split(e.wantValue, ",")
 			slices.Sort(want)
 			var got []string
 			for p := range seen {
@@ -320,7 +321,9 @@ func (r *fixtureRequest) expectations() []expectation {
 	if other, err := r.envoyExpectation(); isTestingRealEnvoy() && other != nil && err == nil {
 		return []expectation{*other}
 	}
-	return slices.DeleteFunc(slices.Clone(r.want), func(e expectation) bool { return e.key == "envoy" })
+	return slices.DeleteFunc(slices.Clone(r.expectedOutcomes), func(e expectation) bool {
+		return e.outcomeField == "envoy"
+	})
 }
 
 // checkFailureLog waits until the proxy has logged the request failures that
@@ -328,12 +331,12 @@ func (r *fixtureRequest) expectations() []expectation {
 // before it disconnected, because that depends on the machine.
 func (x *fixtureRunner) checkFailureLog() {
 	deadline := time.Now().Add(20 * time.Second) // the log is limited to 2 lines per second
-	for _, want := range x.fixture.wantLog {
+	for _, want := range x.fixture.wantFailureLogLines {
 		want = disconnectTimeRegexp.ReplaceAllString(want, "disconnected after 1s")
-		for !slices.Contains(x.mesh.failures.lines(), want) {
+		for !slices.Contains(x.mesh.failureLog.lines(), want) {
 			if time.Now().After(deadline) {
 				x.t.Errorf("%s: the proxy's log does not have\n%s\nbut\n%s", x.fixture.path, want,
-					strings.Join(x.mesh.failures.lines(), "\n"))
+					strings.Join(x.mesh.failureLog.lines(), "\n"))
 				break
 			}
 			time.Sleep(20 * time.Millisecond)
@@ -377,10 +380,10 @@ func (l *failureLog) handler() slog.Handler {
 }
 
 func (e expectation) matches(got string) bool {
-	if e.isSubstring {
-		return strings.Contains(got, e.value)
+	if e.matchSubstring {
+		return strings.Contains(got, e.wantValue)
 	}
-	return got == e.value || slices.Contains(strings.Split(e.value, "|"), got)
+	return got == e.wantValue || slices.Contains(strings.Split(e.wantValue, "|"), got)
 }
 
 // checkAccessLog reads the access log until it contains all expected requests,
@@ -408,7 +411,7 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	for _, id := range x.unloggedRequestIDs {
+	for _, id := range x.wantUnloggedRequestIDs {
 		if l := lines[id]; l != nil {
 			x.t.Errorf("%s: this should not be in the access log: %v", x.fixture.path, l)
 		}
@@ -420,14 +423,14 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		l := lines[c.requestID]
 		got := ""
-		if v := l[c.field]; v != nil {
+		if v := l[c.accessLogField]; v != nil {
 			got = fmt.Sprint(v)
 		}
 		if l == nil || !c.matches(got) {
 			wrong[c.request] = true
 			x.t.Errorf("%s:%d: %s\n\taccess log: %s is %q, want %q; the line: %v", x.fixture.path, c.request.lineNumber,
 				c.request.sourceText,
-				c.field, got, c.value, l)
+				c.accessLogField, got, c.wantValue, l)
 		}
 	}
 }

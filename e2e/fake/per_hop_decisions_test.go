@@ -31,19 +31,19 @@ import (
 func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	t.Parallel()
 	const services = 24
-	text := pathTestManifests(services)
+	text := perHopTestManifests(services)
 	m := Start(t, Options{Manifests: text})
 	set, err := manifest.Read([]manifest.SourceFile{
 		{Name: "mesh.yaml", Data: []byte(baseManifests + "\n---\n" + text)},
 	},
 		manifest.Options{})
 	testutil.NoError(t, err)
-	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}
+	judge := proxypath.Evaluator{Manifests: set, PathOptions: pathnorm.Base}
 	decisionCounts := map[string]int{}
 	for i := range services {
-		attached := m.ztunnelPolicies(pathTestPodIP(i))
+		attached := m.ztunnelPolicies(perHopTestPodIP(i))
 		for _, client := range []string{"sleep", "curl", "sleep.other"} {
-			pod := m.Client(client)
+			pod := m.ClientPod(client)
 			for _, request := range []string{"GET /a", "POST /a", "GET /b", "POST /b", "GET /secret", "GET /class"} {
 				method, path, _ := strings.Cut(request, " ")
 				q := query.Query{
@@ -69,10 +69,10 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 						reached = s.Decision() != proxypath.Deny
 					}
 				}
-				m.Do(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))
+				m.RunFixtureLine(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))
 				connection := query.Query{
 					TCP: true, ClientIdentity: "cluster.local/ns/default/sa/waypoint",
-					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: pathTestPodIP(i), Port: 8080,
+					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: perHopTestPodIP(i), Port: 8080,
 				}
 				if got := ztunnelAllows(attached, &connection); got != reached {
 					t.Errorf("way-%d: a ztunnel lets the waypoint in: %v, the library %v\nsent: %v", i, got,
@@ -88,9 +88,9 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	}
 }
 
-func pathTestPodIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 3, byte(i + 1)}) }
+func perHopTestPodIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 3, byte(i + 1)}) }
 
-func pathTestManifests(services int) string {
+func perHopTestManifests(services int) string {
 	r := rand.New(rand.NewPCG(5, 6))
 	var b strings.Builder
 	b.WriteString(`
@@ -131,7 +131,7 @@ kind: Pod
 metadata: {name: way-%[1]d, labels: {app: way-%[1]d}, annotations: {ambient.istio.io/redirection: enabled}}
 spec: {serviceAccountName: way, containers: [{name: app, image: echo, ports: [{containerPort: 8080}]}]}
 status: {podIP: %[3]s}
-`, i, i+1, pathTestPodIP(i))
+`, i, i+1, perHopTestPodIP(i))
 		for k := range 1 + r.IntN(3) {
 			scope, rules := fmt.Sprintf(`targetRefs: [{kind: Service, group: "", name: way-%d}]`, i),
 				meshgen.RandomRules(r)

@@ -12,7 +12,7 @@ import (
 )
 
 // Client returns the named pod, prepared to send requests through the waypoint.
-func (m *Mesh) Client(name string) *Pod {
+func (m *Mesh) ClientPod(name string) *Pod {
 	m.T.Helper()
 	p := m.Pods[name]
 	if p == nil {

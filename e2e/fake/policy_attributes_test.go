@@ -23,7 +23,7 @@ type policyAttribute struct {
 	// remoteAddrKind specifies which address matchingValue covers when a
 	// gateway forwards a client's request: "peer" for the pod's address, or
 	// "client" for the address in x-forwarded-for.
-	remoteAddrKind string
+	forwardedRemoteAddrKind string
 }
 
 const (
@@ -41,10 +41,10 @@ var policyAttributes = []policyAttribute{
 	{name: "namespaces", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{name: "serviceAccounts", matchingValue: "[default/sleep]", nonMatchingValue: "[default/curl]"},
 	{name: "ipBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, remoteAddrKind: "peer"},
+	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, forwardedRemoteAddrKind: "peer"},
 	{
 		name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		remoteAddrKind: "client",
+		forwardedRemoteAddrKind: "client",
 	},
 	{name: "hosts", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", httpOnly: true},
 	{name: "ports", matchingValue: servicePorts, nonMatchingValue: `["70"]`},
@@ -60,8 +60,11 @@ var policyAttributes = []policyAttribute{
 		nonMatchingValue: "[OTHER.example]", httpOnly: true,
 	},
 	{name: "source.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, remoteAddrKind: "peer"},
-	{name: "remote.ip", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR, remoteAddrKind: "client"},
+	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, forwardedRemoteAddrKind: "peer"},
+	{
+		name: "remote.ip", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
+		forwardedRemoteAddrKind: "client",
+	},
 	{name: "source.namespace", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{
 		name: "source.principal", matchingValue: "[cluster.local/ns/default/sa/sleep]",
@@ -107,19 +110,19 @@ type serviceWithPolicy struct {
 	policyAttribute
 	// deny selects the action DENY. negated selects the not-form of the field.
 	// usesMatchingValue selects matchingValue over nonMatchingValue.
-	deny, negated, usesMatchingValue bool
-	ip                               string
+	isDenyPolicy, usesNegatedField, usesMatchingValue bool
+	ip                                                string
 }
 
 func (g *serviceWithPolicy) String() string {
 	action, value := "ALLOW", g.nonMatchingValue
-	if g.deny {
+	if g.isDenyPolicy {
 		action = "DENY"
 	}
 	if g.usesMatchingValue {
 		value = g.matchingValue
 	}
-	return action + " " + g.ruleYAML(value, g.negated)
+	return action + " " + g.ruleYAML(value, g.usesNegatedField)
 }
 
 // wantAllowed reports whether the service's policy should allow traffic of the
@@ -131,13 +134,14 @@ func (g *serviceWithPolicy) wantAllowed(kind string) bool {
 		return false
 	}
 	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
-	if behind := kind == "gateway"; g.remoteAddrKind == "client" || behind && g.remoteAddrKind == "peer" {
-		matches = matches && behind == (g.remoteAddrKind == "client")
-		if g.deny && !g.negated && g.usesMatchingValue && behind {
+	if behind := kind == "gateway"; g.forwardedRemoteAddrKind == "client" ||
+		behind && g.forwardedRemoteAddrKind == "peer" {
+		matches = matches && behind == (g.forwardedRemoteAddrKind == "client")
+		if g.isDenyPolicy && !g.usesNegatedField && g.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses
 		}
 	}
-	return (matches != g.negated) != g.deny
+	return (matches != g.usesNegatedField) != g.isDenyPolicy
 }
 
 // TestAuthorizationAttributes verifies the decision for every policy attribute
@@ -148,7 +152,8 @@ func TestAuthorizationAttributes(t *testing.T) {
 	for _, a := range policyAttributes {
 		for form := range 8 {
 			g := &serviceWithPolicy{
-				policyAttribute: a, deny: form&1 != 0, negated: form&2 != 0, usesMatchingValue: form&4 != 0,
+				policyAttribute: a, isDenyPolicy: form&1 != 0, usesNegatedField: form&2 != 0,
+				usesMatchingValue: form&4 != 0,
 			}
 			n := len(services)
 			g.ip = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
@@ -182,7 +187,7 @@ spec:
 	for _, problem := range unsupportedConfigProblems(m.Waypoint.SupportReport()) {
 		t.Errorf("census: %s", problem)
 	}
-	from := m.Client("sleep")
+	from := m.ClientPod("sleep")
 	for _, kind := range trafficKinds {
 		t.Run(strings.ReplaceAll(kind.name, "/", ""), func(t *testing.T) {
 			// Use a new connection for each subtest, because the proxy closes a

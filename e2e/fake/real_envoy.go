@@ -110,7 +110,7 @@ func (m *Mesh) syncEnvoy() {
 func (e *realEnvoy) syncResources() {
 	all, err := e.stockEnvoyResources()
 	testutil.NoError(e.mesh.T, err)
-	testutil.NoError(e.mesh.T, e.controlPlane.Replace(all))
+	testutil.NoError(e.mesh.T, e.controlPlane.ReplaceResources(all))
 	e.waitForACKs()
 }
 

@@ -36,8 +36,8 @@ type Mesh struct {
 	// namespace, the key is name.namespace.
 	Pods map[string]*Pod
 
-	dns      *dnsServer
-	failures failureLog
+	dns        *dnsServer
+	failureLog failureLog
 	// accessLog is positioned where the access log ended when the mesh started.
 	// Readers must use a copy.
 	accessLog accessLogReader
@@ -115,13 +115,13 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 	testutil.NoError(t, err)
 	store := identity.NewStore(identity.StoreOptions{})
 	testutil.NoError(t, store.SetWorkloadCertificate(id.CertPEM, id.KeyPEM))
-	testutil.NoError(t, store.SetAnchors(m.ca.RootPEM))
+	testutil.NoError(t, store.SetTrustAnchors(m.ca.RootPEM))
 	level := slog.LevelError
 	if testing.Verbose() {
 		level = slog.LevelWarn
 	}
 	logs := []slog.Handler{
-		slog.NewTextHandler(testLogWriter{t}, &slog.HandlerOptions{Level: level}), m.failures.handler(),
+		slog.NewTextHandler(testLogWriter{t}, &slog.HandlerOptions{Level: level}), m.failureLog.handler(),
 	}
 	if log != nil {
 		logs = append(logs, log)
@@ -229,10 +229,10 @@ func (v podAddrListener) Accept() (net.Conn, error) {
 
 type podAddrConn struct {
 	*net.TCPConn
-	remote net.Addr
+	podAddr net.Addr
 }
 
-func (c *podAddrConn) RemoteAddr() net.Addr { return c.remote }
+func (c *podAddrConn) RemoteAddr() net.Addr { return c.podAddr }
 
 // podSourceAddr returns the local address for connections from the pod with the
 // address podIP.
@@ -256,7 +256,7 @@ func (m *Mesh) DialContext(ctx context.Context, network, address string) (net.Co
 			if !strings.HasPrefix(address, p.IP+":") {
 				continue
 			}
-			if p.onDeadNode {
+			if p.nodeUnresponsive {
 				<-ctx.Done()
 				return nil, &net.OpError{Op: "dial", Net: network, Err: ctx.Err()}
 			}

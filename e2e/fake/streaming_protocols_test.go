@@ -59,7 +59,7 @@ func TestGRPCInterop(t *testing.T) {
 	for _, addr := range []string{"10.96.0.50:80", "10.96.0.50:81"} {
 		conn, err := grpc.NewClient("passthrough:///interop", grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-				return m.Client("sleep").OpenTunnel(ctx, addr)
+				return m.ClientPod("sleep").OpenTunnel(ctx, addr)
 			}))
 		testutil.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
@@ -82,7 +82,7 @@ func TestGRPCInterop(t *testing.T) {
 		cancel()
 		testutil.NoError(t, conn.Close())
 	}
-	if n := m.Pods["interop"].Tunnels.Load(); n == 0 {
+	if n := m.Pods["interop"].TunnelCount.Load(); n == 0 {
 		t.Error("the pod was not reached through HBONE")
 	}
 }
@@ -163,7 +163,7 @@ func TestLargeBodies(t *testing.T) {
 		addr string
 		h2   bool
 	}{{"10.96.0.51:80", false}, {"10.96.0.51:81", true}, {"10.96.0.51:90", false}} {
-		client := m.Client("sleep").HTTPClient(c.addr, c.h2)
+		client := m.ClientPod("sleep").HTTPClient(c.addr, c.h2)
 		client.Timeout = time.Minute
 		resp, err := client.Post("http://bulk/", "application/octet-stream", io.LimitReader(&patternReader{}, size))
 		testutil.NoError(t, err)
@@ -186,12 +186,12 @@ func TestLargeBodies(t *testing.T) {
 }
 
 // A patternReader is an endless stream of varying bytes.
-type patternReader struct{ n uint32 }
+type patternReader struct{ byteCount uint32 }
 
 func (p *patternReader) Read(b []byte) (int, error) {
 	for i := range b {
-		p.n++
-		b[i] = byte(p.n >> (p.n % 16))
+		p.byteCount++
+		b[i] = byte(p.byteCount >> (p.byteCount % 16))
 	}
 	return len(b), nil
 }
@@ -210,7 +210,7 @@ spec:
   trafficPolicy:
     loadBalancer: {consistentHash: {httpHeaderName: x-user}}
 `})
-	c := m.Client("sleep").HTTPClient("10.96.0.10:80", false)
+	c := m.ClientPod("sleep").HTTPClient("10.96.0.10:80", false)
 	seen := map[string]bool{}
 	for user := range 32 {
 		pods := map[string]bool{}
@@ -240,7 +240,7 @@ spec:
 func TestWebSockets(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
-	p := m.Client("sleep")
+	p := m.ClientPod("sleep")
 	var wg sync.WaitGroup
 	for i := range 50 {
 		wg.Go(func() {

@@ -63,7 +63,7 @@ func sendWithRequestID(t *testing.T, c *http.Client, method, url, id string) {
 func TestAccessLog(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
-	c := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
+	c := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false)
 	sendWithRequestID(t, c, "GET", "http://echo-v1/hello?x=y", "log-allowed")
 	sendWithRequestID(t, c, "POST", "http://echo-v1/hello", "log-denied")
 	check := func(id string, want map[string]string) {
@@ -110,7 +110,7 @@ func TestAccessLog(t *testing.T) {
 	check("log-denied", denied)
 
 	// An HTTP-only ALLOW policy denies all TCP.
-	conn, err := m.Client("curl").OpenTunnel(t.Context(), "10.96.0.11:90")
+	conn, err := m.ClientPod("curl").OpenTunnel(t.Context(), "10.96.0.11:90")
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
@@ -162,12 +162,12 @@ func TestMetrics(t *testing.T) {
 		}
 		return nil
 	})
-	c := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
+	c := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false)
 	for i := range 3 {
 		sendWithRequestID(t, c, "GET", "http://echo-v1/", fmt.Sprint("metrics-", i))
 	}
 	sendWithRequestID(t, c, "POST", "http://echo-v1/", "metrics-denied")
-	conn, err := m.Client("curl").OpenTunnel(t.Context(), "10.96.0.10:90")
+	conn, err := m.ClientPod("curl").OpenTunnel(t.Context(), "10.96.0.10:90")
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "0123456789")
 	testutil.NoError(t, err)
@@ -265,7 +265,8 @@ spec:
       disabled: true
 `})
 	for _, addr := range []string{"10.96.0.11:80", "10.96.0.12:80"} {
-		sendWithRequestID(t, m.Client("sleep").HTTPClient(addr, false), "GET", "http://host.example/", "override-"+addr)
+		sendWithRequestID(t, m.ClientPod("sleep").HTTPClient(addr, false), "GET", "http://host.example/",
+			"override-"+addr)
 	}
 	by := func(metric, service string) (map[string]string, bool) {
 		for _, s := range m.metricSamples(metric) {

@@ -92,9 +92,9 @@ spec:
   imagePullSecret: pull
   pluginConfig: {greeting: hello}
 `})
-	m.Do(t, `GET echo:80/ x-do:greet => 200 saw-x-greeting:"{\"greeting\":\"hello\"}"`)
-	m.Do(t, `GET echo:80/ x-do:deny => 403 x-by:plugin,twice`)
-	m.Do(t, `GET echo-v1:80/ x-do:deny => 200`)
+	m.RunFixtureLine(t, `GET echo:80/ x-do:greet => 200 saw-x-greeting:"{\"greeting\":\"hello\"}"`)
+	m.RunFixtureLine(t, `GET echo:80/ x-do:deny => 403 x-by:plugin,twice`)
+	m.RunFixtureLine(t, `GET echo-v1:80/ x-do:deny => 200`)
 
 	var plugin string
 	for _, e := range m.Waypoint.XDS().Snapshot(xdsclient.TypeExtensionConfig).Entries {

@@ -14,7 +14,7 @@ import (
 )
 
 func init() {
-	faultyPeers["client"] = faultyPeer{scenarios: map[string]faultScenario{
+	faultyPeers["client"] = faultyPeer{scenariosByStage: map[string]faultScenario{
 		"TLS handshake": clientConnScenario(faultOnConnect),
 		"connection":    clientConnScenario(faultOnNextData),
 		"request headers": partialRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n",
@@ -73,7 +73,7 @@ func partialRequestScenario(prefix, rest, invalid string) faultScenario {
 				testutil.NoError(t, err)
 				time.Sleep(50 * time.Millisecond)
 			}
-		case faultGarbage:
+		case faultGarbageData:
 			_, err = io.WriteString(c, invalid)
 			testutil.NoError(t, err)
 		}
@@ -105,7 +105,7 @@ func runResponseReadScenario(t *testing.T, s *faultTestMesh, fault string) clien
 	testutil.NoError(t, err)
 	defer func() { _ = c.Close() }() // the tunnel may already be closed
 	path := "/huge"
-	if fault != faultSilence {
+	if fault != faultUnresponsive {
 		path = "/long"
 	}
 	_, err = io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: neighbour\r\n\r\n")
@@ -116,7 +116,7 @@ func runResponseReadScenario(t *testing.T, s *faultTestMesh, fault string) clien
 		return clientOutcome{result: resultDisconnected}
 	case faultClose:
 		testutil.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
-	case faultSilence:
+	case faultUnresponsive:
 		time.Sleep(2 * time.Second)
 	case faultSlow:
 		b := bufio.NewReaderSize(slowReader{c}, 1<<20)

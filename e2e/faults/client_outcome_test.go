@@ -57,7 +57,9 @@ func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service strin
 
 // worstOutcome sends requests to service for the given duration. It returns the
 // first outcome that is not a 200, or otherwise the slowest outcome.
-func worstOutcome(clients *ztun.Pool, service string, duration time.Duration) (slowest clientOutcome) {
+func worstClientOutcomeOverDuration(
+	clients *ztun.Pool, service string, duration time.Duration,
+) (slowest clientOutcome) {
 	for began := time.Now(); time.Since(began) < duration; time.Sleep(50 * time.Millisecond) {
 		o := sendRequest(clients, service, "/", clientTimeout)
 		if o.result != "200" {
@@ -125,7 +127,7 @@ func classifyResponse(a *http.Response, err error) string {
 		return strconv.Itoa(a.StatusCode)
 	case err != nil || !ends:
 		return resultTruncated
-	case len(body) > midBodyOffset:
+	case len(body) > midBodyFaultOffsetBytes:
 		return resultComplete
 	}
 	return "200"

@@ -17,17 +17,17 @@ import (
 
 func init() {
 	maps.Copy(faultyPeers, map[string]faultyPeer{
-		"istiod": {scenarios: map[string]faultScenario{
+		"istiod": {scenariosByStage: map[string]faultScenario{
 			"configuration": runConfigPushScenario,
 			"first configuration": startupFaultScenario(meshOptions{},
 				func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
 		}},
-		"CA": {meshOptions: shortLivedCertOptions, scenarios: map[string]faultScenario{
+		"CA": {meshOptions: shortLivedCertOptions, scenariosByStage: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
 			"first certificate": startupFaultScenario(shortLivedCertOptions,
 				func(s *faultTestMesh) *faultRelay { return s.caRelay }),
 		}},
-		"JWKS": {scenarios: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
+		"JWKS": {scenariosByStage: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
 	})
 }
 
@@ -74,7 +74,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 	case faultRefused:
 		testutil.NoError(t, s.istiodRelay.startFault(fault, faultOnConnect))
 		s.controlPlane.StoreWithoutPush(with)
-	case faultSilence:
+	case faultUnresponsive:
 		s.istiodRelay.blackholeConns()
 		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
@@ -84,7 +84,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
 	}
-	o := worstOutcome(s.clientPool, "neighbour", controlPlaneFaultDuration)
+	o := worstClientOutcomeOverDuration(s.clientPool, "neighbour", controlPlaneFaultDuration)
 	testutil.NoError(t, s.istiodRelay.endFault())
 	testutil.NoError(t, waitForServiceWithin(applyTimeout, s.clientPool, "pod"))
 	return o
@@ -127,7 +127,7 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 		return c.PeerCertificate().SerialNumber.String(), o
 	}
 	when := faultOnNextData
-	if fault == faultRefused || fault == faultSilence {
+	if fault == faultRefused || fault == faultUnresponsive {
 		when = faultOnConnect
 	}
 	testutil.NoError(t, s.caRelay.startFault(fault, when))
@@ -164,7 +164,7 @@ func startupFaultScenario(o meshOptions, selectRelay func(*faultTestMesh) *fault
 		o.pods = []string{"neighbour"}
 		o.beforeStart = func(s *faultTestMesh) {
 			r, when := selectRelay(s), faultOnNextData
-			if fault == faultRefused || fault == faultSilence {
+			if fault == faultRefused || fault == faultUnresponsive {
 				when = faultOnConnect
 			}
 			testutil.NoError(t, r.startFault(fault, when))

@@ -16,16 +16,18 @@ import (
 // waypoint, the stage at which a fault occurs and the kind of fault, together
 // with the result that a client must see and how soon.
 type faultCase struct {
-	peer, stage, fault     string
-	wantResult             string // the result that the client must see
-	minElapsed, maxElapsed time.Duration
+	faultyPeerName, scenarioStage, faultKind string
+	wantClientResult                         string // the result that the client must see
+	minElapsed, maxElapsed                   time.Duration
 }
 
-func (c faultCase) String() string { return c.peer + ", " + c.stage + ", " + c.fault }
+func (c faultCase) String() string {
+	return c.faultyPeerName + ", " + c.scenarioStage + ", " + c.faultKind
+}
 
 // maxImmediateDelay is the longest delay that counts as immediate. It is
 // shorter than any of the waypoint's timeouts.
-const maxImmediateDelay = 1500 * time.Millisecond
+const maxDelayCountedAsImmediate = 1500 * time.Millisecond
 
 // readFaultMatrix parses cells.md and returns the rows to test. It fails the
 // test unless every combination of party, stage and fault appears exactly once,
@@ -47,22 +49,22 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 				rowCounts[row[0]+": "+row[1]+": "+f]++
 			}
 		case len(row) == 5:
-			c := faultCase{peer: row[0], stage: row[1], fault: row[2], wantResult: row[3]}
+			c := faultCase{faultyPeerName: row[0], scenarioStage: row[1], faultKind: row[2], wantClientResult: row[3]}
 			c.minElapsed, c.maxElapsed, err = parseElapsedRange(row[4])
 			if err != nil {
 				t.Errorf("cells.md: %s: %v", c, err)
 			}
-			if faultyPeers[c.peer].scenarios[c.stage] == nil {
+			if faultyPeers[c.faultyPeerName].scenariosByStage[c.scenarioStage] == nil {
 				t.Errorf("cells.md: %s: nobody tries that", c)
 			}
 			cells = append(cells, c)
-			rowCounts[c.peer+": "+c.stage+": "+c.fault]++
+			rowCounts[c.faultyPeerName+": "+c.scenarioStage+": "+c.faultKind]++
 		default:
 			t.Errorf("cells.md: %d columns in %s", len(row), line)
 		}
 	}
 	for partyName, all := range faultyPeers {
-		for place := range all.scenarios {
+		for place := range all.scenariosByStage {
 			for _, fault := range allFaults {
 				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
 					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",
@@ -78,7 +80,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 // 2 s" or "after 2 to 6 s" into a range that includes some tolerance.
 func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	if text == "immediately" {
-		return 0, maxImmediateDelay, nil
+		return 0, maxDelayCountedAsImmediate, nil
 	}
 	words := strings.Fields(text)
 	if len(words) < 3 || words[0] != "after" || words[len(words)-1] != "s" {
@@ -93,16 +95,16 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 		seconds = append(seconds, n)
 	}
 	in := func(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
-	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + maxImmediateDelay, nil
+	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + maxDelayCountedAsImmediate, nil
 }
 
 // checkOutcome returns an error unless the client's outcome o has the result
 // and the elapsed time that c expects. loadDelay is the extra time that is
 // tolerated because other processes may have slowed the machine.
 func (c faultCase) checkOutcome(o clientOutcome, loadDelay time.Duration) error {
-	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
+	if o.result != c.wantClientResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
 		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,
-			o.elapsed.Round(time.Millisecond), c.wantResult, c.minElapsed, c.maxElapsed)
+			o.elapsed.Round(time.Millisecond), c.wantClientResult, c.minElapsed, c.maxElapsed)
 	}
 	return nil
 }

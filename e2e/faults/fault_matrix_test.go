@@ -26,19 +26,19 @@ func TestFaultMatrix(t *testing.T) {
 			s := startFaultTestMesh(t, p.meshOptions)
 			testutil.NoError(t, s.warmUp())
 			before := s.idleResourceUsage(t)
-			stop := s.startNeighborTraffic()
+			stop := s.startUnaffectedServiceTraffic()
 			t.Cleanup(func() { // runs after all rows have finished
 				stop(t)
 				s.checkNoLeaks(t, before)
 			})
-			for place, f := range p.scenarios {
+			for place, f := range p.scenariosByStage {
 				t.Run(place, func(t *testing.T) {
-					if !p.sequential {
+					if !p.runScenariosSequentially {
 						t.Parallel()
 					}
 					for _, c := range cells {
-						if c.peer == partyName && c.stage == place {
-							t.Run(c.fault, func(t *testing.T) { c.run(t, s, f) })
+						if c.faultyPeerName == partyName && c.scenarioStage == place {
+							t.Run(c.faultKind, func(t *testing.T) { c.run(t, s, f) })
 						}
 					}
 				})
@@ -50,7 +50,7 @@ func TestFaultMatrix(t *testing.T) {
 func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 	t.Helper()
 	began := time.Now()
-	o := f(t, s, c.fault)
+	o := f(t, s, c.faultKind)
 	t.Logf("%s: a client gets %s after %.1f s", c, o.result, o.elapsed.Seconds())
 	if err := c.checkOutcome(o, machineLoad.maxDelaySince(began)); err != nil {
 		t.Errorf("%s: %v", c, err)
@@ -60,14 +60,14 @@ func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 // startNeighborTraffic sends requests to an unaffected service, on the same
 // connection as the clients that see faults, until the returned function is
 // called. That function fails the test if any request failed or was slow.
-func (s *faultTestMesh) startNeighborTraffic() func(t *testing.T) {
+func (s *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 	quit := make(chan struct{})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var failures []string
 	requests, slowest, first := 0, time.Duration(0), time.Now()
 	for _, keep := range []bool{true, false} { // one reused tunnel, then one per request
-		client := s.clientPool.HTTP(serviceVIP("neighbour"), keep)
+		client := s.clientPool.HTTPClient(serviceVIP("neighbour"), keep)
 		wg.Go(func() {
 			for {
 				began := time.Now()
@@ -99,7 +99,7 @@ func (s *faultTestMesh) startNeighborTraffic() func(t *testing.T) {
 			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures),
 				failures[:min(len(failures), 5)])
 		}
-		if busy := machineLoad.maxDelaySince(first); slowest > maxImmediateDelay+busy {
+		if busy := machineLoad.maxDelaySince(first); slowest > maxDelayCountedAsImmediate+busy {
 			t.Errorf("a neighbour waited for %s on a machine that held others up for %s", slowest, busy)
 		}
 	}

@@ -16,15 +16,15 @@ import (
 
 // These are the faults that can occur while the waypoint waits for a peer.
 const (
-	faultRefused = "refused" // no listener on the port
-	faultReset   = "reset"   // the connection is reset
-	faultClose   = "end"     // the connection is closed gracefully
-	faultSilence = "silence" // the connection is open but sends nothing
-	faultSlow    = "slow"    // data arrives in small, delayed chunks
-	faultGarbage = "garbage" // unexpected bytes arrive
+	faultRefused      = "refused" // no listener on the port
+	faultReset        = "reset"   // the connection is reset
+	faultClose        = "end"     // the connection is closed gracefully
+	faultUnresponsive = "silence" // the connection is open but sends nothing
+	faultSlow         = "slow"    // data arrives in small, delayed chunks
+	faultGarbageData  = "garbage" // unexpected bytes arrive
 )
 
-var allFaults = []string{faultRefused, faultReset, faultClose, faultSilence, faultSlow, faultGarbage}
+var allFaults = []string{faultRefused, faultReset, faultClose, faultUnresponsive, faultSlow, faultGarbageData}
 
 // A faultTiming is the point in a connection's life at which a fault occurs.
 type faultTiming int
@@ -39,13 +39,13 @@ const (
 
 // midBodyOffset is the number of bytes that are relayed before a faultMidBody
 // fault occurs.
-const midBodyOffset = 8 << 10
+const midBodyFaultOffsetBytes = 8 << 10
 
 // A faultRelay is a TCP relay between the waypoint and one of its peers. It is
 // transparent to both sides until a fault is started.
 type faultRelay struct {
-	addr string                   // listen address
-	dial func() (net.Conn, error) // connects to the relay's target
+	addr       string                   // listen address
+	dialTarget func() (net.Conn, error) // connects to the relay's target
 	// targetIsWaypoint is true if the relay's target is the waypoint rather
 	// than a peer. Faults then affect the data that a client sends.
 	targetIsWaypoint bool
@@ -60,27 +60,27 @@ type faultRelay struct {
 }
 
 type activeFault struct {
-	kind   string
-	timing faultTiming
-	ended  chan struct{}
+	kind       string
+	timing     faultTiming
+	faultEnded chan struct{}
 }
 
 // A relayedConn is one connection through a faultRelay.
 type relayedConn struct {
-	waypoint, peer net.Conn
-	blackholed     atomic.Bool
+	waypointConn, peerConn net.Conn
+	blackholed             atomic.Bool
 }
 
 func (l *relayedConn) close() {
-	_ = l.waypoint.Close() // the connection may already be closed
-	if l.peer != nil {
-		_ = l.peer.Close() // the connection may already be closed
+	_ = l.waypointConn.Close() // the connection may already be closed
+	if l.peerConn != nil {
+		_ = l.peerConn.Close() // the connection may already be closed
 	}
 }
 
 func newRelay(addr string, to func() (net.Conn, error)) (*faultRelay, error) {
-	r := &faultRelay{addr: addr, dial: to, conns: map[*relayedConn]bool{}}
-	return r, r.open()
+	r := &faultRelay{addr: addr, dialTarget: to, conns: map[*relayedConn]bool{}}
+	return r, r.startListening()
 }
 
 // tcpDialer returns a relay dial function that connects to address.
@@ -88,7 +88,7 @@ func tcpDialer(address string) func() (net.Conn, error) {
 	return func() (net.Conn, error) { return net.DialTimeout("tcp", address, 5*time.Second) }
 }
 
-func (r *faultRelay) open() error {
+func (r *faultRelay) startListening() error {
 	l, err := net.Listen("tcp", r.addr)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (r *faultRelay) startFault(fault string, at faultTiming) error {
 	if at != faultOnConnect {
 		return nil
 	}
-	if fault != faultRefused && (fault != faultSilence || r.targetIsWaypoint) {
+	if fault != faultRefused && (fault != faultUnresponsive || r.targetIsWaypoint) {
 		r.closeConns()
 		return nil
 	}
@@ -170,16 +170,16 @@ func (r *faultRelay) endFault() error {
 	t := r.fault
 	r.fault = nil
 	reopen := t != nil && t.timing == faultOnConnect &&
-		(t.kind == faultRefused || t.kind == faultSilence && !r.targetIsWaypoint)
+		(t.kind == faultRefused || t.kind == faultUnresponsive && !r.targetIsWaypoint)
 	r.mu.Unlock()
 	if t != nil {
-		close(t.ended)
+		close(t.faultEnded)
 	}
 	if !reopen {
 		return nil
 	}
 	r.close()
-	return r.open()
+	return r.startListening()
 }
 
 func (r *faultRelay) currentFault() *activeFault {
@@ -190,14 +190,14 @@ func (r *faultRelay) currentFault() *activeFault {
 
 // serve relays one accepted connection.
 func (r *faultRelay) serve(accepted net.Conn) {
-	l := &relayedConn{waypoint: accepted}
+	l := &relayedConn{waypointConn: accepted}
 	defer l.close()
-	dialed, err := r.dial()
+	dialed, err := r.dialTarget()
 	if err != nil {
 		return // the target is unreachable too
 	}
-	if l.peer = dialed; r.targetIsWaypoint {
-		l.waypoint, l.peer = dialed, accepted
+	if l.peerConn = dialed; r.targetIsWaypoint {
+		l.waypointConn, l.peerConn = dialed, accepted
 	}
 	r.mu.Lock()
 	r.conns[l] = true
@@ -210,10 +210,10 @@ func (r *faultRelay) serve(accepted net.Conn) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		copyAndClose(l.peer, l.waypoint)
+		copyAndClose(l.peerConn, l.waypointConn)
 	}()
 	if t := r.currentFault(); t != nil && t.timing == faultOnConnect && t.kind != faultSlow {
-		t.apply(l.waypoint)
+		t.apply(l.waypointConn)
 	} else {
 		r.copyToWaypoint(l)
 	}
@@ -237,7 +237,7 @@ func (r *faultRelay) copyToWaypoint(l *relayedConn) {
 	var seen *activeFault
 	passed, b := 0, make([]byte, 16<<10)
 	for {
-		n, err := l.peer.Read(b)
+		n, err := l.peerConn.Read(b)
 		if t := r.currentFault(); t != seen {
 			seen, passed = t, 0
 		}
@@ -245,21 +245,21 @@ func (r *faultRelay) copyToWaypoint(l *relayedConn) {
 		switch t := seen; {
 		case n == 0, l.blackholed.Load():
 		case t != nil && t.kind == faultSlow:
-			err = errors.Join(err, writeSlowly(l.waypoint, b[:n]))
-		case t != nil && (t.timing == faultOnNextData || t.timing == faultMidBody && passed > midBodyOffset):
+			err = errors.Join(err, writeSlowly(l.waypointConn, b[:n]))
+		case t != nil && (t.timing == faultOnNextData || t.timing == faultMidBody && passed > midBodyFaultOffsetBytes):
 			before := 0
 			if t.timing == faultMidBody {
-				before = max(n-(passed-midBodyOffset), 0)
+				before = max(n-(passed-midBodyFaultOffsetBytes), 0)
 			}
-			_, _ = l.waypoint.Write(b[:before]) // the waypoint may have disconnected
-			t.apply(l.waypoint)
+			_, _ = l.waypointConn.Write(b[:before]) // the waypoint may have disconnected
+			t.apply(l.waypointConn)
 			return
 		default:
-			_, failed := l.waypoint.Write(b[:n])
+			_, failed := l.waypointConn.Write(b[:n])
 			err = errors.Join(err, failed)
 		}
 		if err != nil {
-			_ = l.waypoint.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
+			_ = l.waypointConn.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
 			return
 		}
 	}
@@ -286,14 +286,14 @@ func (t *activeFault) apply(c net.Conn) {
 	case faultClose:
 		_ = c.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
 		return
-	case faultGarbage:
+	case faultGarbageData:
 		// Send more than one TLS record's worth, or a reader in the middle of a
 		// record would wait for the rest. The waypoint may close before the
 		// end.
 		_, _ = c.Write(bytes.Repeat([]byte{0x15, 0xff, '\n'}, 10<<10))
 		fallthrough
-	case faultSilence:
-		<-t.ended
+	case faultUnresponsive:
+		<-t.faultEnded
 	}
 	_ = c.(*net.TCPConn).SetLinger(0)
 	_ = c.Close()
@@ -302,8 +302,8 @@ func (t *activeFault) apply(c net.Conn) {
 // A fullBacklogListener is a listening socket whose accept queue is full. The
 // kernel ignores new connection attempts, as if the host had disappeared.
 type fullBacklogListener struct {
-	fd      int
-	clients []net.Conn
+	fd                 int
+	backlogFillerConns []net.Conn
 }
 
 func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
@@ -328,13 +328,13 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 		if err != nil {
 			return d, nil //nolint:nilerr // the accept queue is full
 		}
-		d.clients = append(d.clients, c)
+		d.backlogFillerConns = append(d.backlogFillerConns, c)
 	}
 	return nil, errors.Join(fmt.Errorf("%s goes on taking connections", addr), d.Close())
 }
 
 func (d *fullBacklogListener) Close() error {
-	for _, c := range d.clients {
+	for _, c := range d.backlogFillerConns {
 		_ = c.Close() // the connection was never used
 	}
 	return unix.Close(d.fd)

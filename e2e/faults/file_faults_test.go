@@ -14,8 +14,8 @@ import (
 )
 
 func init() {
-	faultyPeers["log"] = faultyPeer{scenarios: map[string]faultScenario{"standard output": runStdoutScenario}}
-	faultyPeers["disk"] = faultyPeer{sequential: true, scenarios: map[string]faultScenario{
+	faultyPeers["log"] = faultyPeer{scenariosByStage: map[string]faultScenario{"standard output": runStdoutScenario}}
+	faultyPeers["disk"] = faultyPeer{runScenariosSequentially: true, scenariosByStage: map[string]faultScenario{
 		"log file":                runLogFileScenario,
 		"file of the certificate": runCertFileScenario,
 	}}
@@ -29,7 +29,7 @@ func runStdoutScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutco
 	reader, writer, err := os.Pipe()
 	testutil.NoError(t, err)
 	defer func() { _, _ = reader.Close(), writer.Close() }() // the reader may already be closed
-	if fault == faultSilence {
+	if fault == faultUnresponsive {
 		fillPipe(t, writer)
 	}
 	s := startFaultTestMesh(t, meshOptions{pods: []string{"neighbour"}, stdout: writer})
@@ -47,7 +47,7 @@ func runStdoutScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutco
 		}()
 	}
 	// Longer than a log line stays buffered.
-	return worstOutcome(s.clientPool, "neighbour", controlPlaneFaultDuration)
+	return worstClientOutcomeOverDuration(s.clientPool, "neighbour", controlPlaneFaultDuration)
 }
 
 // runLogFileScenario makes the waypoint write an access log either to a full
@@ -55,11 +55,11 @@ func runStdoutScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutco
 // a file on an unreachable network disk.
 func runLogFileScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	service := map[string]string{faultRefused: "log-full", faultSilence: "log-unread"}[fault]
+	service := map[string]string{faultRefused: "log-full", faultUnresponsive: "log-unread"}[fault]
 	pipe := filepath.Join(t.TempDir(), "log")
 	testutil.NoError(t, unix.Mkfifo(pipe, 0o600))
 	s := startFaultTestMesh(t, meshOptions{
-		pods: []string{service}, configReplacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`},
+		pods: []string{service}, xdsConfigReplacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`},
 	})
 	return sendRequest(s.clientPool, service, "/", clientTimeout)
 }
@@ -71,7 +71,7 @@ func runCertFileScenario(t *testing.T, s *faultTestMesh, fault string) clientOut
 	file := fmt.Sprintf("/proc/%d/cwd/var/run/secrets/workload-spiffe-credentials/cert-chain.pem", s.proxy.PID())
 	good, err := os.ReadFile(file)
 	testutil.NoError(t, err)
-	if fault == faultGarbage {
+	if fault == faultGarbageData {
 		testutil.NoError(t, os.WriteFile(file, []byte(strings.Repeat("garbage\n", 100)), 0o600))
 	} else {
 		testutil.NoError(t, os.Remove(file))

@@ -13,18 +13,18 @@ import (
 // machineLoad measures the scheduling delay that other load on this machine
 // causes. The tests add that delay to their time limits, so that it is not
 // blamed on the waypoint.
-var machineLoad loadMonitor
+var machineLoad schedulingDelayMonitor
 
-type loadMonitor struct {
-	mu           sync.Mutex
-	delays       []delaySample
-	sleepStart   time.Time     // start of the current pause, or zero
-	startupDelay time.Duration // worst waypoint startup time above normal
+type schedulingDelayMonitor struct {
+	mu                   sync.Mutex
+	delays               []delaySample
+	sleepStart           time.Time     // start of the current pause, or zero
+	maxExtraStartupDelay time.Duration // worst waypoint startup time above normal
 }
 
 type delaySample struct {
-	at       time.Time     // when the sample ended
-	duration time.Duration // estimated delay for a whole request
+	endTime               time.Time     // when the sample ended
+	estimatedRequestDelay time.Duration // estimated delay for a whole request
 }
 
 // schedulingDelaysPerRequest is the number of scheduling delays in one request:
@@ -33,7 +33,7 @@ const schedulingDelaysPerRequest = 6
 
 // start begins to measure delays by sending a byte to an echo server and back
 // until the test ends.
-func (m *loadMonitor) start(t *testing.T) {
+func (m *schedulingDelayMonitor) start(t *testing.T) {
 	t.Helper()
 	c, err := net.Dial("tcp", startServer(t, serveEcho))
 	testutil.NoError(t, err)
@@ -62,7 +62,7 @@ const probeInterval = 20 * time.Millisecond
 // sleepAndRecordDelay sleeps for probeInterval and records how much longer than
 // that the sleep took. The monitor is asleep nearly all the time, so a stall of
 // the whole process usually appears as a late wake-up.
-func (m *loadMonitor) sleepAndRecordDelay() {
+func (m *schedulingDelayMonitor) sleepAndRecordDelay() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()
 	m.mu.Unlock()
@@ -75,15 +75,15 @@ func (m *loadMonitor) sleepAndRecordDelay() {
 
 // maxDelaySince returns the longest delay that machine load may have added to a
 // request since the given time.
-func (m *loadMonitor) maxDelaySince(began time.Time) time.Duration {
+func (m *schedulingDelayMonitor) maxDelaySince(began time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	longest := m.startupDelay
+	longest := m.maxExtraStartupDelay
 	if !m.sleepStart.IsZero() { // the caller may have woken first
 		longest = max(longest, time.Since(m.sleepStart)-probeInterval)
 	}
-	for i := len(m.delays) - 1; i >= 0 && m.delays[i].at.After(began.Add(-time.Second)); i-- {
-		longest = max(longest, m.delays[i].duration)
+	for i := len(m.delays) - 1; i >= 0 && m.delays[i].endTime.After(began.Add(-time.Second)); i-- {
+		longest = max(longest, m.delays[i].estimatedRequestDelay)
 	}
 	return longest
 }
@@ -94,8 +94,8 @@ const normalStartupTime = time.Second
 
 // recordStartup records how long a waypoint took to become ready without any
 // injected fault.
-func (m *loadMonitor) recordStartup(took time.Duration) {
+func (m *schedulingDelayMonitor) recordStartup(took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.startupDelay = max(m.startupDelay, took-normalStartupTime)
+	m.maxExtraStartupDelay = max(m.maxExtraStartupDelay, took-normalStartupTime)
 }

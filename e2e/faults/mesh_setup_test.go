@@ -80,11 +80,11 @@ type meshOptions struct {
 	pods []string
 	// useCA makes the waypoint get its certificate from the CA instead of a
 	// file.
-	useCA              bool
-	stdout             *os.File
-	env                []string
-	configReplacements []string             // old, new string pairs for the xDS config
-	beforeStart        func(*faultTestMesh) // called just before the waypoint starts
+	useCA                 bool
+	stdout                *os.File
+	env                   []string
+	xdsConfigReplacements []string             // old, new string pairs for the xDS config
+	beforeStart           func(*faultTestMesh) // called just before the waypoint starts
 }
 
 func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
@@ -94,8 +94,9 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	network := newLoopbackNetwork()
 	s := &faultTestMesh{t: t, ca: ca, waypointAddr: network + ".200:15008", podRelays: map[string]*faultRelay{}}
 	s.resources = &testmesh.Resources{}
-	testutil.NoError(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.configReplacements, "10.62.0.", network+".",
-		"0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))
+	testutil.NoError(t,
+		json.Unmarshal([]byte(strings.NewReplacer(append(o.xdsConfigReplacements, "10.62.0.", network+".",
+			"0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))
 	s.controlPlane, err = testmesh.NewControlPlane(s.resources, nil)
 	testutil.NoError(t, err)
 	t.Cleanup(s.controlPlane.Close)

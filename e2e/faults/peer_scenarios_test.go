@@ -19,38 +19,38 @@ type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutc
 // scenario for each stage at which a fault can occur.
 type faultyPeer struct {
 	meshOptions
-	scenarios map[string]faultScenario
+	scenariosByStage map[string]faultScenario
 	// sequential is true if the scenarios cannot run in parallel, because a
 	// fault in one would disturb the others.
-	sequential bool
+	runScenariosSequentially bool
 }
 
 // faultyPeers maps the name of each peer or resource in cells.md, such as an
 // endpoint, to the test scenarios that inject faults into it.
 var faultyPeers = map[string]faultyPeer{
 	"endpoint": {meshOptions: meshOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
-		scenarios: map[string]faultScenario{
+		scenariosByStage: map[string]faultScenario{
 			"connection":    podFaultScenario("pod", "pod", "/", faultOnConnect),
 			"response":      runResponseScenario,
 			"response body": podFaultScenario("long", "long", "/long", faultMidBody),
 			"TCP session":   runTCPSessionScenario,
 		}},
 	"endpoint outside of the mesh": {meshOptions: meshOptions{pods: []string{"bare", "asked-bare", "long-bare"}},
-		scenarios: map[string]faultScenario{
+		scenariosByStage: map[string]faultScenario{
 			"connection":    podFaultScenario("bare", "bare", "/", faultOnConnect),
 			"response":      podFaultScenario("asked-bare", "asked-bare", "/", faultOnNextData),
 			"response body": podFaultScenario("long-bare", "long-bare", "/long", faultMidBody),
 		}},
 	"authorization service": {
 		meshOptions: meshOptions{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}},
-		scenarios: map[string]faultScenario{
+		scenariosByStage: map[string]faultScenario{
 			"check over gRPC": podFaultScenario("authz-grpc", "asks-grpc", "/", faultOnNextData),
 			"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", faultOnNextData),
 		},
 	},
 	"collector": {meshOptions: meshOptions{
 		pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"},
-	}, scenarios: map[string]faultScenario{
+	}, scenariosByStage: map[string]faultScenario{
 		"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
 		"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
 		"access logs":      collectorScenario("log-service", "logged"),
@@ -89,7 +89,7 @@ func collectorScenario(pod, service string) faultScenario {
 		} else {
 			testutil.NoError(t, r.startFault(fault, faultOnNextData))
 		}
-		o := worstOutcome(s.clientPool, service, controlPlaneFaultDuration)
+		o := worstClientOutcomeOverDuration(s.clientPool, service, controlPlaneFaultDuration)
 		testutil.NoError(t, r.endFault())
 		testutil.NoError(t, waitForService(s.clientPool, service))
 		return o
@@ -101,7 +101,7 @@ func collectorScenario(pod, service string) faultScenario {
 func runResponseScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
 	service := "asked"
-	if fault == faultSilence {
+	if fault == faultUnresponsive {
 		service = "limited"
 	}
 	return podFaultScenario(service, service, "/", faultOnNextData)(t, s, fault)

@@ -25,7 +25,7 @@ type resourceUsage struct {
 // maxMemoryGrowth is the number of bytes by which a waypoint's memory may grow
 // during a test. It allows for pooled buffers and for the metrics of new
 // response codes.
-const maxMemoryGrowth = 1 << 20
+const maxMemoryGrowthBytes = 1 << 20
 
 var goroutineStackPattern = regexp.MustCompile(`(?m)^(\d+) @.*\n((?:#.*\n)+)`)
 
@@ -108,7 +108,7 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 	for range 3 { // retry to ignore briefly in-flight work
 		if now = s.idleResourceUsage(t); now.goroutines <= baseline.goroutines &&
 			now.fileDescriptors <= baseline.fileDescriptors &&
-			now.memoryBytes <= baseline.memoryBytes+maxMemoryGrowth {
+			now.memoryBytes <= baseline.memoryBytes+maxMemoryGrowthBytes {
 			break
 		}
 	}
@@ -129,7 +129,7 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 	if now.fileDescriptors > baseline.fileDescriptors {
 		t.Errorf("%d descriptors are left of %d before", now.fileDescriptors, baseline.fileDescriptors)
 	}
-	if now.memoryBytes > baseline.memoryBytes+maxMemoryGrowth {
+	if now.memoryBytes > baseline.memoryBytes+maxMemoryGrowthBytes {
 		t.Errorf("%d KiB are in use, %d were before", now.memoryBytes>>10, baseline.memoryBytes>>10)
 	}
 }

@@ -53,7 +53,7 @@ func TestSoak(t *testing.T) {
 				return
 			case <-time.After(time.Second):
 			}
-			if _, err := s.controlPlane.Push(s.resourcesForPush(t, pushes)); err != nil {
+			if _, err := s.controlPlane.Push(s.xdsResourcesForPush(t, pushes)); err != nil {
 				t.Error(err)
 				return
 			}
@@ -82,7 +82,7 @@ func TestSoak(t *testing.T) {
 	}{
 		{"goroutines", 8, func(h resourceUsage) float64 { return float64(h.goroutines) }},
 		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.fileDescriptors) }},
-		{"bytes in use", 2 * maxMemoryGrowth, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
+		{"bytes in use", 2 * maxMemoryGrowthBytes, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
 	} {
 		if n := estimateResourceGrowth(samples, metric.metricOf); n > metric.maxGrowth {
 			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
@@ -140,7 +140,7 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 // resourcesForPush returns the xDS resources for configuration push number n.
 // The push resends every listener and cluster with changed timeouts, and
 // alternately removes and restores the endpoint of one service.
-func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
+func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
 	without, with := s.endpointResources("pod")
 	out := []*discoveryv3.Resource{with}

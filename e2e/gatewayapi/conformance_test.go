@@ -37,7 +37,7 @@ var (
 	reportDir = flag.String("reports", "",
 		"the folder that gets the suite's report, and a list of the tests; empty: none")
 	releaseVersion = flag.String("release", "0.1.0", "the version of our waypoint, for the report")
-	singleTest     = flag.String("test", "", "the short name of one test of the suite, instead of all")
+	singleTestName = flag.String("test", "", "the short name of one test of the suite, instead of all")
 )
 
 func TestMain(m *testing.M) {
@@ -72,7 +72,7 @@ func TestConformance(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	l, err := lab.StartWith(ctx, lab.Options{Images: substitutes, CaptureTraffic: true}, t.Logf)
+	l, err := lab.StartWith(ctx, lab.Options{ExtraImages: substitutes, CaptureTraffic: true}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
 		if !sets.New(supportedFeatures()...).HasAll(test.Features...) ||
-			*singleTest != "" && *singleTest != test.ShortName {
+			*singleTestName != "" && *singleTestName != test.ShortName {
 			continue
 		}
 		outcomes[test.ShortName] = "fails" // overwritten on success
@@ -168,7 +168,7 @@ func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 	}
 	return suite.ConformanceOptions{
 		ConfigurableOptions: suite.ConfigurableOptions{
-			RunTest:              *singleTest,
+			RunTest:              *singleTestName,
 			CleanupTestResources: true, // a test must not see another test's routes
 			SupportedFeatures:    supportedFeatures(),
 			ConformanceProfiles: []suite.ConformanceProfileName{

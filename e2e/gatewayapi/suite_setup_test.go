@@ -94,7 +94,7 @@ func checkTrafficUsedWaypoint(ctx context.Context, t *testing.T, l *lab.Lab) {
 // namespace, including the waypoint.
 func logDiagnostics(ctx context.Context, t *testing.T, l *lab.Lab) {
 	t.Logf("istiod:\n%s", l.IstiodLog())
-	pods, err := l.Kube.CoreV1().Pods(suite.MeshNamespace).List(ctx, metav1.ListOptions{})
+	pods, err := l.KubeClient.CoreV1().Pods(suite.MeshNamespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		t.Error(err)
 		return

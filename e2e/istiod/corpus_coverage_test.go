@@ -16,7 +16,7 @@ import (
 // field added by a later API version fails this test until a sample uses it.
 func TestCorpusCoversFields(t *testing.T) {
 	set := map[string]bool{}
-	for _, e := range loadCorpus(t) {
+	for _, e := range loadPolicyCorpus(t) {
 		if e.Spec != nil && !isRejectedByAllReleases(e) {
 			collectSetFields(e.Spec.ProtoReflect(), set)
 		}
@@ -151,7 +151,7 @@ func TestCorpusCoversWildcards(t *testing.T) {
 			values(string(f.Name()), list)
 		}
 	}
-	for _, e := range loadCorpus(t) {
+	for _, e := range loadPolicyCorpus(t) {
 		p, ok := e.Spec.(*securityv1beta1.AuthorizationPolicy)
 		if !ok || isRejectedByAllReleases(e) {
 			continue

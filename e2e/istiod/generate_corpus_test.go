@@ -53,7 +53,7 @@ func stringValueVariants(word, other string) []fieldValueVariant {
 	)
 }
 
-var addressVariants = append(singleValueVariants(
+var addressValueVariants = append(singleValueVariants(
 	"v4", "10.1.2.3",
 	"v4-range", "10.0.0.0/8",
 	"v4-range-host-bits", "10.1.2.3/8",
@@ -71,12 +71,13 @@ var addressVariants = append(singleValueVariants(
 	fieldValueVariant{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
 )
 
-var portVariants = append(singleValueVariants("one", "80", "highest", "65535", "zero", "0", "leading-zero", "0080"),
+var portValueVariants = append(singleValueVariants("one", "80", "highest", "65535", "zero", "0",
+	"leading-zero", "0080"),
 	fieldValueVariant{"several", []string{"80", "8080", "9090"}},
 	fieldValueVariant{"repeated", []string{"80", "80"}},
 )
 
-var principalVariants = append(singleValueVariants(
+var principalValueVariants = append(singleValueVariants(
 	"exact", "cluster.local/ns/default/sa/sleep",
 	"prefix", "cluster.local/ns/default/*",
 	"prefix-of-account", "cluster.local/ns/default/sa/sl*",
@@ -139,7 +140,7 @@ var requestPrincipalVariants = append(singleValueVariants(
 	fieldValueVariant{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
 )
 
-var namespaceVariants = append(singleValueVariants(
+var namespaceValueVariants = append(singleValueVariants(
 	"exact", "default",
 	"prefix", "team-*",
 	"suffix", "*-prod",
@@ -185,7 +186,7 @@ var trustDomainVariants = append(singleValueVariants(
 	fieldValueVariant{"repeated", []string{"cluster.local", "cluster.local"}},
 )
 
-var hostVariants = append(stringValueVariants("reviews.example.com", "ratings.example.com"), singleValueVariants(
+var hostValueVariants = append(stringValueVariants("reviews.example.com", "ratings.example.com"), singleValueVariants(
 	"with-port", "reviews.example.com:8080",
 	"any-port", "reviews.example.com:*",
 	"any-subdomain", "*.example.com",
@@ -193,9 +194,9 @@ var hostVariants = append(stringValueVariants("reviews.example.com", "ratings.ex
 	"v6", "[2001:db8::1]:80",
 )...)
 
-var methodVariants = append(stringValueVariants("DELETE", "CUSTOM"), singleValueVariants("lower-case", "get")...)
+var methodValueVariants = append(stringValueVariants("DELETE", "CUSTOM"), singleValueVariants("lower-case", "get")...)
 
-var pathVariants = slices.Concat(stringValueVariants("/reviews/1", "/ratings/22"), singleValueVariants(
+var pathValueVariants = slices.Concat(stringValueVariants("/reviews/1", "/ratings/22"), singleValueVariants(
 	"root", "/",
 	"everything-below", "/reviews/*",
 	"extension", "*.html",
@@ -224,41 +225,44 @@ var pathVariants = slices.Concat(stringValueVariants("/reviews/1", "/ratings/22"
 
 // ruleFields lists the fields of from.source and to.operation. Each has a
 // separate corpus file.
-var ruleFields = []struct {
+var policyRuleFields = []struct {
 	file, about, side, field string
 	forms                    []fieldValueVariant
 }{
 	{
 		"source-principals",
 		"Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of " +
-			"its aliases.", "from", "principals", principalVariants,
+			"its aliases.", "from", "principals", principalValueVariants,
 	},
 	{
 		"source-request-principals",
 		"Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from",
 		"requestPrincipals", requestPrincipalVariants,
 	},
-	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceVariants},
+	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceValueVariants},
 	{
 		"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.",
 		"from", "serviceAccounts", serviceAccountVariants,
 	},
 	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomainVariants},
-	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressVariants},
+	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressValueVariants},
 	{
 		"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from",
-		"remoteIpBlocks", addressVariants,
+		"remoteIpBlocks", addressValueVariants,
 	},
-	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostVariants},
-	{"operation-ports", "To which port.", "to", "ports", portVariants},
-	{"operation-methods", "With which method.", "to", "methods", methodVariants},
-	{"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths", pathVariants},
+	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostValueVariants},
+	{"operation-ports", "To which port.", "to", "ports", portValueVariants},
+	{"operation-methods", "With which method.", "to", "methods", methodValueVariants},
+	{
+		"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths",
+		pathValueVariants,
+	},
 }
 
 // ruleConditions lists the AuthorizationPolicy "when" condition keys for which
 // test policies are generated. Keys that share an output file are tested with
 // the same values.
-var ruleConditions = []struct {
+var policyRuleConditions = []struct {
 	file, about string
 	keys        []string
 	forms       []fieldValueVariant
@@ -276,9 +280,9 @@ var ruleConditions = []struct {
 	},
 	{
 		"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.",
-		[]string{"source.ip", "remote.ip", "destination.ip"}, addressVariants,
+		[]string{"source.ip", "remote.ip", "destination.ip"}, addressValueVariants,
 	},
-	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaceVariants},
+	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaceValueVariants},
 	{
 		"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"},
 		serviceAccountVariants,
@@ -287,7 +291,7 @@ var ruleConditions = []struct {
 		"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"},
 		trustDomainVariants,
 	},
-	{"when-principal", "The source's identity.", []string{"source.principal"}, principalVariants},
+	{"when-principal", "The source's identity.", []string{"source.principal"}, principalValueVariants},
 	{
 		"when-request-principal", "The identity in a token.", []string{"request.auth.principal"},
 		requestPrincipalVariants,
@@ -306,7 +310,7 @@ var ruleConditions = []struct {
 			"request.auth.claims[https://example.com/claim]",
 		}, append(singleValueVariants("exact", "one", "any", "*"), fieldValueVariant{"several", []string{"one", "t*"}}),
 	},
-	{"when-port", "The destination's port.", []string{"destination.port"}, portVariants},
+	{"when-port", "The destination's port.", []string{"destination.port"}, portValueVariants},
 	{
 		"when-sni", "The server name that the client asked for in TLS.", []string{"connection.sni"},
 		stringValueVariants("www.example.com", "web.example.org"),
@@ -346,7 +350,7 @@ var fieldNegationFormats = []struct{ name, format string }{
 	{"-both", "%[1]s: %[3]s, %[2]s: %[3]s"},
 }
 
-func generateCorpus() map[string]string {
+func generatePolicyCorpus() map[string]string {
 	out := map[string]string{}
 	n := 0
 	add := func(b *strings.Builder, name, rule string) {
@@ -362,7 +366,7 @@ func generateCorpus() map[string]string {
 		fmt.Fprintf(b, "# %s\n# Written by TestGenerated: change its tables, not this file.\n", about)
 		return b
 	}
-	for _, f := range ruleFields {
+	for _, f := range policyRuleFields {
 		b := begin(f.about)
 		not := "not" + strings.ToUpper(f.field[:1]) + f.field[1:]
 		inner := map[string]string{"from": "source", "to": "operation"}[f.side]
@@ -377,7 +381,7 @@ func generateCorpus() map[string]string {
 		}
 		out[f.file+".yaml"] = b.String()
 	}
-	for _, c := range ruleConditions {
+	for _, c := range policyRuleConditions {
 		b := begin(c.about)
 		for k, key := range c.keys {
 			for i, form := range c.forms {
@@ -403,7 +407,7 @@ func generateCorpus() map[string]string {
 // are committed, so that people can read them and other tests can use them
 // directly.
 func TestGenerated(t *testing.T) {
-	for name, want := range generateCorpus() {
+	for name, want := range generatePolicyCorpus() {
 		file := filepath.Join("testdata", "corpus", name)
 		if *update {
 			if err := os.WriteFile(file, []byte(want), 0o600); err != nil {

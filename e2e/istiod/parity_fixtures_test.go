@@ -51,7 +51,7 @@ var defaultWaypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
 // waypointChains lists the waypoint filter chains under test. Most of the
 // corpus is attached to the first.
-var waypointChains = []*WaypointChain{
+var waypointFilterChains = []*WaypointChain{
 	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},
 	{"Service default/ratings", defaultWaypoint, newService("default", "ratings")},
 	{"Service other/reviews", defaultWaypoint, newService("other", "reviews")},
@@ -105,7 +105,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func loadCorpus(t testing.TB) []*CorpusEntry {
+func loadPolicyCorpus(t testing.TB) []*CorpusEntry {
 	t.Helper()
 	entries, err := ReadCorpus("testdata/corpus")
 	if err != nil {
@@ -117,13 +117,13 @@ func loadCorpus(t testing.TB) []*CorpusEntry {
 // validationDifferences collects the objects that only one of istiod and
 // authz/istio accepts, with the reason, grouped under titles.
 type validationDifferences struct {
-	file           string
+	goldenFile     string
 	reasonsByTitle map[string]map[string]string
 }
 
 func newValidationDifferences(release Release) *validationDifferences {
 	return &validationDifferences{
-		file:           filepath.Join("testdata", "differences", release.Name+".txt"),
+		goldenFile:     filepath.Join("testdata", "differences", release.Name+".txt"),
 		reasonsByTitle: map[string]map[string]string{},
 	}
 }
@@ -151,15 +151,15 @@ func (d *validationDifferences) checkGolden(t *testing.T) {
 		}
 	}
 	if *update {
-		if err := os.WriteFile(d.file, []byte(b.String()), 0o600); err != nil {
+		if err := os.WriteFile(d.goldenFile, []byte(b.String()), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	want, err := os.ReadFile(d.file)
+	want, err := os.ReadFile(d.goldenFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if b.String() != string(want) {
-		t.Errorf("%s lists other objects: run with -update and read the difference\n%s", d.file, b.String())
+		t.Errorf("%s lists other objects: run with -update and read the difference\n%s", d.goldenFile, b.String())
 	}
 }

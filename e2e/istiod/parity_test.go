@@ -21,19 +21,21 @@ import (
 //
 // Objects that only one side accepts are listed in testdata/differences.
 func TestParity(t *testing.T) {
-	entries := loadCorpus(t)
+	entries := loadPolicyCorpus(t)
 	for _, release := range Releases {
 		t.Run(release.Name, func(t *testing.T) {
 			t.Parallel()
-			all := &caseBatch{corpus: entries, cases: singleObjectCases(t, entries)}
-			raw := &caseBatch{corpus: entries, cases: invalidObjectCases(t, entries), skipValidation: true}
-			mix := &caseBatch{corpus: entries, cases: multiObjectCases(t, entries, release, 3000)}
+			all := &testCaseBatch{policyCorpus: entries, cases: singlePolicyCases(t, entries)}
+			raw := &testCaseBatch{policyCorpus: entries, cases: invalidPolicyCases(t, entries), skipValidation: true}
+			mix := &testCaseBatch{policyCorpus: entries, cases: multiPolicyCases(t, entries, release, 3000)}
 			responses := istiodResponses(t, release, all.istiodRequest(), raw.istiodRequest(), mix.istiodRequest())
 			differences := newValidationDifferences(release)
-			t.Run("refused", func(t *testing.T) { checkRejections(t, release, all, responses[0], differences) })
-			t.Run("alone", func(t *testing.T) { compareChains(t, release, all, responses[0], differences) })
-			t.Run("not validated", func(t *testing.T) { compareChains(t, release, raw, responses[1], differences) })
-			t.Run("together", func(t *testing.T) { compareChains(t, release, mix, responses[2], nil) })
+			t.Run("refused", func(t *testing.T) { checkIstiodRejections(t, release, all, responses[0], differences) })
+			t.Run("alone", func(t *testing.T) { compareFilterChains(t, release, all, responses[0], differences) })
+			t.Run("not validated", func(t *testing.T) {
+				compareFilterChains(t, release, raw, responses[1], differences)
+			})
+			t.Run("together", func(t *testing.T) { compareFilterChains(t, release, mix, responses[2], nil) })
 			differences.checkGolden(t)
 		})
 	}
@@ -74,23 +76,23 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 // singleObjectCases returns test cases with one policy object each. An object
 // that depends on mesh settings is tested with every mesh configuration. An
 // object for which attachment matters is tested on every waypoint filter chain.
-func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
+func singlePolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	t.Helper()
 	all := testMeshes(t)
 	var out []TestCase
 	for i, e := range entries {
-		in, at := all[:1], waypointChains[:1]
+		in, at := all[:1], waypointFilterChains[:1]
 		if slices.ContainsFunc([]string{"principals", "principal", "domains", "domain", "custom", "names", "lines",
 			"targets", "structure", "invalid"},
 			func(s string) bool { return e.FileBaseName == s || strings.HasSuffix(e.FileBaseName, "-"+s) }) {
 			in = all
 		}
 		if strings.HasSuffix(e.FileBaseName, "targets") {
-			at = waypointChains
+			at = waypointFilterChains
 		}
 		for _, m := range in {
 			for _, p := range at {
-				out = append(out, TestCase{CorpusIndexes: []int{i}, Mesh: m, Chain: p})
+				out = append(out, TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m, Chain: p})
 			}
 		}
 	}
@@ -105,12 +107,12 @@ func isRejectedByAllReleases(e *CorpusEntry) bool {
 
 // invalidObjectCases returns test cases for the objects that at least one
 // release rejects.
-func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
+func invalidPolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	m := testMeshes(t)[0]
 	var out []TestCase
 	for i, e := range entries {
 		if isRejectedByAllReleases(e) || e.FileBaseName == "lines" {
-			out = append(out, TestCase{CorpusIndexes: []int{i}, Mesh: m, Chain: waypointChains[0]})
+			out = append(out, TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m, Chain: waypointFilterChains[0]})
 		}
 	}
 	return out
@@ -118,17 +120,18 @@ func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 
 // multiObjectCases returns n test cases, each with a few random objects that
 // authz/istio accepts for release.
-func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
+func multiPolicyCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
 	all := testMeshes(t)
 	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
 	var policies, custom, tokens []int
-	one := &caseBatch{corpus: entries}
+	one := &testCaseBatch{policyCorpus: entries}
 	for i, e := range entries {
 		if isRejectedByAllReleases(e) {
 			continue
 		}
 		if slices.ContainsFunc(all, func(m *MeshSettings) bool {
-			_, err := one.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: m, Chain: waypointChains[0]},
+			_, err := one.buildFilterChain(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m,
+				Chain: waypointFilterChains[0]},
 				release.Version)
 			return err != nil
 		}) {
@@ -159,15 +162,16 @@ func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 			chosen[from[random.IntN(len(from))]] = true
 		}
 		q := TestCase{
-			Mesh: all[random.IntN(len(all))], Chain: waypointChains[0], MultipleAuthzProviders: random.IntN(2) == 0,
+			Mesh: all[random.IntN(len(all))], Chain: waypointFilterChains[0],
+			MultipleAuthzProviders: random.IntN(2) == 0,
 		}
 		if random.IntN(4) == 0 {
-			q.Chain = waypointChains[random.IntN(len(waypointChains))]
+			q.Chain = waypointFilterChains[random.IntN(len(waypointFilterChains))]
 		}
 		for i := range chosen {
-			q.CorpusIndexes = append(q.CorpusIndexes, i)
+			q.PolicyCorpusIndexes = append(q.PolicyCorpusIndexes, i)
 		}
-		slices.Sort(q.CorpusIndexes)
+		slices.Sort(q.PolicyCorpusIndexes)
 		out = append(out, q)
 	}
 	return out
@@ -176,12 +180,12 @@ func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 // checkRejections verifies that istiod rejects exactly those test policies that
 // are expected to be invalid. If package authz/istio accepts a policy that
 // istiod rejects, the policy is added to differences.
-func checkRejections(
-	t *testing.T, release Release, q *caseBatch, response *builder.Response, differences *validationDifferences,
+func checkIstiodRejections(
+	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
 ) {
 	t.Helper()
 	accepted := 0
-	for i, e := range q.corpus {
+	for i, e := range q.policyCorpus {
 		reason, rejected := response.Refused[i]
 		switch {
 		case !rejected && isRejectedByAllReleases(e):
@@ -189,19 +193,19 @@ func checkRejections(
 		case !rejected && e.Kind == "AuthorizationPolicy":
 			accepted++
 		case rejected && !isRejectedByAllReleases(e) && e.FileBaseName != "lines" &&
-			(release.modfile == "" || !usesNewFeature(e)):
+			(release.modfile == "" || !usesRecentIstioFeature(e)):
 			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
 		}
 		if !rejected {
 			continue
 		}
-		if _, err := q.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
-			Chain: waypointChains[0]},
+		if _, err := q.buildFilterChain(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
+			Chain: waypointFilterChains[0]},
 			release.Version); err == nil {
 			differences.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
 	}
-	t.Logf("istiod takes %d policies of %d objects", accepted, len(q.corpus))
+	t.Logf("istiod takes %d policies of %d objects", accepted, len(q.policyCorpus))
 	if accepted < 300 {
 		t.Error("that is too few to say anything")
 	}
@@ -210,31 +214,33 @@ func checkRejections(
 // newFeatureMarkers lists substrings that identify objects that older releases
 // reject: newer fields and conditions, a GatewayClass target, or a JWT rule
 // without an issuer.
-var newFeatureMarkers = []string{
+var recentIstioFeatureSubstrings = []string{
 	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
 }
 
-func usesNewFeature(e *CorpusEntry) bool {
-	return slices.ContainsFunc(newFeatureMarkers, func(sign string) bool { return strings.Contains(e.YAML, sign) })
+func usesRecentIstioFeature(e *CorpusEntry) bool {
+	return slices.ContainsFunc(recentIstioFeatureSubstrings, func(sign string) bool {
+		return strings.Contains(e.YAML, sign)
+	})
 }
 
 // compareChains fails the test if istiod and package authz/istio generate
 // different filter chains. It skips the test cases whose policies istiod
 // rejects. An error from authz/istio is added to differences, or fails the test
 // if differences is nil.
-func compareChains(
-	t *testing.T, release Release, q *caseBatch, response *builder.Response, differences *validationDifferences,
+func compareFilterChains(
+	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
 ) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
 	for i := range q.cases {
 		c := &q.cases[i]
-		if slices.ContainsFunc(c.CorpusIndexes, func(e int) bool { return response.Refused[e] != "" }) {
+		if slices.ContainsFunc(c.PolicyCorpusIndexes, func(e int) bool { return response.Refused[e] != "" }) {
 			continue
 		}
 		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.skipValidation {
 			differences.add("istiod dies of it, if it gets past its validation",
-				strings.Join(q.objectNames(c), ", "), panicMsg)
+				strings.Join(q.policyNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
 			t.Errorf("istiod dies: %s: %s", panicMsg, q.describeCase(c))
@@ -243,7 +249,7 @@ func compareChains(
 		ours, err := q.buildFilterChain(c, release.Version)
 		if err != nil && differences != nil {
 			differences.add("an error of ours, though istiod takes it",
-				strings.Join(q.objectNames(c), ", "), err.Error())
+				strings.Join(q.policyNames(c), ", "), err.Error())
 			continue
 		} else if err != nil {
 			t.Errorf("%s: %v", q.describeCase(c), err)

@@ -25,8 +25,8 @@ type MeshSettings struct {
 	RootNamespace, TrustDomain string
 	TrustDomainAliases         []string
 
-	configYAML string // MeshConfig as istiod reads it
-	providers  []*meshv1alpha1.MeshConfig_ExtensionProvider
+	configYAML         string // MeshConfig as istiod reads it
+	extensionProviders []*meshv1alpha1.MeshConfig_ExtensionProvider
 }
 
 // newMeshSettings returns a copy of m with its MeshConfig filled in. providers
@@ -54,7 +54,7 @@ func newMeshSettings(m MeshSettings, providers string) (*MeshSettings, error) {
 	if err := protomarshal.ApplyYAML(m.configYAML, config); err != nil {
 		return nil, err
 	}
-	m.providers = config.GetExtensionProviders()
+	m.extensionProviders = config.GetExtensionProviders()
 	return &m, nil
 }
 
@@ -71,29 +71,29 @@ type WaypointChain struct {
 type TestCase struct {
 	// CorpusIndexes holds the corpus indexes of the objects in the cluster,
 	// oldest first.
-	CorpusIndexes []int
-	Mesh          *MeshSettings
-	Chain         *WaypointChain
+	PolicyCorpusIndexes []int
+	Mesh                *MeshSettings
+	Chain               *WaypointChain
 	// MultipleAuthzProviders is the feature flag
 	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS.
 	MultipleAuthzProviders bool
 }
 
 // A caseBatch is a list of test cases that are sent to istiod in one request.
-type caseBatch struct {
-	corpus         []*CorpusEntry
+type testCaseBatch struct {
+	policyCorpus   []*CorpusEntry
 	cases          []TestCase
 	skipValidation bool
 }
 
-func (q *caseBatch) istiodRequest() *builder.Request {
+func (q *testCaseBatch) istiodRequest() *builder.Request {
 	out := &builder.Request{Unvalidated: q.skipValidation}
-	for _, e := range q.corpus {
+	for _, e := range q.policyCorpus {
 		out.Objects = append(out.Objects, e.YAML)
 	}
 	for _, c := range q.cases {
 		out.Cases = append(out.Cases, builder.Case{
-			Objects: c.CorpusIndexes, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
+			Objects: c.PolicyCorpusIndexes, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
 			Gateway: c.Chain.Gateway, Service: c.Chain.Service,
 		})
 	}
@@ -106,7 +106,7 @@ func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
 		Version: v, RootNamespace: q.Mesh.RootNamespace,
 		Gateway:   istio.Object{Namespace: q.Chain.Gateway.Namespace, Name: q.Chain.Gateway.Name},
-		Providers: q.Mesh.providers, MultipleProviders: q.MultipleAuthzProviders, Hosts: map[string][]string{},
+		Providers: q.Mesh.extensionProviders, MultipleProviders: q.MultipleAuthzProviders, Hosts: map[string][]string{},
 		JWKS: fetchJWKS,
 	}
 	if q.Mesh.TrustDomain != "" || len(q.Mesh.TrustDomainAliases) > 0 {
@@ -145,11 +145,11 @@ func fetchJWKS(uri string) (string, error) {
 
 // buildFilterChain returns the filters that package istio generates for the
 // test case c and version v.
-func (q *caseBatch) buildFilterChain(c *TestCase, v istio.Version) (builder.Chain, error) {
+func (q *testCaseBatch) buildFilterChain(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
-	for _, i := range c.CorpusIndexes {
-		e := q.corpus[i]
+	for _, i := range c.PolicyCorpusIndexes {
+		e := q.policyCorpus[i]
 		if e.SpecErr != nil {
 			return builder.Chain{}, e.SpecErr
 		}
@@ -196,20 +196,20 @@ func marshalFilter(name string, config *anypb.Any) builder.Filter {
 }
 
 // objectNames returns the names of the objects in the test case c.
-func (q *caseBatch) objectNames(c *TestCase) []string {
+func (q *testCaseBatch) policyNames(c *TestCase) []string {
 	var out []string
-	for _, i := range c.CorpusIndexes {
-		out = append(out, q.corpus[i].String())
+	for _, i := range c.PolicyCorpusIndexes {
+		out = append(out, q.policyCorpus[i].String())
 	}
 	return out
 }
 
 // describeCase returns the settings and the objects of the test case c, for
 // failure messages.
-func (q *caseBatch) describeCase(c *TestCase) string {
+func (q *testCaseBatch) describeCase(c *TestCase) string {
 	var texts []string
-	for _, i := range c.CorpusIndexes {
-		texts = append(texts, q.corpus[i].YAML)
+	for _, i := range c.PolicyCorpusIndexes {
+		texts = append(texts, q.policyCorpus[i].YAML)
 	}
 	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleAuthzProviders,
 		strings.Join(texts, "\n---\n"))

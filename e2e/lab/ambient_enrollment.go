@@ -33,9 +33,9 @@ const (
 	redirectionAnnotation = "ambient.istio.io/redirection"
 	// networkLabel names a pod's network. Other networks can reach the pod only
 	// through a gateway.
-	networkLabel = "topology.istio.io/network"
-	serviceLabel = discoveryv1.LabelServiceName // on EndpointSlices
-	trustDomain  = "cluster.local"              // Istio's default
+	networkLabel     = "topology.istio.io/network"
+	serviceNameLabel = discoveryv1.LabelServiceName // on EndpointSlices
+	trustDomain      = "cluster.local"              // Istio's default
 	// The audience that istiod accepts.
 	tokenAudience = "istio-ca"
 	// The lifetime that ztunnel requests.
@@ -47,8 +47,8 @@ const (
 // is a function that returns the identities that have opened tunnels to the
 // pod.
 type ztunnelRegistry struct {
-	mu                sync.Mutex
-	peerListerByPodIP map[string]func() ([]string, error)
+	mu                        sync.Mutex
+	listPeerIdentitiesByPodIP map[string]func() ([]string, error)
 }
 
 // A MeshClient opens connections into the mesh on behalf of a pod.
@@ -59,7 +59,7 @@ type MeshClient interface {
 	// HTTP returns a client that sends every request to authority, regardless
 	// of the host in its URL. If keep is true, connections are reused;
 	// otherwise each request opens a new connection.
-	HTTP(authority string, keep bool) *http.Client
+	HTTPClient(authority string, keep bool) *http.Client
 	Close()
 }
 
@@ -73,7 +73,7 @@ func SPIFFE(namespace, serviceAccount string) string {
 // for the pod and sets the annotation that tells istiod that the pod is
 // enrolled.
 func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (detach func(), err error) {
-	namespace, err := l.Kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{})
+	namespace, err := l.KubeClient.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -82,12 +82,12 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 		mode = namespace.Labels[dataplaneModeLabel]
 	}
 	if mode != "ambient" {
-		if l.captureEnabled {
+		if l.trafficCaptureEnabled {
 			return l.startKubeProxy(sandbox)
 		}
 		return nil, nil
 	}
-	if _, err := l.Kube.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType,
+	if _, err := l.KubeClient.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType,
 		fmt.Appendf(nil, annotationPatchFormat, redirectionAnnotation, "enabled"), metav1.PatchOptions{}); err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 		return nil, err
 	}
 	release := func() {}
-	if l.captureEnabled {
+	if l.trafficCaptureEnabled {
 		if release, err = l.captureTraffic(sandbox, identity); err != nil {
 			end()
 			return nil, err
@@ -136,16 +136,16 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 func (z *ztunnelRegistry) put(ip string, peers func() ([]string, error)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if z.peerListerByPodIP == nil {
-		z.peerListerByPodIP = map[string]func() ([]string, error){}
+	if z.listPeerIdentitiesByPodIP == nil {
+		z.listPeerIdentitiesByPodIP = map[string]func() ([]string, error){}
 	}
-	z.peerListerByPodIP[ip] = peers
+	z.listPeerIdentitiesByPodIP[ip] = peers
 }
 
 func (z *ztunnelRegistry) remove(ip string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	delete(z.peerListerByPodIP, ip)
+	delete(z.listPeerIdentitiesByPodIP, ip)
 }
 
 // hasZtunnel reports whether the pod at ip has a ztunnel, which means that it
@@ -153,14 +153,14 @@ func (z *ztunnelRegistry) remove(ip string) {
 func (z *ztunnelRegistry) hasZtunnel(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.peerListerByPodIP[ip] != nil
+	return z.listPeerIdentitiesByPodIP[ip] != nil
 }
 
 // PeerIdentities returns the distinct identities that have opened tunnels to
 // the pod at ip.
 func (l *Lab) PeerIdentities(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
-	peers := l.ztunnels.peerListerByPodIP[ip]
+	peers := l.ztunnels.listPeerIdentitiesByPodIP[ip]
 	l.ztunnels.mu.Unlock()
 	if peers == nil {
 		return nil, fmt.Errorf("no ztunnel serves %s", ip)
@@ -176,21 +176,21 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 	if err != nil {
 		return nil, err
 	}
-	token, err := l.createToken(ctx, namespace, serviceAccount)
+	token, err := l.createServiceAccountToken(ctx, namespace, serviceAccount)
 	if err != nil {
 		return nil, err
 	}
 	ca := ztun.CA{
 		Address: net.JoinHostPort(nodeIP, "15012"), ServerName: "istiod.istio-system.svc",
-		RootPEM: root, Cluster: clusterID,
+		RootPEM: root, ClusterID: clusterID,
 	}
-	return ca.Fetch(ctx, SPIFFE(namespace, serviceAccount), token, certificateTTL)
+	return ca.FetchIdentity(ctx, SPIFFE(namespace, serviceAccount), token, certificateTTL)
 }
 
 // createToken returns a service account token with the audience that istiod
 // accepts.
-func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string) (string, error) {
-	token, err := l.Kube.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, serviceAccount,
+func (l *Lab) createServiceAccountToken(ctx context.Context, namespace, serviceAccount string) (string, error) {
+	token, err := l.KubeClient.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, serviceAccount,
 		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{tokenAudience}}},
 		metav1.CreateOptions{})
 	if err != nil {
@@ -210,7 +210,7 @@ func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint st
 // RoutedClient returns a client that connects from a running pod with that
 // pod's identity. Like ztunnel, it routes each connection according to istiod's
 // current configuration, either through a waypoint or directly.
-func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
+func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
 	sandbox, err := l.PodRunner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
 		return realZtunnelClient{sandbox}, nil
 	}
-	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
+	pod, err := l.KubeClient.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 	if err != nil {
 		return nil, err
 	}
-	return routedClient{
+	return meshRoutedClient{
 			&ztun.Outbound{Identity: identity, MeshConfig: &l.ztunnelConfig, Dial: sandbox.Dial, Logf: l.logf},
 		},
 		nil
@@ -234,9 +234,9 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 
 // A routedClient is a [MeshClient] that routes connections according to
 // istiod's configuration.
-type routedClient struct{ *ztun.Outbound }
+type meshRoutedClient struct{ *ztun.Outbound }
 
-func (l routedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
+func (l meshRoutedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(authority)
 	if err != nil {
 		return nil, err
@@ -244,7 +244,7 @@ func (l routedClient) Connect(ctx context.Context, authority string) (net.Conn, 
 	return l.Outbound.Connect(ctx, to)
 }
 
-func (l routedClient) HTTP(authority string, keep bool) *http.Client {
+func (l meshRoutedClient) HTTPClient(authority string, keep bool) *http.Client {
 	return ztun.NewHTTPClient(l.Connect, authority, keep)
 }
 
@@ -264,7 +264,7 @@ func (l *Lab) newMeshClient(
 	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
 		return realZtunnelClient{sandbox}, nil // the real ztunnel chooses the next hop
 	}
-	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
+	pod, err := l.KubeClient.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -289,7 +289,7 @@ func (l *Lab) NewWaypointTunnelPool(
 // first ready pod.
 func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Context) (string, error) {
 	return cacheResolvedAddress(func(ctx context.Context) (string, error) {
-		ips, err := l.Endpoints(ctx, namespace, service)
+		ips, err := l.ReadyPodIPs(ctx, namespace, service)
 		if err != nil {
 			return "", err
 		}
@@ -340,9 +340,9 @@ func (l *Lab) newTunnelPool(
 }
 
 // Endpoints returns the IP addresses of a service's ready pods.
-func (l *Lab) Endpoints(ctx context.Context, namespace, service string) ([]string, error) {
-	slices, err := l.Kube.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{
-		LabelSelector: serviceLabel + "=" + service,
+func (l *Lab) ReadyPodIPs(ctx context.Context, namespace, service string) ([]string, error) {
+	slices, err := l.KubeClient.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{
+		LabelSelector: serviceNameLabel + "=" + service,
 	})
 	if err != nil {
 		return nil, err
@@ -364,13 +364,13 @@ func (l *Lab) Endpoints(ctx context.Context, namespace, service string) ([]strin
 func (l *Lab) resolveServiceAuthority(ctx context.Context, authority string) (pods []string, port string, err error) {
 	host, wanted, _ := strings.Cut(authority, ":")
 	name, inside, _ := strings.Cut(strings.TrimSuffix(host, ".svc."+trustDomain), ".")
-	service, err := l.Kube.CoreV1().Services(inside).Get(ctx, name, metav1.GetOptions{})
+	service, err := l.KubeClient.CoreV1().Services(inside).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, "", err
 	}
 	for _, p := range service.Spec.Ports {
 		if strconv.Itoa(int(p.Port)) == wanted {
-			pods, err = l.Endpoints(ctx, inside, name)
+			pods, err = l.ReadyPodIPs(ctx, inside, name)
 			return pods, p.TargetPort.String(), err
 		}
 	}
@@ -379,7 +379,7 @@ func (l *Lab) resolveServiceAuthority(ctx context.Context, authority string) (po
 
 // VIP returns the address of a service as ClusterIP:port.
 func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (string, error) {
-	object, err := l.Kube.CoreV1().Services(namespace).Get(ctx, service, metav1.GetOptions{})
+	object, err := l.KubeClient.CoreV1().Services(namespace).Get(ctx, service, metav1.GetOptions{})
 	if err != nil {
 		return "", err
 	}
@@ -393,7 +393,7 @@ func (l *Lab) WaitForReadyPods(
 	ctx context.Context, namespace, selector string, n int, timeout time.Duration,
 ) (pods []corev1.Pod, err error) {
 	err = pollUntilSuccess(ctx, timeout, func() error {
-		list, err := l.Kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
+		list, err := l.KubeClient.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
 		if err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ import (
 
 // lightLoadRate is the number of background requests per second in test steps
 // that need most of the machine's CPU for other work.
-const lightLoadRate = 300
+const lightLoadRequestsPerSecond = 300
 
 // A backgroundLoad sends GET requests at a steady rate while a test step
 // changes the mesh. Most of its worker goroutines reuse their connections, and
@@ -22,20 +22,20 @@ const lightLoadRate = 300
 type backgroundLoad struct {
 	stop              context.CancelFunc
 	workers           sync.WaitGroup
-	path              string
+	requestPath       string
 	requestsPerSecond int
 	startTime         time.Time
 
-	mu           sync.Mutex
-	sentCount    int
-	skippedCount int // requests due while no worker was free
-	maxLatency   time.Duration
-	failures     []string
+	mu                  sync.Mutex
+	sentCount           int
+	skippedRequestCount int // requests due while no worker was free
+	maxLatency          time.Duration
+	failures            []string
 }
 
 // loadWorkers is the number of goroutines that send background requests. It
 // keeps the in-flight requests below the stream limit of one HBONE connection.
-const loadWorkers = 48
+const loadWorkerCount = 48
 
 // startLoad starts sending rate requests per second to /hello at vip.
 func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundLoad {
@@ -44,23 +44,23 @@ func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundL
 
 func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) *backgroundLoad {
 	ctx, stop := context.WithCancel(context.Background())
-	l := &backgroundLoad{stop: stop, path: path, requestsPerSecond: rate, startTime: time.Now()}
+	l := &backgroundLoad{stop: stop, requestPath: path, requestsPerSecond: rate, startTime: time.Now()}
 	t.Cleanup(func() { // also runs if the step fails midway
 		stop()
 		l.workers.Wait()
 	})
-	requestDue := make(chan struct{}, loadWorkers)
+	requestDue := make(chan struct{}, loadWorkerCount)
 	l.workers.Go(func() { l.scheduleRequests(ctx, requestDue) })
 	// Reuse connections only at high rates. A rarely used connection may be
 	// idle while a waypoint drains and then send a request just before the
 	// waypoint exits. No proxy can prevent that request from failing.
-	kept := rate > loadWorkers
-	for i := range loadWorkers {
-		client := from.HTTP(vip, kept && i%8 != 0)
+	kept := rate > loadWorkerCount
+	for i := range loadWorkerCount {
+		client := from.HTTPClient(vip, kept && i%8 != 0)
 		l.workers.Go(func() {
 			defer client.CloseIdleConnections()
 			for range requestDue {
-				l.sendOne(client)
+				l.sendRequest(client)
 			}
 		})
 	}
@@ -86,7 +86,7 @@ func (l *backgroundLoad) scheduleRequests(ctx context.Context, requestDue chan<-
 				case requestDue <- struct{}{}:
 				default:
 					l.mu.Lock()
-					l.skippedCount++
+					l.skippedRequestCount++
 					l.mu.Unlock()
 				}
 			}
@@ -94,9 +94,9 @@ func (l *backgroundLoad) scheduleRequests(ctx context.Context, requestDue chan<-
 	}
 }
 
-func (l *backgroundLoad) sendOne(client *http.Client) {
+func (l *backgroundLoad) sendRequest(client *http.Client) {
 	began := time.Now()
-	a := sendToPath(client, http.MethodGet, l.path)
+	a := sendRequestToPath(client, http.MethodGet, l.requestPath)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sentCount++
@@ -116,7 +116,8 @@ func (l *backgroundLoad) stopAndCheck(t *testing.T) {
 	took := time.Since(l.startTime).Seconds()
 	rate := float64(l.sentCount) / took
 	t.Logf("%s: %d requests in %.1f s, %.0f/s of %d/s asked for (%d left out), slowest %v, %d failed",
-		l.path, l.sentCount, took, rate, l.requestsPerSecond, l.skippedCount, l.maxLatency.Round(time.Millisecond),
+		l.requestPath, l.sentCount, took, rate, l.requestsPerSecond, l.skippedRequestCount,
+		l.maxLatency.Round(time.Millisecond),
 		len(l.failures))
 	if n := len(l.failures); n > 0 {
 		t.Errorf("%d of %d requests have failed; the first: %s", n, l.sentCount,

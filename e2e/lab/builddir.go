@@ -17,8 +17,8 @@ const buildDirPrefix = "gowaypoint-lab-"
 // A buildDir is a temporary directory for built programs. It stays locked while
 // the process that owns it is running.
 type buildDir struct {
-	dir  string
-	lock *os.File
+	dir      string
+	lockFile *os.File
 }
 
 // newBuildDir creates and locks a build directory in temp. It first removes the
@@ -67,5 +67,5 @@ func lockBuildDir(dir string) (*buildDir, error) {
 }
 
 func (f *buildDir) remove() error {
-	return errors.Join(os.RemoveAll(f.dir), f.lock.Close())
+	return errors.Join(os.RemoveAll(f.dir), f.lockFile.Close())
 }

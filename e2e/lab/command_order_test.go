@@ -14,7 +14,7 @@ import (
 
 // ordersYAML defines a Service, a client, and two policies that together allow
 // only GET requests.
-const ordersYAML = `
+const ordersNamespaceYAML = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: orders, labels: {istio.io/dataplane-mode: ambient}}
@@ -66,7 +66,7 @@ spec:
 // continuously sends requests that an authorization policy denies. A command
 // may fail, but none of these requests may be allowed.
 func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
-	s.applyForStep(ctx, t, strings.ReplaceAll(ordersYAML, "IMAGE", HelloV1Image))
+	s.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
 	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		"kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
 		t.Fatal(out, err)
 	}
-	meshClient, err := s.RoutedClient(ctx, "orders", clients[0].Name)
+	meshClient, err := s.MeshRoutedClient(ctx, "orders", clients[0].Name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		t.Fatal(err)
 	}
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
-		s.waitForHTTPStatus(t, meshClient.HTTP(vip, false), method, http.StatusForbidden)
+		s.waitForHTTPStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
 	}
 
 	prober := &denialProber{client: meshClient, vip: vip, resultCounts: map[string]int{}}
@@ -124,7 +124,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		{"delete second -n orders --yes", false},
 		{"delete default-waypoint -n orders --yes", true},
 	} {
-		prober.setCommand(c.command)
+		prober.setCurrentCommand(c.command)
 		began := time.Now()
 		out, err := s.Shell(ctx, "waypoint "+c.command)
 		t.Logf("%.1fs waypoint %s\n%s", time.Since(began).Seconds(), c.command, lastBytes(out, 600))
@@ -138,7 +138,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		t.Errorf("the Service is left with %s, %v", out, err)
 	}
 	end()
-	for _, violation := range prober.violations {
+	for _, violation := range prober.policyViolations {
 		t.Error(violation)
 	}
 	if prober.resultCounts["403"] < 100 {
@@ -153,13 +153,13 @@ type denialProber struct {
 	client MeshClient
 	vip    string
 
-	mu             sync.Mutex
-	currentCommand string // the command that is currently running
-	resultCounts   map[string]int
-	violations     []string
+	mu               sync.Mutex
+	currentCommand   string // the command that is currently running
+	resultCounts     map[string]int
+	policyViolations []string
 }
 
-func (d *denialProber) setCommand(command string) {
+func (d *denialProber) setCurrentCommand(command string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.currentCommand = command
@@ -173,11 +173,11 @@ func (d *denialProber) start() (end func()) {
 	// One method for each policy.
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
 		workers.Go(func() {
-			client := d.client.HTTP(d.vip, false)
+			client := d.client.HTTPClient(d.vip, false)
 			client.Timeout = 2 * time.Second
 			for ctx.Err() == nil {
 				a := sendHello(client, method)
-				d.record(method, a)
+				d.recordResponse(method, a)
 				if a.err != nil {
 					time.Sleep(10 * time.Millisecond) // avoid spinning while connections fail
 				}
@@ -187,7 +187,7 @@ func (d *denialProber) start() (end func()) {
 	return func() { stop(); workers.Wait() }
 }
 
-func (d *denialProber) record(method string, a helloResponse) {
+func (d *denialProber) recordResponse(method string, a helloResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	kind := "no answer"
@@ -195,8 +195,8 @@ func (d *denialProber) record(method string, a helloResponse) {
 		kind = fmt.Sprint(a.status)
 	}
 	d.resultCounts[kind]++
-	if a.err == nil && a.status < 400 && len(d.violations) < 10 {
-		d.violations = append(d.violations,
+	if a.err == nil && a.status < 400 && len(d.policyViolations) < 10 {
+		d.policyViolations = append(d.policyViolations,
 			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.currentCommand, a))
 	}
 }

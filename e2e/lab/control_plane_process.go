@@ -13,7 +13,7 @@ import (
 
 // A process is a running control plane component whose output goes to a log
 // file.
-type process struct {
+type controlPlaneProcess struct {
 	name    string
 	logFile string
 	cmd     *exec.Cmd
@@ -25,8 +25,10 @@ var logDir = filepath.Join(stateDir, "logs")
 
 // startProcess starts cmd and appends its output to the log file for name, so
 // that the log survives restarts.
-func startProcess(name string, cmd *exec.Cmd) (*process, error) {
-	p := &process{name: name, logFile: filepath.Join(logDir, name+".log"), cmd: cmd, done: make(chan struct{})}
+func startProcess(name string, cmd *exec.Cmd) (*controlPlaneProcess, error) {
+	p := &controlPlaneProcess{
+		name: name, logFile: filepath.Join(logDir, name+".log"), cmd: cmd, done: make(chan struct{}),
+	}
 	if err := os.MkdirAll(logDir, 0o755); err != nil {
 		return nil, err
 	}
@@ -50,14 +52,14 @@ func startProcess(name string, cmd *exec.Cmd) (*process, error) {
 }
 
 // kill sends SIGKILL and waits for the process to exit.
-func (p *process) kill() {
+func (p *controlPlaneProcess) kill() {
 	_ = p.cmd.Process.Kill() // the process may have exited
 	<-p.done
 }
 
 // stop sends SIGTERM, and kills the process if it has not exited after five
 // seconds.
-func (p *process) stop() {
+func (p *controlPlaneProcess) stop() {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM) // the process may have exited
 	select {
 	case <-p.done:
@@ -68,7 +70,7 @@ func (p *process) stop() {
 
 // waitForHTTPOK polls url until it responds with 200. It returns an error after
 // timeout, or as soon as the process exits.
-func (p *process) waitForHTTPOK(client *http.Client, url string, timeout time.Duration) error {
+func (p *controlPlaneProcess) waitForHTTPOK(client *http.Client, url string, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	for {
 		err := checkHTTPOK(client, url)
@@ -101,7 +103,7 @@ func checkHTTPOK(client *http.Client, url string) error {
 }
 
 // logTail returns the last 3000 bytes of the process's log.
-func (p *process) logTail() string { return readFileTail(p.logFile, 3000) }
+func (p *controlPlaneProcess) logTail() string { return readFileTail(p.logFile, 3000) }
 
 func readFileTail(file string, n int) string {
 	data, err := os.ReadFile(file)

@@ -31,22 +31,22 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 	load := startLoad(t, s.waypointClient, s.httpVIP, 2000)
 	keepAliveClients := make([]*http.Client, 4) // one connection each, open throughout
 	for i := range keepAliveClients {
-		keepAliveClients[i] = s.waypointClient.HTTP(s.httpVIP, true)
+		keepAliveClients[i] = s.waypointClient.HTTPClient(s.httpVIP, true)
 		mustSendHello(t, keepAliveClients[i], http.MethodGet)
 	}
 	t.Cleanup(func() {
 		s.deleteManifests(ctx, t, getOnlyPolicy)
-		s.setPodInService(ctx, t, s.helloPods[1].Name, true)
+		s.setPodServiceMembership(ctx, t, s.helloPods[1].Name, true)
 	})
 	began := time.Now()
 	for range 25 {
-		s.apply(ctx, t, getOnlyPolicy)
+		s.applyManifests(ctx, t, getOnlyPolicy)
 		s.waitForPolicyChange(t, keepAliveClients, http.StatusForbidden)
-		s.setPodInService(ctx, t, s.helloPods[1].Name, false)
+		s.setPodServiceMembership(ctx, t, s.helloPods[1].Name, false)
 		s.waitForBackendVersions(t, s.helloPods[0].Labels["version"])
 		s.deleteManifests(ctx, t, getOnlyPolicy)
 		s.waitForPolicyChange(t, keepAliveClients, http.StatusOK)
-		s.setPodInService(ctx, t, s.helloPods[1].Name, true)
+		s.setPodServiceMembership(ctx, t, s.helloPods[1].Name, true)
 		s.waitForBackendVersions(t, "v1", "v2")
 	}
 	t.Logf("100 changes took %v to be made and seen", time.Since(began).Round(time.Millisecond))
@@ -58,7 +58,7 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 // request of each of keepAliveClients gets the same status.
 func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
 	t.Helper()
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, status)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, status)
 	for _, client := range keepAliveClients {
 		if a := mustSendHello(t, client, http.MethodPost); a.status != status || !a.connReused {
 			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", a.connReused, a, status)
@@ -68,11 +68,11 @@ func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Cl
 
 // setPodInService adds pod to the helloworld Service or removes it, by changing
 // a label. The pod keeps running.
-func (s *meshTest) setPodInService(ctx context.Context, t *testing.T, pod string, in bool) {
+func (s *meshTest) setPodServiceMembership(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
 		map[bool]string{true: "hello", false: "nothing"}[in])
-	if _, err := s.Kube.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
+	if _, err := s.KubeClient.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
 		metav1.PatchOptions{}); err != nil {
 		t.Error(err)
 	}
@@ -82,7 +82,7 @@ func (s *meshTest) setPodInService(ctx context.Context, t *testing.T, pod string
 // in want.
 func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 	t.Helper()
-	client := s.waypointClient.HTTP(s.httpVIP, true)
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
 	defer client.CloseIdleConnections()
 	eventually(t, 30*time.Second, func() error {
 		seen := map[string]bool{}
@@ -93,7 +93,7 @@ func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 			if a.err != nil || a.status != http.StatusOK {
 				return fmt.Errorf("GET: %s", a)
 			}
-			seen[a.version] = true
+			seen[a.backendVersion] = true
 		}
 		if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
 			return fmt.Errorf("answers come from %q, want %q", got, want)
@@ -104,7 +104,7 @@ func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 
 func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRate)
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
 	s.KillIstiod()
 	restarted := false
 	defer func() {
@@ -126,8 +126,8 @@ func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	// Verify that configuration reaches the waypoint again.
-	client := s.waypointClient.HTTP(s.httpVIP, true)
-	s.applyForStep(ctx, t, getOnlyPolicy)
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
 	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusForbidden)
 	s.deleteManifests(ctx, t, getOnlyPolicy)
 	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusOK)
@@ -150,13 +150,13 @@ func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
 		}
 		return err
 	})
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
 	observer := s.newWaypointTunnelPool(ctx, t)
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRate)
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
 	// These slow requests ensure that a response is in progress when SIGTERM
 	// arrives.
 	slow := startLoadOnPath(t, s.waypointClient, s.httpVIP, "/hello?wait=3s", 4)
@@ -165,7 +165,7 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	defer stop()
 	go func() {
 		for watching.Err() == nil {
-			if gone, _ := observer.ConnCounts(); gone > 0 {
+			if gone, _ := observer.GoAwayAndTotalConnCounts(); gone > 0 {
 				goneAway <- time.Now()
 				return
 			}
@@ -175,7 +175,8 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	time.Sleep(time.Second)
 	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`,
 		time.Now().Format(time.RFC3339)) // as kubectl rollout restart does
-	if _, err := s.Kube.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName, types.StrategicMergePatchType,
+	if _, err := s.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
+		types.StrategicMergePatchType,
 		[]byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -183,11 +184,11 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	time.Sleep(time.Second)
 	load.stopAndCheck(t)
 	slow.stopAndCheck(t)
-	exit, ok := s.PodRunner.LastExit(testNamespace, old.Name)
+	exit, ok := s.PodRunner.LastContainerExit(testNamespace, old.Name)
 	if !ok || exit.Code != 0 || exit.SignaledAt.IsZero() {
 		t.Fatalf("the old waypoint ended with %+v (known: %v), want exit code 0 after SIGTERM", exit, ok)
 	}
-	t.Logf("the old waypoint took %v to end", exit.ShutdownTime)
+	t.Logf("the old waypoint took %v to end", exit.ShutdownDuration)
 	select {
 	case at := <-goneAway:
 		// Only a GOAWAY makes ztunnels stop using their pooled connections. Two
@@ -211,7 +212,7 @@ func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztu
 		t.Fatal(err)
 	}
 	t.Cleanup(o.Close)
-	if a := mustSendHello(t, o.HTTP(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
+	if a := mustSendHello(t, o.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
 		t.Fatalf("GET: %s", a)
 	}
 	return o
@@ -220,8 +221,8 @@ func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztu
 func (s *meshTest) testCertificateRotation(ctx context.Context, t *testing.T) {
 	const ttl = 30 * time.Second
 	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRate)
-	s.apply(ctx, t, fmt.Sprintf(`
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
+	s.applyManifests(ctx, t, fmt.Sprintf(`
 apiVersion: networking.istio.io/v1beta1
 kind: ProxyConfig
 metadata: {name: short-lived, namespace: default}
@@ -238,7 +239,7 @@ spec:
 	began := time.Now()
 	for time.Since(began) < 2*ttl {
 		observer.RetireConns() // force a new handshake
-		if a := mustSendHello(t, observer.HTTP(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
+		if a := mustSendHello(t, observer.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
 			t.Fatalf("GET: %s", a)
 		}
 		leaf := observer.PeerCertificate()

@@ -49,12 +49,14 @@ var skippedDocCommands = map[string]string{
 // allowedExitErrors maps a documented command to the exit error that the test
 // tolerates. These commands use a nonzero exit status to report a result, such
 // as a denied request, rather than a failure.
-var allowedExitErrors = map[string]string{"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1"}
+var allowedExitErrorByCommand = map[string]string{
+	"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1",
+}
 
 var (
-	docManifestPattern = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
-	docFilePattern     = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
-	docCommandPattern  = regexp.MustCompile(
+	docManifestPattern  = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
+	docSavedFilePattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
+	docCommandPattern   = regexp.MustCompile(
 		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|status|tap|top)|until kubectl) .*|make image)$`)
 	docRequestPattern = regexp.MustCompile(
 		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
@@ -72,7 +74,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range docFilePattern.FindAllStringSubmatch(string(page), -1) {
+	for _, file := range docSavedFilePattern.FindAllStringSubmatch(string(page), -1) {
 		if err := os.WriteFile(filepath.Join(dir, file[1]), []byte(file[2]), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +85,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 		// This command switches back to Envoy, which the lab does not have, so
 		// run the other pages first.
 		if strings.HasSuffix(line, "proxyImage-") {
-			ran += s.runOtherDocCommands(ctx, t, dir, extractDocCommands(string(page)))
+			ran += s.runRemainingDocsCommands(ctx, t, dir, extractDocCommands(string(page)))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
 		ran += s.checkDocCommand(ctx, t, dir, command, want)
@@ -97,7 +99,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 // the waypoint from docs/getting-started/kubernetes.md. It skips the commands
 // in guideCommands, which that guide already runs, and returns the number of
 // commands run.
-func (s *meshTest) runOtherDocCommands(
+func (s *meshTest) runRemainingDocsCommands(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
@@ -151,7 +153,7 @@ func (s *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, pag
 // the command is skipped.
 func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
 	command, want = strings.TrimSpace(command), strings.TrimSpace(want)
-	if reason := skipReason(command); reason != "" {
+	if reason := docCommandSkipReason(command); reason != "" {
 		t.Logf("NOT RUN: %s\n\t%s", command, reason)
 		return 0
 	}
@@ -171,7 +173,7 @@ func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comma
 	}
 	err := pollUntilSuccess(ctx, timeout, func() (err error) {
 		out, err = s.execDocCommand(ctx, dir, command)
-		for prefix, allowedErr := range allowedExitErrors {
+		for prefix, allowedErr := range allowedExitErrorByCommand {
 			if err != nil && strings.Contains(command, prefix) && err.Error() == allowedErr {
 				err = nil
 			}
@@ -204,7 +206,7 @@ func extractDocCommands(page string) (lines []string) {
 	return lines
 }
 
-func skipReason(command string) string {
+func docCommandSkipReason(command string) string {
 	for prefix, reason := range skippedDocCommands {
 		if strings.HasPrefix(command, prefix) {
 			return reason
@@ -238,7 +240,7 @@ func (s *meshTest) execDocCommand(ctx context.Context, dir, command string) (str
 	if err != nil {
 		return "", err
 	}
-	response, err := tunnels.HTTP(address, false).Do(r)
+	response, err := tunnels.HTTPClient(address, false).Do(r)
 	if err != nil {
 		return "", err
 	}

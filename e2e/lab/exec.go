@@ -21,7 +21,8 @@ import (
 func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	request := l.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(namespace).Name(pod).SubResource("exec").
+	request := l.KubeClient.CoreV1().RESTClient().Post().Resource("pods").Namespace(namespace).Name(pod).SubResource(
+		"exec").
 		VersionedParams(&corev1.PodExecOptions{Command: argv, Stdout: true, Stderr: true}, scheme.ParameterCodec)
 	executor, err := remotecommand.NewWebSocketExecutor(l.restConfig, "GET", request.URL().String())
 	if err != nil {
@@ -41,7 +42,7 @@ func (l *Lab) Shell(ctx context.Context, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-o", "pipefail", "-c", line)
-	as := l.kubernetes.command("kubectl")
+	as := l.kubernetes.componentCommand("kubectl")
 	cmd.Dir = as.Dir
 	cmd.Env = slices.Concat(as.Env, []string{
 		"PATH=" + filepath.Dir(as.Path) + ":" + programsDir + ":" + os.Getenv("PATH"),

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	nodeName    = "lab-node"
-	istioSystem = "istio-system"
-	istiodPod   = "istiod-lab"
+	nodeName             = "lab-node"
+	istioSystemNamespace = "istio-system"
+	istiodPodName        = "istiod-lab"
 )
 
 // skippedManifestKinds lists the kinds of objects from istioctl that the lab
@@ -55,7 +55,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 		return err
 	}
 	install := []*unstructured.Unstructured{{Object: map[string]any{
-		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": istioSystem},
+		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": istioSystemNamespace},
 	}}}
 	for _, o := range objects {
 		if !skippedManifestKinds[o.GetKind()] {
@@ -68,9 +68,9 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 
 	// Represent the istiod process as a mirror pod, so that its Service has an
 	// endpoint and istioctl can forward ports to it.
-	_, err = l.Kube.CoreV1().Pods(istioSystem).Create(ctx, &corev1.Pod{
+	_, err = l.KubeClient.CoreV1().Pods(istioSystemNamespace).Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Name:        istiodPod,
+			Name:        istiodPodName,
 			Labels:      map[string]string{"app": "istiod", "istio": "pilot", "istio.io/rev": "default"},
 			Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "lab"},
 		},
@@ -86,12 +86,12 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 // after [Lab.KillIstiod]. Each setting is an environment variable in the form
 // NAME=value.
 func (l *Lab) StartIstiod(ctx context.Context, settings ...string) error {
-	cmd := l.kubernetes.command("pilot-discovery", "discovery", "--kubeconfig="+istiodKubeconfig,
+	cmd := l.kubernetes.componentCommand("pilot-discovery", "discovery", "--kubeconfig="+istiodKubeconfig,
 		"--monitoringAddr=:15014", "--domain=cluster.local", "--keepaliveMaxServerConnectionAge=30m",
 		"--log_output_level=default:info", "--ctrlz_port=0")
 	// These variables match istiod's Deployment.
 	cmd.Env = append(cmd.Env,
-		"POD_NAME="+istiodPod, "POD_NAMESPACE="+istioSystem, "SERVICE_ACCOUNT=istiod", "REVISION=default",
+		"POD_NAME="+istiodPodName, "POD_NAMESPACE="+istioSystemNamespace, "SERVICE_ACCOUNT=istiod", "REVISION=default",
 		"CLUSTER_ID="+clusterID, "PILOT_CERT_PROVIDER=istiod", "PILOT_ENABLE_AMBIENT=true", "PILOT_TRACE_SAMPLING=1",
 		"PILOT_ENABLE_ANALYSIS=false", "CA_TRUSTED_NODE_ACCOUNTS=istio-system/ztunnel", "PLATFORM=")
 	cmd.Env = append(cmd.Env, settings...)
@@ -110,7 +110,7 @@ func (l *Lab) KillIstiod() { l.istiod.kill() }
 func (l *Lab) Istioctl(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	template := l.kubernetes.command("istioctl", args...)
+	template := l.kubernetes.componentCommand("istioctl", args...)
 	cmd := exec.CommandContext(ctx, template.Path, args...)
 	cmd.Dir, cmd.Env = template.Dir, template.Env
 	var out, errOut bytes.Buffer
@@ -126,7 +126,7 @@ func (l *Lab) Istioctl(ctx context.Context, args ...string) (string, error) {
 // namespace, and returns the certificate.
 func (l *Lab) waitForRootCert(ctx context.Context, namespace string) (pem []byte, err error) {
 	err = pollUntilSuccess(ctx, 30*time.Second, func() error {
-		object, err := l.Kube.CoreV1().ConfigMaps(namespace).Get(ctx, "istio-ca-root-cert", metav1.GetOptions{})
+		object, err := l.KubeClient.CoreV1().ConfigMaps(namespace).Get(ctx, "istio-ca-root-cert", metav1.GetOptions{})
 		if err == nil {
 			pem = []byte(object.Data["root-cert.pem"])
 		}

@@ -102,7 +102,7 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 		{"experimental envoy-stats PROXY", "server.state"},
 		{"experimental envoy-stats PROXY -o prom", "istio_build"},
 		{"experimental describe pod PROXY", "Pod: "},
-		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + istioSystem, "Done"},
+		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + istioSystemNamespace, "Done"},
 	} {
 		out, err := s.Istioctl(ctx, strings.Fields(strings.Replace(c.command, "PROXY", proxy, 1))...)
 		if err != nil {
@@ -116,15 +116,15 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 // testAuthzCheckCommand verifies that istioctl experimental authz check lists a
 // policy from the proxy's configuration dump.
 func (s *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
-	s.applyForStep(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
+	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
 	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
 		t.Errorf("authz check: %v\n%s", err, out)
 	}
 	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // testAllConfigIsSupported reads the waypoint's report of unsupported
@@ -227,7 +227,7 @@ func (s *meshTest) testIstioMetrics(ctx context.Context, t *testing.T) {
 			{"istio_tcp_received_bytes_total", []string{`request_protocol="tcp"`}, nil},
 		} {
 			labels := slices.Concat(common, want.labels, want.target)
-			if !hasSeries(string(text), want.name, labels) {
+			if !hasMetricSeries(string(text), want.name, labels) {
 				return fmt.Errorf("%s has no %s with %s, only\n%s", url, want.name, labels,
 					linesWithPrefix(string(text), want.name+"{"))
 			}
@@ -245,7 +245,7 @@ func linesWithPrefix(text, prefix string) string {
 
 // hasSeries reports whether the scrape in text has a series of the named metric
 // with all of labels.
-func hasSeries(text, name string, labels []string) bool {
+func hasMetricSeries(text, name string, labels []string) bool {
 	for _, line := range strings.Split(text, "\n") {
 		if strings.HasPrefix(line, name+"{") &&
 			!slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(line, l) }) {
@@ -259,8 +259,8 @@ func hasSeries(text, name string, labels []string) bool {
 // cluster: with kubectl, port forwarding, and service account certificates that
 // istiod signs.
 func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
-	s.applyForStep(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
+	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
 	out, err := s.Shell(ctx, "waypoint conformance -n "+testNamespace)
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
@@ -273,7 +273,7 @@ func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	t.Log(out)
 	s.deleteManifests(ctx, t, getOnlyPolicy)
 	// The policy must not affect the next step.
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // teamAccountAndPolicyYAML defines a service account with admin-like
@@ -315,7 +315,7 @@ spec:
 // dedicated waypoint: first a percentage of the traffic, then all of it, and
 // finally back.
 func (s *meshTest) testServiceAccountWaypoint(ctx context.Context, t *testing.T) {
-	s.applyForStep(ctx, t, teamAccountAndPolicyYAML)
+	s.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
 	run := func(line string) string {
 		t.Helper()
 		out, err := s.Shell(ctx,
@@ -339,8 +339,8 @@ func (s *meshTest) testServiceAccountWaypoint(ctx context.Context, t *testing.T)
 		t.Fatal(err)
 	}
 	defer dedicated.Close()
-	s.waitForHTTPStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
-	s.waitForHTTPStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
+	s.waitForHTTPStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
 		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod",

@@ -24,9 +24,9 @@ var (
 )
 
 const (
-	etcdURL     = "http://127.0.0.1:2379"
-	apiPort     = "6443"
-	serviceCIDR = "10.96.0.0/16"
+	etcdURL       = "http://127.0.0.1:2379"
+	apiServerPort = "6443"
+	serviceCIDR   = "10.96.0.0/16"
 	// clusterID is istiod's name for the cluster in which it runs.
 	clusterID = "Kubernetes"
 )
@@ -34,7 +34,7 @@ const (
 // tokenFileContents lists the API server's users by token. All clients except
 // istiod use the admin token. istiod has only the permissions of its service
 // account, so that the RBAC rules in Istio's manifests are tested too.
-const tokenFileContents = `admin-token,admin,admin,system:masters
+const apiServerTokenFileContents = `admin-token,admin,admin,system:masters
 istiod-token,system:serviceaccount:istio-system:istiod,istiod,"system:serviceaccounts,system:serviceaccounts:istio-system,system:authenticated"
 `
 
@@ -51,7 +51,7 @@ var enabledControllers = []string{
 // A kubeControlPlane is the set of running Kubernetes control plane processes.
 type kubeControlPlane struct {
 	toolsDir  string
-	processes []*process
+	processes []*controlPlaneProcess
 	caFile    string // CA of the API server's certificate
 }
 
@@ -63,7 +63,7 @@ func (k *kubeControlPlane) start() error {
 		return err
 	}
 	tokenFile := filepath.Join(dir, "tokens.csv")
-	if err := os.WriteFile(tokenFile, []byte(tokenFileContents), 0o600); err != nil {
+	if err := os.WriteFile(tokenFile, []byte(apiServerTokenFileContents), 0o600); err != nil {
 		return err
 	}
 
@@ -83,7 +83,7 @@ func (k *kubeControlPlane) start() error {
 	certs := filepath.Join(dir, "certs")
 	k.caFile = filepath.Join(certs, "apiserver.crt")
 	api, err := k.startComponent("kube-apiserver", "--etcd-servers="+etcdURL,
-		"--bind-address="+nodeIP, "--advertise-address="+nodeIP, "--secure-port="+apiPort, "--cert-dir="+certs,
+		"--bind-address="+nodeIP, "--advertise-address="+nodeIP, "--secure-port="+apiServerPort, "--cert-dir="+certs,
 		"--service-cluster-ip-range="+serviceCIDR,
 		"--service-account-issuer=https://kubernetes.default.svc",
 		"--service-account-key-file="+key, "--service-account-signing-key-file="+key,
@@ -101,7 +101,7 @@ func (k *kubeControlPlane) start() error {
 	// The certificate need not be verified, because no other process can listen
 	// in this network namespace.
 	insecure := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	if err := api.waitForHTTPOK(insecure, k.url()+"/readyz", 90*time.Second); err != nil {
+	if err := api.waitForHTTPOK(insecure, k.apiServerURL()+"/readyz", 90*time.Second); err != nil {
 		return err
 	}
 	for name, token := range map[string]string{adminKubeconfig: "admin-token", istiodKubeconfig: "istiod-token"} {
@@ -116,19 +116,19 @@ func (k *kubeControlPlane) start() error {
 	return err
 }
 
-func (k *kubeControlPlane) url() string { return "https://" + nodeIP + ":" + apiPort }
+func (k *kubeControlPlane) apiServerURL() string { return "https://" + nodeIP + ":" + apiServerPort }
 
 // startComponent starts the named control plane binary with a minimal
 // environment.
-func (k *kubeControlPlane) startComponent(name string, args ...string) (*process, error) {
-	p, err := startProcess(name, k.command(name, args...))
+func (k *kubeControlPlane) startComponent(name string, args ...string) (*controlPlaneProcess, error) {
+	p, err := startProcess(name, k.componentCommand(name, args...))
 	if err == nil {
 		k.processes = append(k.processes, p)
 	}
 	return p, err
 }
 
-func (k *kubeControlPlane) command(name string, args ...string) *exec.Cmd {
+func (k *kubeControlPlane) componentCommand(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(k.toolsDir, "bin", name), args...)
 	cmd.Dir = stateDir
 	cmd.Env = []string{"HOME=" + stateDir, "PATH=" + os.Getenv("PATH"), "KUBECONFIG=" + adminKubeconfig}
@@ -154,7 +154,7 @@ current-context: lab
 contexts: [{name: lab, context: {cluster: lab, user: lab}}]
 clusters: [{name: lab, cluster: {server: %q, certificate-authority: %q}}]
 users: [{name: lab, user: {token: %q}}]
-`, k.url(), k.caFile, token)
+`, k.apiServerURL(), k.caFile, token)
 	return os.WriteFile(file, []byte(text), 0o600)
 }
 

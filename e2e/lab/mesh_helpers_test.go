@@ -20,7 +20,7 @@ import (
 
 // testedMethods lists the methods that are sent against the GET-only policy:
 // first GET, then methods that the policy denies.
-var testedMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
+var testedHTTPMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
 
 // A meshTest holds the state that the steps of TestWaypoint share.
 type meshTest struct {
@@ -80,11 +80,11 @@ spec:
 }
 
 // getOnlyPolicy allows only GET requests to helloworld. Most steps use it.
-var getOnlyPolicy = policyYAML("get-only", "{kind: Service, group: '', name: helloworld}", getRule)
+var getOnlyPolicy = policyYAML("get-only", "{kind: Service, group: '', name: helloworld}", allowGETRule)
 
-const getRule = `{to: [{operation: {methods: [GET]}}]}`
+const allowGETRule = `{to: [{operation: {methods: [GET]}}]}`
 
-func (s *meshTest) apply(ctx context.Context, t *testing.T, yaml string) {
+func (s *meshTest) applyManifests(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
 	if err := s.Apply(ctx, yaml); err != nil {
 		t.Fatal(err)
@@ -93,10 +93,10 @@ func (s *meshTest) apply(ctx context.Context, t *testing.T, yaml string) {
 
 // applyForStep applies yaml and deletes its objects when the step ends, if they
 // still exist.
-func (s *meshTest) applyForStep(ctx context.Context, t *testing.T, yaml string) {
+func (s *meshTest) applyManifestsWithCleanup(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
 	t.Cleanup(func() { s.deleteManifests(ctx, t, yaml) })
-	s.apply(ctx, t, yaml)
+	s.applyManifests(ctx, t, yaml)
 }
 
 func (s *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml string) {
@@ -138,13 +138,13 @@ func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T,
 
 // connectClient creates s.waypointClient and waits until a request through the
 // waypoint succeeds.
-func (s *meshTest) connectClient(ctx context.Context, t *testing.T) {
+func (s *meshTest) connectWaypointClient(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var err error
 	if s.waypointClient, err = s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, waypointName); err != nil {
 		t.Fatal(err)
 	}
-	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
@@ -168,7 +168,7 @@ func objectRef(kind, name string) *unstructured.Unstructured {
 
 // checkCondition returns an error unless the given status condition of the
 // object is True.
-func (s *meshTest) checkCondition(ctx context.Context, kind, name, condition string) error {
+func (s *meshTest) checkStatusCondition(ctx context.Context, kind, name, condition string) error {
 	resource, err := s.manifests.resourceClientFor(ctx, objectRef(kind, name))
 	if err != nil {
 		return err
@@ -191,11 +191,11 @@ func (s *meshTest) checkCondition(ctx context.Context, kind, name, condition str
 
 // A helloResponse is the result of one request to helloworld.
 type helloResponse struct {
-	status     int
-	version    string // helloworld's version, if it responded
-	body       string
-	connReused bool // the connection had been used before
-	err        error
+	status         int
+	backendVersion string // helloworld's version, if it responded
+	body           string
+	connReused     bool // the connection had been used before
+	err            error
 }
 
 func (a helloResponse) String() string {
@@ -209,10 +209,10 @@ func (a helloResponse) String() string {
 // as a client in the mesh would. The headers argument holds alternating names
 // and values.
 func sendHello(client *http.Client, method string, headers ...string) helloResponse {
-	return sendToPath(client, method, "/hello", headers...)
+	return sendRequestToPath(client, method, "/hello", headers...)
 }
 
-func sendToPath(client *http.Client, method, path string, headers ...string) helloResponse {
+func sendRequestToPath(client *http.Client, method, path string, headers ...string) helloResponse {
 	r, err := http.NewRequest(method, "http://helloworld.default.svc.cluster.local:5000"+path, nil)
 	if err != nil {
 		return helloResponse{err: err}
@@ -232,7 +232,7 @@ func sendToPath(client *http.Client, method, path string, headers ...string) hel
 	_ = response.Body.Close() // the body was read or aborted
 	a := helloResponse{status: response.StatusCode, body: string(body), connReused: kept, err: err}
 	if rest, ok := strings.CutPrefix(a.body, "Hello version: "); ok {
-		a.version, _, _ = strings.Cut(rest, ",")
+		a.backendVersion, _, _ = strings.Cut(rest, ",")
 	}
 	return a
 }
@@ -262,7 +262,7 @@ func (s *meshTest) waitForHTTPStatus(t *testing.T, client *http.Client, method s
 // logDiagnostics logs the pod states and the waypoint and istiod logs after a
 // failure.
 func (s *meshTest) logDiagnostics(t *testing.T) {
-	pods, err := s.Kube.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
+	pods, err := s.KubeClient.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
 	if err != nil {
 		t.Log(err)
 		return

@@ -54,19 +54,20 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	}
 	restart("AMBIENT_ENABLE_MULTI_NETWORK=true")
 	t.Cleanup(func() { restart() })
-	s.setGlobalLabel(ctx, t, `"true"`) // export the service to the remote network
-	t.Cleanup(func() { s.setGlobalLabel(ctx, t, "null") })
+	s.setServiceGlobalLabel(ctx, t, `"true"`) // export the service to the remote network
+	t.Cleanup(func() { s.setServiceGlobalLabel(ctx, t, "null") })
 
 	inRemoteNetwork := func(yaml string) string {
 		return strings.Replace(yaml, "serves: hello", "serves: hello, "+networkLabel+": "+remoteNetwork, 1)
 	}
-	s.applyForStep(ctx, t, inRemoteNetwork(deploymentYAML("helloworld-far", "helloworld", remoteNetwork, HelloV2Image)))
+	s.applyManifestsWithCleanup(ctx, t,
+		inRemoteNetwork(deploymentYAML("helloworld-far", "helloworld", remoteNetwork, HelloV2Image)))
 	pod := s.waitForReadyPods(ctx, t, "version="+remoteNetwork, 1)[0]
-	s.applyForStep(ctx, t,
+	s.applyManifestsWithCleanup(ctx, t,
 		strings.Replace(inRemoteNetwork(deploymentYAML("eastwest", "eastwest", "v1", HelloV1Image, "pause")),
 			"serves: hello", "istio.io/dataplane-mode: none", 1))
 	eastWest := s.startEastWestGateway(ctx, t, s.waitForReadyPods(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
-	s.blockWaypointRoute(ctx, t, pod.Status.PodIP)
+	s.makeIPUnreachableFromWaypoint(ctx, t, pod.Status.PodIP)
 
 	localV1 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
 		return p.Labels["version"] == "v1"
@@ -74,23 +75,23 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	localV2 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
 		return p.Labels["version"] == "v2"
 	})].Name
-	s.setPodInService(ctx, t, localV2, false)
-	t.Cleanup(func() { s.setPodInService(ctx, t, localV2, true) })
+	s.setPodServiceMembership(ctx, t, localV2, false)
+	t.Cleanup(func() { s.setPodServiceMembership(ctx, t, localV2, true) })
 	s.waitForBackendVersions(t, "v1", "v2") // v2 now runs only in the remote network
-	s.setPodInService(ctx, t, localV1, false)
+	s.setPodServiceMembership(ctx, t, localV1, false)
 	s.waitForBackendVersions(t, "v2")
 
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyForStep(ctx, t, policy)
+	s.applyManifestsWithCleanup(ctx, t, policy)
 	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if a := mustSendHello(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
-		a.version != "v2" {
+	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
+		a.backendVersion != "v2" {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
 	if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
@@ -102,7 +103,7 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 		t.Errorf("the gateway saw %q as its peers, want the waypoint", peers)
 	}
 
-	s.setPodInService(ctx, t, localV1, true)
+	s.setPodServiceMembership(ctx, t, localV1, true)
 	s.waitForBackendVersions(t, "v1", "v2")
 }
 
@@ -140,16 +141,16 @@ func (s *meshTest) startEastWestGateway(
 			t.Error(err)
 		}
 	})
-	s.applyForStep(ctx, t, fmt.Sprintf(remoteGatewayYAML, sandbox.IP))
+	s.applyManifestsWithCleanup(ctx, t, fmt.Sprintf(remoteGatewayYAML, sandbox.IP))
 	return server
 }
 
 // setGlobalLabel sets the istio.io/global label of the helloworld Service,
 // which exports it to all networks, to the JSON value given.
-func (s *meshTest) setGlobalLabel(ctx context.Context, t *testing.T, value string) {
+func (s *meshTest) setServiceGlobalLabel(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
-	if _, err := s.Kube.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch,
+	if _, err := s.KubeClient.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch,
 		metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -157,7 +158,7 @@ func (s *meshTest) setGlobalLabel(ctx context.Context, t *testing.T, value strin
 
 // blockWaypointRoute makes ip unreachable from the waypoint's network
 // namespace.
-func (s *meshTest) blockWaypointRoute(ctx context.Context, t *testing.T, ip string) {
+func (s *meshTest) makeIPUnreachableFromWaypoint(ctx context.Context, t *testing.T, ip string) {
 	t.Helper()
 	sandbox, err := s.PodRunner.Sandbox(testNamespace, s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 )
 
 // viewerYAML defines a user that may list pods but not forward their ports.
-const viewerYAML = `
+const viewerRBACYAML = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: viewer, namespace: store}
@@ -59,15 +59,15 @@ func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode
 // testOperatorCommands installs the chart with two replicas, and then tests the
 // commands that observe and change a waypoint.
 func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
-	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersYAML)
-	s.apply(ctx, t, manifests+"---"+viewerYAML)
+	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersNamespaceYAML)
+	s.applyManifests(ctx, t, manifests+"---"+viewerRBACYAML)
 	t.Cleanup(func() { _, _ = s.Shell(ctx, "kubectl delete namespace store --wait=false") })
 	rendered, err := chart.Render(ctx, charts.Waypoint(), "waypoint", "store",
 		"defaults: {replicas: 2, image: {repository: gowaypoint.lab/waypoint, tag: slow}}")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.apply(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
+	s.applyManifests(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
 	o := &commandRunner{meshTest: s}
 	for line := range strings.Lines(rendered.Notes) {
 		if strings.HasPrefix(line, "    ") {
@@ -85,14 +85,14 @@ func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.meshClient, err = s.RoutedClient(ctx, "store", clients[0].Name); err != nil {
+	if o.meshClient, err = s.MeshRoutedClient(ctx, "store", clients[0].Name); err != nil {
 		t.Fatal(err)
 	}
 	defer o.meshClient.Close()
 	if o.vip, err = s.VIP(ctx, "store", "store", 80); err != nil {
 		t.Fatal(err)
 	}
-	s.waitForHTTPStatus(t, o.meshClient.HTTP(o.vip, false), http.MethodPost, http.StatusForbidden)
+	s.waitForHTTPStatus(t, o.meshClient.HTTPClient(o.vip, false), http.MethodPost, http.StatusForbidden)
 
 	t.Run("status", func(t *testing.T) { o.testStatusCommand(ctx, t) })
 	t.Run("top, tap and dashboard", func(t *testing.T) { o.testCommandsCoverAllReplicas(ctx, t) })
@@ -119,7 +119,7 @@ func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 // startBackground starts a waypoint subcommand that runs until it is stopped.
 // It returns a function that waits for a pattern in the output, and a function
 // that stops the command.
-func (o *commandRunner) startBackground(
+func (o *commandRunner) startBackgroundCommand(
 	ctx context.Context, t *testing.T, name, args string,
 ) (func(string) []string, func()) {
 	file := filepath.Join(stateDir, name+".out")
@@ -150,9 +150,9 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 		"missing permission to create pods/portforward")
 	o.run(ctx, t, "waypoint tap -n store --kubectl kubectl,--as,nobody", "255", "missing permission to list pods")
 
-	awaitTop, stopTop := o.startBackground(ctx, t, "top", "--json --interval 500ms")
-	awaitTap, stopTap := o.startBackground(ctx, t, "tap", "--json --service store")
-	awaitDashboard, stopDashboard := o.startBackground(ctx, t, "dashboard", "--listen 127.0.0.1:0")
+	awaitTop, stopTop := o.startBackgroundCommand(ctx, t, "top", "--json --interval 500ms")
+	awaitTap, stopTap := o.startBackgroundCommand(ctx, t, "tap", "--json --service store")
+	awaitDashboard, stopDashboard := o.startBackgroundCommand(ctx, t, "dashboard", "--listen 127.0.0.1:0")
 	defer func() {
 		stopTop()
 		stopTap()
@@ -177,7 +177,7 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 				"kubectl rollout restart -n store deployment/waypoint && waypoint status -n store --wait 90s", "0")
 		}
 		for n := range batch {
-			if a := sendToPath(o.meshClient.HTTP(o.vip, false), http.MethodDelete,
+			if a := sendRequestToPath(o.meshClient.HTTPClient(o.vip, false), http.MethodDelete,
 				fmt.Sprint(path, n)); a.status != http.StatusForbidden {
 				t.Fatalf("DELETE: %s", a)
 			}
@@ -187,12 +187,12 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 		}
 		want := (i + 1) * batch
 		eventually(t, 10*time.Second, func() error {
-			if got := countDenied(readCommandOutput("top")); got != want {
+			if got := countDeniedRequests(readCommandOutput("top")); got != want {
 				return fmt.Errorf("top has counted %d denied requests, want %d", got, want)
 			}
 			return nil
 		})
-		if got := countDenied(httpGet(t, dashboard+"top")); got != want {
+		if got := countDeniedRequests(httpGet(t, dashboard+"top")); got != want {
 			t.Errorf("the dashboard has counted %d denied requests, want %d", got, want)
 		}
 	}
@@ -228,7 +228,7 @@ func httpGet(t *testing.T, url string) string {
 
 // countDenied returns the total of denied requests in a sequence of JSON
 // objects from "waypoint top" or /top.
-func countDenied(text string) (denied int) {
+func countDeniedRequests(text string) (denied int) {
 	for decoder := json.NewDecoder(strings.NewReader(text)); ; {
 		var window struct{ Routes []struct{ Denied int } }
 		if decoder.Decode(&window) != nil {

@@ -79,7 +79,7 @@ func (s *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyForStep(ctx, t, getOnlyPolicy) // gRPC uses POST
+	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy) // gRPC uses POST
 	eventually(t, 30*time.Second, func() error {
 		if err := call(); status.Code(err) != codes.PermissionDenied ||
 			status.Convert(err).Message() != "RBAC: access denied" {
@@ -114,8 +114,8 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 	allowed, forbidden := open(s.waypointClient), open(other)
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyForStep(ctx, t, policy)
-	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
+	s.applyManifestsWithCleanup(ctx, t, policy)
+	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := forbidden.Read(make([]byte, 1))
@@ -136,7 +136,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Errorf("the connection of the principal that is allowed: %v", err)
 	}
 	s.deleteManifests(ctx, t, policy)
-	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
 	open(other)
 }
 

@@ -23,8 +23,8 @@ import (
 // A serviceCache holds the Services and EndpointSlices that the lab's
 // kube-proxy and DNS server use.
 type serviceCache struct {
-	services corelisters.ServiceLister
-	slices   discoverylisters.EndpointSliceLister
+	services       corelisters.ServiceLister
+	endpointSlices discoverylisters.EndpointSliceLister
 }
 
 // watchServices returns a cache that stays in sync with the API server until
@@ -52,7 +52,7 @@ func watchServices(ctx context.Context, client clientset.Interface) (*serviceCac
 
 // translateAddress maps a service address to a random ready endpoint, like
 // kube-proxy. It returns any other address unchanged.
-func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, error) {
+func (s *serviceCache) pickEndpointForServiceAddr(to netip.AddrPort) (netip.AddrPort, error) {
 	all, err := s.services.List(labels.Everything())
 	if err != nil {
 		return to, err
@@ -77,8 +77,8 @@ func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, erro
 // endpoints returns the ready endpoints for the named port of service. An empty
 // name selects the service's only port.
 func (s *serviceCache) endpoints(service *corev1.Service, port string) (ready []netip.AddrPort) {
-	slices, _ := s.slices.EndpointSlices(service.Namespace).List(labels.SelectorFromSet(labels.Set{
-		serviceLabel: service.Name,
+	slices, _ := s.endpointSlices.EndpointSlices(service.Namespace).List(labels.SelectorFromSet(labels.Set{
+		serviceNameLabel: service.Name,
 	})) // an in-memory list cannot fail
 	for _, slice := range slices {
 		for _, p := range slice.Ports {
@@ -121,13 +121,13 @@ func (s *serviceCache) lookupHost(host string) (addresses []netip.Addr, ok bool)
 	return addresses, true
 }
 
-var errNoAddress = errors.New("no such host")
+var errNoSuchHost = errors.New("no such host")
 
 // pickHostAddress returns one randomly chosen address of host.
 func (s *serviceCache) pickHostAddress(host string) (netip.Addr, error) {
 	addresses, _ := s.lookupHost(host)
 	if len(addresses) == 0 {
-		return netip.Addr{}, fmt.Errorf("%s: %w", host, errNoAddress)
+		return netip.Addr{}, fmt.Errorf("%s: %w", host, errNoSuchHost)
 	}
 	return addresses[rand.IntN(len(addresses))], nil // only for load balancing
 }

@@ -36,7 +36,7 @@ const (
 type Options struct {
 	// Images holds the images that pods can use in addition to the lab's
 	// default images.
-	Images map[string]runner.Image
+	ExtraImages map[string]runner.Image
 	// CaptureTraffic lets pods run programs that are unaware of the mesh.
 	// Connections from ambient pods are redirected into the mesh, all pods can
 	// reach service IPs, and service names resolve through DNS. It requires
@@ -45,7 +45,7 @@ type Options struct {
 	CaptureTraffic bool
 	// InstallValues holds installation settings in the format of istioctl's
 	// --set flag.
-	InstallValues []string
+	IstioInstallValues []string
 	// IstiodEnv holds additional environment variables for istiod, as
 	// NAME=value.
 	IstiodEnv []string
@@ -53,20 +53,20 @@ type Options struct {
 
 // A Lab is a running Kubernetes and Istio control plane with one node.
 type Lab struct {
-	Kube      *clientset.Clientset // authenticated as system:masters
-	PodRunner *runner.Runner
+	KubeClient *clientset.Clientset // authenticated as system:masters
+	PodRunner  *runner.Runner
 
-	kubernetes      *kubeControlPlane
-	istiod          *process
-	manifests       *manifestClient
-	restConfig      *rest.Config
-	logf            func(string, ...any)
-	stop            context.CancelFunc
-	backgroundTasks sync.WaitGroup // the pod runner, DNS and the mesh watch
-	ztunnels        ztunnelRegistry
-	captureEnabled  bool
-	ztunnelConfig   ztun.MeshConfigStore
-	services        *serviceCache
+	kubernetes            *kubeControlPlane
+	istiod                *controlPlaneProcess
+	manifests             *manifestClient
+	restConfig            *rest.Config
+	logf                  func(string, ...any)
+	stop                  context.CancelFunc
+	backgroundTasks       sync.WaitGroup // the pod runner, DNS and the mesh watch
+	ztunnels              ztunnelRegistry
+	trafficCaptureEnabled bool
+	ztunnelConfig         ztun.MeshConfigStore
+	services              *serviceCache
 }
 
 // Start starts a single-node Kubernetes and Istio test cluster with default
@@ -86,7 +86,8 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	}
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	l := &Lab{
-		logf: logf, stop: stop, captureEnabled: options.CaptureTraffic, kubernetes: &kubeControlPlane{toolsDir: tools},
+		logf: logf, stop: stop, trafficCaptureEnabled: options.CaptureTraffic,
+		kubernetes: &kubeControlPlane{toolsDir: tools},
 	}
 	defer func() {
 		if err != nil {
@@ -110,7 +111,7 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	}
 	config.QPS, config.Burst = 500, 500 // no other client uses the API server
 	l.restConfig = config
-	l.Kube, err = clientset.NewForConfig(config)
+	l.KubeClient, err = clientset.NewForConfig(config)
 	if err == nil {
 		l.manifests, err = newManifestClient(config)
 	}
@@ -119,17 +120,18 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	}
 
 	l.PodRunner = &runner.Runner{
-		Client: l.Kube, Node: nodeName, Network: network, Dir: filepath.Join(stateDir, "node"), Logf: logf,
-		Images: defaultImages(), ExtraHostsEntries: hostsFileEntries(), AttachPod: l.enrollPod,
+		Client: l.KubeClient, NodeName: nodeName, Network: network,
+		StateDir: filepath.Join(stateDir, "node"), Logf: logf,
+		Images: defaultImages(), ExtraHostsEntries: hostsFileEntries(), AttachPodNetwork: l.enrollPod,
 	}
-	maps.Copy(l.PodRunner.Images, options.Images)
-	if l.services, err = watchServices(running, l.Kube); err != nil {
+	maps.Copy(l.PodRunner.Images, options.ExtraImages)
+	if l.services, err = watchServices(running, l.KubeClient); err != nil {
 		return nil, err
 	}
-	l.ztunnelConfig.Resolve = l.services.pickHostAddress
-	if l.captureEnabled {
+	l.ztunnelConfig.ResolveHost = l.services.pickHostAddress
+	if l.trafficCaptureEnabled {
 		l.PodRunner.Nameserver = podSubnet.Addr()
-		l.PodRunner.Env = []string{
+		l.PodRunner.ContainerEnv = []string{
 			"KUBERNETES_SERVICE_HOST=" + netip.MustParsePrefix(serviceCIDR).Addr().Next().String(),
 			"KUBERNETES_SERVICE_PORT=443",
 		}
@@ -142,7 +144,7 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 			logf("pod runner: %v", err)
 		}
 	})
-	if err := l.installIstio(ctx, options.InstallValues); err != nil {
+	if err := l.installIstio(ctx, options.IstioInstallValues); err != nil {
 		return nil, err
 	}
 	step("Istio's manifests are applied")
@@ -210,8 +212,8 @@ func (l *Lab) PodLog(namespace, name string) (string, error) {
 func defaultImages() map[string]runner.Image {
 	hello := func(version string) runner.Image {
 		return runner.Image{
-			Files:      map[string]string{"/helloworld": filepath.Join(programsDir, "helloworld")},
-			Entrypoint: []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
+			HostFileByImagePath: map[string]string{"/helloworld": filepath.Join(programsDir, "helloworld")},
+			Entrypoint:          []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
 		}
 	}
 	agent := "/usr/local/bin/pilot-agent" // Istio expects this path
@@ -219,21 +221,22 @@ func defaultImages() map[string]runner.Image {
 		HelloV1Image: hello("v1"), HelloV2Image: hello("v2"),
 		// These images are used in docs/getting-started/kubernetes.md.
 		"mccutchen/go-httpbin:2.18.3": {
-			Files: hello("").Files, Entrypoint: hello("").Entrypoint, Env: []string{"PORT=8080"},
+			HostFileByImagePath: hello("").HostFileByImagePath, Entrypoint: hello("").Entrypoint,
+			Env: []string{"PORT=8080"},
 		},
 		"curlimages/curl:8.17.0": hello(""),
 		"gowaypoint/waypoint:0.1.0": {
-			Files: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			HostFileByImagePath: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			// The guide must wait for the pod.
-			Entrypoint: []string{agent}, PullTime: 2 * time.Second,
+			Entrypoint: []string{agent}, PullDuration: 2 * time.Second,
 		},
 		SlowWaypointImage: {
-			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
-			Entrypoint: []string{agent}, PullTime: 3 * time.Second,
+			HostFileByImagePath: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			Entrypoint:          []string{agent}, PullDuration: 3 * time.Second,
 		},
 		WaypointImage: {
-			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
-			Entrypoint: []string{agent},
+			HostFileByImagePath: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			Entrypoint:          []string{agent},
 		},
 	}
 }

@@ -21,7 +21,7 @@ import (
 // arrived.
 func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	metadata, err := structpb.NewStruct(map[string]any{
-		"CLUSTER_ID": clusterID, "NAMESPACE": istioSystem, "NODE_NAME": nodeName,
+		"CLUSTER_ID": clusterID, "NAMESPACE": istioSystemNamespace, "NODE_NAME": nodeName,
 	})
 	if err != nil {
 		return err
@@ -29,7 +29,8 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	client, err := xdsclient.New(xdsclient.Config{
 		Target: net.JoinHostPort(nodeIP, "15010"), Plaintext: true,
 		Node: &corev3.Node{
-			Id:       "ztunnel~" + nodeIP + "~ztunnel-lab." + istioSystem + "~" + istioSystem + ".svc.cluster.local",
+			Id: "ztunnel~" + nodeIP + "~ztunnel-lab." + istioSystemNamespace + "~" + istioSystemNamespace +
+				".svc.cluster.local",
 			Metadata: metadata,
 		},
 		Wildcard: []string{ztun.AddressTypeURL, ztun.PolicyTypeURL},
@@ -57,7 +58,7 @@ func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.bypassDialer(sandbox),
+		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.redirectBypassingDialer(sandbox),
 	}
 	endOutbound, err := l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 	if err != nil {
@@ -81,22 +82,22 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 	}); err != nil {
 		return nil, err
 	}
-	outbound := &ztun.Outbound{Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.bypassDialer(sandbox)}
+	outbound := &ztun.Outbound{Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.redirectBypassingDialer(sandbox)}
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }
 
 // bypassDialer returns a dial function whose connections leave the pod without
 // being redirected. It translates a service address to an endpoint address.
-func (l *Lab) bypassDialer(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
+func (l *Lab) redirectBypassingDialer(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		to, err := netip.ParseAddrPort(address)
 		if err == nil {
-			to, err = l.services.translateAddress(to)
+			to, err = l.services.pickEndpointForServiceAddr(to)
 		}
 		if err != nil {
 			return nil, err
 		}
-		return sandbox.DialWith(ctx, ztun.BypassDialer(), to.String())
+		return sandbox.DialWith(ctx, ztun.RedirectBypassingDialer(), to.String())
 	}
 }
 

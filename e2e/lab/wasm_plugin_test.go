@@ -59,13 +59,13 @@ spec:
 // plugins", except for its ingress gateway. The image is served by a registry
 // in the lab and contains a test plugin from this repository.
 func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
-	image := s.publishPlugin(t)
-	s.applyForStep(ctx, t, bookinfoServicesYAML)
+	image := s.publishWasmPlugin(t)
+	s.applyManifestsWithCleanup(ctx, t, bookinfoServicesYAML)
 	// A ztunnel may learn of a new Service before the waypoint does. A request
 	// would then be logged as an error, and a later step checks the logs.
 	s.waitForServiceConfig(ctx, t, "productpage")
 	s.waitForServiceConfig(ctx, t, "reviews")
-	from, err := s.RoutedClient(ctx, testNamespace, s.clientPod)
+	from, err := s.MeshRoutedClient(ctx, testNamespace, s.clientPod)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 			headers = nil
 		}
 		eventually(t, time.Minute, func() error {
-			if a := sendToPath(from.HTTP(vip, false), http.MethodGet, path, headers...); a.err != nil ||
+			if a := sendRequestToPath(from.HTTPClient(vip, false), http.MethodGet, path, headers...); a.err != nil ||
 				a.status != want {
 				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, a, want)
 			}
@@ -91,7 +91,8 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	const admin, otherUser = "YWRtaW4zOmFkbWluMw==", "MXQtaW4zOmFkbWluMw=="
 	expectStatus("productpage", "/productpage", "", http.StatusOK)
 
-	s.applyForStep(ctx, t, basicAuthPluginYAML("basic-auth-at-waypoint", waypointName, image, "/productpage", admin))
+	s.applyManifestsWithCleanup(ctx, t,
+		basicAuthPluginYAML("basic-auth-at-waypoint", waypointName, image, "/productpage", admin))
 	expectStatus("productpage", "/productpage", "", http.StatusUnauthorized)
 	expectStatus("productpage", "/productpage", admin, http.StatusOK)
 	expectStatus("productpage", "/productpage", otherUser, http.StatusUnauthorized)
@@ -112,7 +113,8 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	// Until then, requests go to the previous waypoint, which logs them as
 	// errors.
 	s.waitRoutedToWaypoint(ctx, t, "reviews", reviewsWaypoint)
-	s.applyForStep(ctx, t, basicAuthPluginYAML("basic-auth-for-service", reviewsWaypoint, image, "/reviews", otherUser))
+	s.applyManifestsWithCleanup(ctx, t,
+		basicAuthPluginYAML("basic-auth-for-service", reviewsWaypoint, image, "/reviews", otherUser))
 	expectStatus("reviews", "/reviews/1", "", http.StatusUnauthorized)
 	expectStatus("reviews", "/reviews/1", otherUser, http.StatusOK)
 	expectStatus("productpage", "/productpage", admin, http.StatusOK)
@@ -160,7 +162,7 @@ func (s *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, servi
 
 // publishPlugin builds the plugin, pushes it to a new registry, and returns the
 // image name.
-func (s *meshTest) publishPlugin(t *testing.T) string {
+func (s *meshTest) publishWasmPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")
 	build := exec.Command("go", "build", "-tags", "basicauth", "-buildmode=c-shared", "-o", file, ".")

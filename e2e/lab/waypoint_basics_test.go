@@ -23,7 +23,7 @@ const (
 )
 
 func (s *meshTest) deployHelloworld(ctx context.Context, t *testing.T) {
-	s.apply(ctx, t, `
+	s.applyManifests(ctx, t, `
 apiVersion: v1
 kind: Namespace
 metadata: {name: default, labels: {istio.io/dataplane-mode: ambient}}
@@ -59,8 +59,8 @@ func (s *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
 			t.Fatal(err)
 		}
 		defer pool.Close()
-		a := mustSendHello(t, pool.HTTP(pod.Status.PodIP+":5000", true), http.MethodGet)
-		if a.status != http.StatusOK || a.version != pod.Labels["version"] {
+		a := mustSendHello(t, pool.HTTPClient(pod.Status.PodIP+":5000", true), http.MethodGet)
+		if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
 			t.Errorf("pod %s: %s", pod.Name, a)
 		}
 		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
@@ -87,7 +87,7 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
 		t.Error("exec of a command that is not there succeeded")
 	}
-	logs, err := s.Kube.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
+	logs, err := s.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
 		t.Errorf("logs: %q, %v", logs, err)
 	}
@@ -111,18 +111,18 @@ func (s *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 	}
 	t.Log(out)
 	eventually(t, time.Minute, func() error {
-		d, err := s.Kube.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
+		d, err := s.KubeClient.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		if err != nil {
 			return fmt.Errorf("istiod's Deployment: %w", err)
 		}
 		if image := d.Spec.Template.Spec.Containers[0].Image; image == WaypointImage {
 			return fmt.Errorf("the image is ours already: %s", image)
 		}
-		if _, err := s.Kube.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
+		if _, err := s.KubeClient.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
 			metav1.GetOptions{}); err != nil {
 			return fmt.Errorf("istiod's ServiceAccount: %w", err)
 		}
-		_, err = s.Kube.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
+		_, err = s.KubeClient.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		return err
 	})
 }
@@ -131,28 +131,28 @@ func (s *meshTest) swapProxyImage(ctx context.Context, t *testing.T) {
 	s.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
 	s.waitForReadyPods(ctx, t, waypointPodSelector, 1)
 	eventually(t, time.Minute, func() error {
-		return s.checkCondition(ctx, "Gateway", waypointName, "Programmed")
+		return s.checkStatusCondition(ctx, "Gateway", waypointName, "Programmed")
 	})
 	eventually(t, time.Minute, func() error {
-		return s.checkCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
+		return s.checkStatusCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
 	})
-	s.connectClient(ctx, t)
+	s.connectWaypointClient(ctx, t)
 }
 
 func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	versions := map[string]int{}
-	client := s.waypointClient.HTTP(s.httpVIP, false)
+	client := s.waypointClient.HTTPClient(s.httpVIP, false)
 	for i := 0; i < 200 && len(versions) < 2; i++ {
 		a := mustSendHello(t, client, http.MethodGet)
 		if a.status != http.StatusOK {
 			t.Fatalf("GET: %s", a)
 		}
-		versions[a.version]++
+		versions[a.backendVersion]++
 	}
 	if versions["v1"] == 0 || versions["v2"] == 0 {
 		t.Errorf("answers by version: %v, want both", versions)
 	}
-	for _, method := range testedMethods {
+	for _, method := range testedHTTPMethods {
 		if a := mustSendHello(t, client, method); a.status != http.StatusOK {
 			t.Errorf("%s: %s", method, a)
 		}
@@ -171,8 +171,8 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 func (s *meshTest) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
 	for _, pod := range s.helloPods {
 		for range 3 { // repeat to rule out chance
-			a := mustSendHello(t, s.waypointClient.HTTP(pod.Status.PodIP+":5000", false), http.MethodGet)
-			if a.status != http.StatusOK || a.version != pod.Labels["version"] {
+			a := mustSendHello(t, s.waypointClient.HTTPClient(pod.Status.PodIP+":5000", false), http.MethodGet)
+			if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
 				t.Errorf("pod %s: %s", pod.Name, a)
 			}
 		}
@@ -202,13 +202,14 @@ spec:
   ports: [{name: http, port: 5000}]
 `, version)
 	}
-	s.applyForStep(ctx, t, services)
-	s.applyForStep(ctx, t, rules)
-	client := s.waypointClient.HTTP(s.httpVIP, true)
+	s.applyManifestsWithCleanup(ctx, t, services)
+	s.applyManifestsWithCleanup(ctx, t, rules)
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
 	eventually(t, 30*time.Second, func() error {
 		for range 5 {
 			for want, headers := range map[string][]string{"v1": nil, "v2": {"x-want", "v2"}} {
-				if a := sendHello(client, http.MethodGet, headers...); a.status != http.StatusOK || a.version != want {
+				if a := sendHello(client, http.MethodGet, headers...); a.status != http.StatusOK ||
+					a.backendVersion != want {
 					return fmt.Errorf("with headers %q: %s, want version %s", headers, a, want)
 				}
 			}
@@ -219,7 +220,7 @@ spec:
 	s.deleteManifests(ctx, t, services)
 	eventually(t, 30*time.Second, func() error {
 		for range 20 {
-			if sendHello(client, http.MethodGet).version == "v2" {
+			if sendHello(client, http.MethodGet).backendVersion == "v2" {
 				return nil
 			}
 		}
@@ -233,7 +234,8 @@ func (s *meshTest) testServicePolicy(ctx context.Context, t *testing.T) {
 
 func (s *meshTest) testGatewayPolicy(ctx context.Context, t *testing.T) {
 	s.checkGetOnlyPolicy(ctx, t,
-		policyYAML("get-only-gateway", "{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", getRule))
+		policyYAML("get-only-gateway",
+			"{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", allowGETRule))
 }
 
 // checkGetOnlyPolicy applies policy, verifies that it allows only GET, and
@@ -244,10 +246,10 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyForStep(ctx, t, policy)
-	client := s.waypointClient.HTTP(s.httpVIP, true)
+	s.applyManifestsWithCleanup(ctx, t, policy)
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
 	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusForbidden)
-	for _, method := range testedMethods {
+	for _, method := range testedHTTPMethods {
 		a := mustSendHello(t, client, method)
 		switch {
 		case method == http.MethodGet:
@@ -268,7 +270,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 		if err != nil {
 			return err
 		}
-		for _, method := range testedMethods[1:] {
+		for _, method := range testedHTTPMethods[1:] {
 			if line := `"` + method +
 				` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `; !strings.Contains(log[len(old):],
 				line) {
@@ -278,7 +280,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 		return nil
 	})
 	s.deleteManifests(ctx, t, policy)
-	for _, method := range testedMethods {
+	for _, method := range testedHTTPMethods {
 		s.waitForHTTPStatus(t, client, method, http.StatusOK)
 	}
 }
@@ -286,16 +288,16 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyForStep(ctx, t, policy)
+	s.applyManifestsWithCleanup(ctx, t, policy)
 	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if a := mustSendHello(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
+	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
 	s.deleteManifests(ctx, t, policy)
-	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
 }

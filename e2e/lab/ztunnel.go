@@ -23,7 +23,7 @@ func (l *Lab) startZtunnel(ctx context.Context, pod *corev1.Pod, sandbox *runner
 	if err != nil {
 		return nil, err
 	}
-	token, err := l.createToken(ctx, pod.Namespace, pod.Spec.ServiceAccountName)
+	token, err := l.createServiceAccountToken(ctx, pod.Namespace, pod.Spec.ServiceAccountName)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func (l *Lab) startZtunnel(ctx context.Context, pod *corev1.Pod, sandbox *runner
 		Binary: filepath.Join(programsDir, "ztunnel"), Namespace: pod.Namespace, Pod: pod.Name,
 		ServiceAccount: pod.Spec.ServiceAccountName,
 		Node:           nodeName, IP: sandbox.IP, Network: pod.Labels[networkLabel],
-		Istiod: netip.AddrPortFrom(podSubnet.Addr(), 15012), RootPEM: root, Token: token,
+		IstiodAddr: netip.AddrPortFrom(podSubnet.Addr(), 15012), RootPEM: root, ServiceAccountToken: token,
 		Dir:     filepath.Join(stateDir, "ztunnel", string(pod.UID)),
 		LogFile: filepath.Join(logDir, "ztunnel-"+pod.Name+".log"),
 	})
@@ -63,7 +63,7 @@ func (c realZtunnelClient) Connect(ctx context.Context, authority string) (net.C
 	return c.sandbox.Dial(ctx, authority)
 }
 
-func (c realZtunnelClient) HTTP(authority string, keep bool) *http.Client {
+func (c realZtunnelClient) HTTPClient(authority string, keep bool) *http.Client {
 	return ztun.NewHTTPClient(c.Connect, authority, keep)
 }
 

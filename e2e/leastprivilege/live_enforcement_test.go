@@ -41,14 +41,14 @@ func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
 	t.Cleanup(a.Close)
-	w.write("targets.json",
+	w.writeFile("targets.json",
 		fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
 	return m
 }
 
 func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 	t.Helper()
-	c := m.Client(client).HTTPClient("10.96.0.11:80", false)
+	c := m.ClientPod(client).HTTPClient("10.96.0.11:80", false)
 	defer c.CloseIdleConnections()
 	resp, err := c.Get("http://echo-v1/") // the client has a timeout
 	testutil.NoError(t, err)
@@ -64,12 +64,12 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 func TestFromNoPolicyToEnforcement(t *testing.T) {
 	t.Parallel()
 	w := newWorkspace(t)
-	w.write("mesh/mesh.yaml", namespaceYAML("default")+echoServiceYAML)
-	w.write("policies/shop.yaml", "")
-	w.write("targets.json", "[]")
+	w.writeFile("mesh/mesh.yaml", namespaceYAML("default")+echoServiceYAML)
+	w.writeFile("policies/shop.yaml", "")
+	w.writeFile("targets.json", "[]")
 	w.startPrometheus(`scrape_configs:
 - {job_name: pods, scrape_interval: 1s, metrics_path: /stats/prometheus, file_sd_configs: [{files: [targets.json], refresh_interval: 1s}]}`)
-	observe, suggest, ready := guideCommands(t)
+	observe, suggest, ready := leastPrivilegeGuideCommands(t)
 	observe = strings.Replace(observe, "-n shop --since 14d", "-n default --since 10m --step 3s", 1)
 	ready = strings.Replace(ready, "7d", "6s --since 10m --step 3s", 1)
 	observed := func(client string) {
@@ -89,7 +89,7 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 	callEcho(t, m, "sleep")
 	observed("sleep")
 	testutil.NoError(t, w.checkCommand(suggest, 0))
-	dryRun := w.read("policies/shop.yaml")
+	dryRun := w.readFile("policies/shop.yaml")
 	m.Istiod.Apply(dryRun)
 	// This mesh has no ztunnel, so only the policy for the waypoint can become
 	// ready.
@@ -97,14 +97,14 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 		return w.checkCommand(ready, 2, "CANNOT TELL", "no metrics from ztunnel")
 	})
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
-	w.write("policies/shop.yaml", forWaypoint)
+	w.writeFile("policies/shop.yaml", forWaypoint)
 	fake.Eventually(t, "READY", func() error {
 		return w.checkCommand(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
 	})
 	w.mustRunCommand(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m",
 		"Prometheus has no metrics")
 
-	w.write("paths/policy.yaml", `apiVersion: security.istio.io/v1
+	w.writeFile("paths/policy.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: no-admin}
 spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)

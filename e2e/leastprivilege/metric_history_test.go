@@ -28,7 +28,7 @@ func (h *metricHistory) addSeries(series string, from, to time.Duration, increme
 	}
 }
 
-func requestSeries(client, service, pod string, status int) string {
+func requestSeriesName(client, service, pod string, status int) string {
 	return fmt.Sprintf(
 		`istio_requests_total{reporter="waypoint",source_principal="spiffe://cluster.local/ns/web/sa/%s",destination_service=%q,`+
 			`destination_service_namespace="shop",response_code="%d",response_flags="-",pod=%q}`, client,
@@ -37,7 +37,7 @@ func requestSeries(client, service, pod string, status int) string {
 
 // connectionSeries returns a series name with the labels that ztunnel uses for
 // an inbound connection.
-func connectionSeries(event, principal, service, workload, flags string) string {
+func connectionSeriesName(event, principal, service, workload, flags string) string {
 	return fmt.Sprintf(
 		`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+
 			`destination_service=%q,destination_workload=%q,destination_workload_namespace="shop",response_flags=%q}`,
@@ -86,31 +86,31 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 	} {
 		h.addSeries(`istio_build{component="proxy",namespace="shop",pod="`+pod+`"}`, period[0], period[1], 0)
 		for _, host := range []string{"cart" + svc, "orders" + svc, "stock" + svc, "pay.example.com"} {
-			h.addSeries(requestSeries("front", host, pod, 200), period[0], period[1], 5)
+			h.addSeries(requestSeriesName("front", host, pod, 200), period[0], period[1], 5)
 		}
 	}
 	h.addSeries(`istio_build{component="ztunnel"}`, start, 0, 0)
-	h.addSeries(requestSeries("monthly", "cart"+svc, "waypoint-1-a", 200), 10*day, 9*day, 0)
-	h.addSeries(requestSeries("blocked", "cart"+svc, "waypoint-2-b", 403), day, 0, 1)
-	h.addSeries(requestSeries("newcomer", "orders"+svc, "waypoint-2-b", 200), 2*day, 0, 1)
-	h.addSeries(connectionSeries("opened", "spiffe://cluster.local/ns/shop/sa/waypoint", "cart"+svc, "cart", "-"),
+	h.addSeries(requestSeriesName("monthly", "cart"+svc, "waypoint-1-a", 200), 10*day, 9*day, 0)
+	h.addSeries(requestSeriesName("blocked", "cart"+svc, "waypoint-2-b", 403), day, 0, 1)
+	h.addSeries(requestSeriesName("newcomer", "orders"+svc, "waypoint-2-b", 200), 2*day, 0, 1)
+	h.addSeries(connectionSeriesName("opened", "spiffe://cluster.local/ns/shop/sa/waypoint", "cart"+svc, "cart", "-"),
 		start, 0, 1)
-	h.addSeries(connectionSeries("opened", web+"backup", "unknown", "cart", "-"), 12*day, 0, 0)
-	h.addSeries(connectionSeries("opened", web+"scanner", "unknown", "cart", "-"), day, 0, 1)
-	h.addSeries(connectionSeries("closed", web+"scanner", "unknown", "cart", "DENY"), day, 0, 1)
-	h.addSeries(connectionSeries("opened", "unknown", "unknown", "stock", "-"), start, 0, 1)
+	h.addSeries(connectionSeriesName("opened", web+"backup", "unknown", "cart", "-"), 12*day, 0, 0)
+	h.addSeries(connectionSeriesName("opened", web+"scanner", "unknown", "cart", "-"), day, 0, 1)
+	h.addSeries(connectionSeriesName("closed", web+"scanner", "unknown", "cart", "DENY"), day, 0, 1)
+	h.addSeries(connectionSeriesName("opened", "unknown", "unknown", "stock", "-"), start, 0, 1)
 
 	w := newWorkspace(t)
-	w.write("samples.txt", h.String()+"# EOF\n")
+	w.writeFile("samples.txt", h.String()+"# EOF\n")
 	testutil.NoError(t,
 		w.checkCommand("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
 	// The sample limit is too low for a whole day, so the command must split
 	// its query ranges.
 	w.startPrometheus("", "--query.max-samples=600")
-	w.write("mesh/mesh.yaml", namespaceYAML("shop")+serviceYAML("cart")+serviceYAML("orders")+serviceYAML("stock")+
+	w.writeFile("mesh/mesh.yaml", namespaceYAML("shop")+serviceYAML("cart")+serviceYAML("orders")+serviceYAML("stock")+
 		serviceYAML("idle")+serviceEntryYAML)
-	w.write("policies/shop.yaml", "")
-	observe, suggest, ready := guideCommands(t)
+	w.writeFile("policies/shop.yaml", "")
+	observe, suggest, ready := leastPrivilegeGuideCommands(t)
 	testutil.NoError(t, w.checkCommand(observe, 0, "reading metrics: "))
 	testutil.NoError(t, w.checkCommand(suggest, 0))
 	w.mustRunCommand("cat policies/shop.yaml", 0, "allowed but rare",
@@ -143,11 +143,11 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 	w.mustRunCommand(payments, 0)
 	w.mustRunCommand(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL",
 		"Prometheus has no metrics for the waypoint from")
-	w.write("jobs/jobs.yaml",
+	w.writeFile("jobs/jobs.yaml",
 		cronJobYAML("report", "0 3 1 * *")+cronJobYAML("nightly", "@daily")+cronJobYAML("front", "@yearly"))
 	w.mustRunCommand(payments+" -f jobs/", 2, "CronJob web/report")
 	w.mustRunCommand(payments+" -f jobs/ --ignore-cronjob web/report", 0)
-	w.write("deny/all.yaml", `apiVersion: security.istio.io/v1
+	w.writeFile("deny/all.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: nothing, namespace: shop}
 spec: {targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]}`)

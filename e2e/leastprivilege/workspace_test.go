@@ -32,26 +32,26 @@ func TestMain(m *testing.M) {
 
 // A workspace is a user's working directory together with a Prometheus server.
 type workspace struct {
-	t             *testing.T
-	dir, binary   string
-	prometheusURL string
+	t                   *testing.T
+	dir, waypointBinary string
+	prometheusURL       string
 }
 
 func newWorkspace(t *testing.T) *workspace {
 	t.Helper()
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
-	return &workspace{t: t, dir: t.TempDir(), binary: binary}
+	return &workspace{t: t, dir: t.TempDir(), waypointBinary: binary}
 }
 
-func (w *workspace) write(name, text string) {
+func (w *workspace) writeFile(name, text string) {
 	w.t.Helper()
 	path := filepath.Join(w.dir, name)
 	testutil.NoError(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
 	testutil.NoError(w.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
-func (w *workspace) read(name string) string {
+func (w *workspace) readFile(name string) string {
 	w.t.Helper()
 	text, err := os.ReadFile(filepath.Join(w.dir, name))
 	testutil.NoError(w.t, err)
@@ -60,10 +60,10 @@ func (w *workspace) read(name string) string {
 
 // run runs a shell command in which "waypoint" is the binary under test, and
 // localhost:9090 is the test's server.
-func (w *workspace) run(command string) (output string, code int) {
+func (w *workspace) runCommand(command string) (output string, code int) {
 	w.t.Helper()
 	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
-	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.binary)
+	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.waypointBinary)
 	cmd.Dir = w.dir
 	out, err := cmd.CombinedOutput()
 	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) {
@@ -76,7 +76,7 @@ func (w *workspace) run(command string) (output string, code int) {
 // its output contains every string in want.
 func (w *workspace) checkCommand(command string, code int, want ...string) error {
 	w.t.Helper()
-	out, got := w.run(command)
+	out, got := w.runCommand(command)
 	for _, text := range want {
 		if !strings.Contains(out, text) {
 			return fmt.Errorf("%s: missing %q in:\n%s", command, text, out)
@@ -100,7 +100,7 @@ func (w *workspace) mustRunCommand(command string, code int, want ...string) {
 func (w *workspace) startPrometheus(config string, args ...string) {
 	t := w.t
 	t.Helper()
-	w.write("prometheus.yml", config)
+	w.writeFile("prometheus.yml", config)
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	testutil.NoError(t, errors.Join(err, l.Close()))
@@ -127,7 +127,7 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 
 // guideCommands returns the observe, suggest and ready command lines as they
 // appear in the least-privilege guide.
-func guideCommands(t *testing.T) (observe, suggest, ready string) {
+func leastPrivilegeGuideCommands(t *testing.T) (observe, suggest, ready string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/guides/least-privilege.md")
 	testutil.NoError(t, err)

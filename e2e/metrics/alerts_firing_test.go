@@ -100,12 +100,12 @@ extensionProviders:
 	testutil.NoError(t, err)
 	withCertificate := identity.NewStore(identity.StoreOptions{})
 	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCertificate(foreignIdentity.CertPEM,
-		foreignIdentity.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
+		foreignIdentity.KeyPEM), withCertificate.SetTrustAnchors(ca.RootPEM)))
 	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 	pods := map[string]*waypoint.Server{"main": m.Waypoint}
 	// The limit is brief because the other waypoints cannot connect while it
 	// applies.
-	withLowFileLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) })
+	withLowFileDescriptorLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) })
 	pods["uncertified"] = newExtraWaypoint(t, m, identity.NewStore(identity.StoreOptions{}), listen)
 	pods["without-port"] = newExtraWaypoint(t, m, withCertificate, func(netip.AddrPort) (net.Listener, error) {
 		return nil, errors.New("address already in use")
@@ -122,10 +122,10 @@ extensionProviders:
 		return nil
 	})
 
-	before := scrapeAll(t, pods)
+	before := scrapeAllPods(t, pods)
 	for range 3 {
-		m.Do(t, "GET orders:80/ => 503")
-		m.Do(t, "GET echo:80/ask => 403")
+		m.RunFixtureLine(t, "GET orders:80/ => 503")
+		m.RunFixtureLine(t, "GET echo:80/ask => 403")
 	}
 	m.Istiod.Apply(brokenRouteYAML)
 	if c, err := tls.Dial("tcp", m.Waypoint.ListenAddrs()[0].String(), foreignIdentity.TLSConfig("")); err == nil {
@@ -162,7 +162,7 @@ extensionProviders:
 	// the current heap would not work, because most of the heap may be garbage
 	// that the limit causes to be collected.
 	was := debug.SetMemoryLimit(1 << 20)
-	after := scrapeAll(t, pods)
+	after := scrapeAllPods(t, pods)
 	debug.SetMemoryLimit(was)
 
 	for alert, firing := range evaluateAlerts(t, before, after) {
@@ -188,7 +188,7 @@ func newExtraWaypoint(
 
 // withLowFileLimit calls f while the file descriptor limit is too low for the
 // process to open any more files.
-func withLowFileLimit(t *testing.T, f func()) {
+func withLowFileDescriptorLimit(t *testing.T, f func()) {
 	t.Helper()
 	var limit syscall.Rlimit
 	testutil.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
@@ -201,13 +201,13 @@ func withLowFileLimit(t *testing.T, f func()) {
 
 func checkMetricLine(t *testing.T, s *waypoint.Server, line string) error {
 	t.Helper()
-	if text := scrapeText(t, s); !strings.Contains(text, line+"\n") {
+	if text := scrapeMetricsText(t, s); !strings.Contains(text, line+"\n") {
 		return fmt.Errorf("no %s", line)
 	}
 	return nil
 }
 
-func scrapeText(t *testing.T, s *waypoint.Server) string {
+func scrapeMetricsText(t *testing.T, s *waypoint.Server) string {
 	t.Helper()
 	var b strings.Builder
 	testutil.NoError(t, s.Registry().WriteProxy(&b))
@@ -216,11 +216,11 @@ func scrapeText(t *testing.T, s *waypoint.Server) string {
 
 // scrapeAll returns the samples of all series of the given pods, with the
 // target labels that Prometheus would add.
-func scrapeAll(t *testing.T, pods map[string]*waypoint.Server) map[string]scrapedSample {
+func scrapeAllPods(t *testing.T, pods map[string]*waypoint.Server) map[string]scrapedSample {
 	t.Helper()
 	all := map[string]scrapedSample{}
 	for pod, s := range pods {
-		p, err := textparse.New([]byte(scrapeText(t, s)), "text/plain", nil, textparse.ParserOptions{})
+		p, err := textparse.New([]byte(scrapeMetricsText(t, s)), "text/plain", nil, textparse.ParserOptions{})
 		testutil.NoError(t, err)
 		kind := model.MetricTypeUnknown
 		for {

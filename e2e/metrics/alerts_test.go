@@ -49,10 +49,10 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 	for _, rule := range groups.Groups[0].Rules {
 		for _, selector := range vectorSelectors(t, rule.Expr) {
 			if metricsAbsentWhenHealthy[selector.Name] == "" {
-				checkSelector(t, p, rule.Alert, selector)
+				checkMetricSelectorLabels(t, p, rule.Alert, selector)
 			}
 		}
-		if got := p.labelSets(rule.Expr); len(got) > 0 != expectedFiringAlerts[rule.Alert] {
+		if got := p.queryLabelSets(rule.Expr); len(got) > 0 != expectedFiringAlerts[rule.Alert] {
 			t.Errorf("%s: %v", rule.Alert, got)
 		}
 		if !strings.Contains(string(page), "`"+rule.Alert+"`") {

@@ -21,7 +21,7 @@ import (
 func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	m := fake.Start(t, fake.Options{})
-	unknownClient := m.Client("curl")
+	unknownClient := m.ClientPod("curl")
 	unknownClient.Baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=caller,service.name=caller,service.version=v3"
 	sendFromUnknownPod(t, m, unknownClient, "echo-v1", "10.96.0.11:80")
 	fake.Eventually(t, "the request is counted", func() error {
@@ -69,7 +69,7 @@ spec:
   host: echo-v1.default.svc.cluster.local
   trafficPolicy: {tls: {mode: SIMPLE, sni: app.example, insecureSkipVerify: true}}
 `})
-	resp, err := m.Client("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
+	resp, err := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {

@@ -64,7 +64,8 @@ func TestChartDashboard(t *testing.T) {
 		if v.Type == "query" {
 			metric, label, _ := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(v.Definition, "label_values("), ")"),
 				", ")
-			got := p.labelSets(variables.ReplaceAllStringFunc(metric, func(name string) string { return known[name] }))
+			got := p.queryLabelSets(variables.ReplaceAllStringFunc(metric,
+				func(name string) string { return known[name] }))
 			if len(got) == 0 || got[0][label] == "" {
 				t.Errorf("variable %s: %s has no label %s", v.Name, metric, label)
 			}
@@ -85,10 +86,10 @@ func TestChartDashboard(t *testing.T) {
 				used[selector.Name] = true
 				optional = optional || optionalDashboardMetrics[selector.Name] != ""
 				if !optional {
-					checkSelector(t, p, panel.Title, selector)
+					checkMetricSelectorLabels(t, p, panel.Title, selector)
 				}
 			}
-			got := p.labelSets(expr)
+			got := p.queryLabelSets(expr)
 			if len(got) == 0 && !optional {
 				t.Errorf("%s: no data: %s", panel.Title, expr)
 			}
@@ -124,9 +125,9 @@ func vectorSelectors(t *testing.T, expr string) (out []*parser.VectorSelector) {
 // checkSelector verifies that the metric of v has series with each label that v
 // matches on. A matcher on a missing label matches either everything or
 // nothing, so the panel would look fine although it is wrong.
-func checkSelector(t *testing.T, p *promServer, panel string, v *parser.VectorSelector) {
+func checkMetricSelectorLabels(t *testing.T, p *promServer, panel string, v *parser.VectorSelector) {
 	t.Helper()
-	got := p.labelSets(v.Name)
+	got := p.queryLabelSets(v.Name)
 	if len(got) == 0 {
 		t.Errorf("%s: no metric %s", panel, v.Name)
 		return

@@ -50,7 +50,7 @@ spec:
 // not lose a request, count one twice, or restart a series.
 func TestCountersSurviveConfigChanges(t *testing.T) {
 	m := fake.Start(t, fake.Options{})
-	client := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
+	client := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false)
 	sent := 0
 	request := func() {
 		t.Helper()

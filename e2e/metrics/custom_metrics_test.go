@@ -37,7 +37,7 @@ spec:
 
 func TestDefinitions(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: customMetricFilter})
-	resp, err := m.Client("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
+	resp, err := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)

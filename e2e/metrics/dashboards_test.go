@@ -43,7 +43,7 @@ type grafanaVariable struct {
 
 // A dashboardQuery is one PromQL query of a dashboard, with the title of its
 // panel.
-type dashboardQuery struct{ panel, expr string }
+type dashboardQuery struct{ panelTitle, expr string }
 
 func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQuery) {
 	t.Helper()
@@ -88,35 +88,35 @@ func fillDashboardVariables(expr string) string {
 // queryInapplicableReason returns the reason why expr cannot return data for a
 // waypoint, or "" if it should return data. A single inapplicable selector is
 // enough, except in `a or b`, where both operands must be inapplicable.
-func queryInapplicableReason(expr string) (string, error) {
+func queryNoDataReason(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", expr, err)
 	}
-	return nodeInapplicableReason(e), nil
+	return exprNoDataReason(e), nil
 }
 
-func nodeInapplicableReason(e parser.Node) string {
+func exprNoDataReason(e parser.Node) string {
 	if b, ok := e.(*parser.BinaryExpr); ok && b.Op == parser.LOR {
-		if l := nodeInapplicableReason(b.LHS); l != "" {
-			if r := nodeInapplicableReason(b.RHS); r != "" {
+		if l := exprNoDataReason(b.LHS); l != "" {
+			if r := exprNoDataReason(b.RHS); r != "" {
 				return l
 			}
 		}
 		return ""
 	}
 	if v, ok := e.(*parser.VectorSelector); ok {
-		return selectorInapplicableReason(v)
+		return selectorNoDataReason(v)
 	}
 	for child := range parser.ChildrenIter(e) {
-		if reason := nodeInapplicableReason(child); reason != "" {
+		if reason := exprNoDataReason(child); reason != "" {
 			return reason
 		}
 	}
 	return ""
 }
 
-func selectorInapplicableReason(v *parser.VectorSelector) string {
+func selectorNoDataReason(v *parser.VectorSelector) string {
 	switch {
 	case strings.HasPrefix(v.Name, "envoy_wasm_"):
 		return "no Wasm is run"
@@ -167,12 +167,12 @@ func TestIstioDashboards(t *testing.T) {
 
 	// Both ports must have been scraped, and both must report the requests.
 	for _, job := range []string{istioScrapeJob, "envoy-stats"} {
-		if len(p.labelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
+		if len(p.queryLabelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
 			t.Errorf("job %s: few requests", job)
 		}
 	}
-	if len(p.labelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
-		len(p.labelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+
+	if len(p.queryLabelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
+		len(p.queryLabelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+
 			`",pod="waypoint-abc",namespace="default"}`)) != 1 {
 		t.Error("the agent's metrics are on 15020 alone")
 	}
@@ -202,14 +202,14 @@ func TestIstioDashboards(t *testing.T) {
 			withData, others := 0, map[string]int{}
 			for _, q := range queries {
 				expr := fillDashboardVariables(q.expr)
-				reason, err := queryInapplicableReason(expr)
+				reason, err := queryNoDataReason(expr)
 				testutil.NoError(t, err)
-				got := len(p.labelSets(expr))
+				got := len(p.queryLabelSets(expr))
 				switch {
 				case reason != "":
 					others[reason]++
 				case got == 0:
-					t.Errorf("%s: no data: %s", q.panel, expr)
+					t.Errorf("%s: no data: %s", q.panelTitle, expr)
 				default:
 					withData++
 				}
@@ -237,7 +237,7 @@ func checkKialiQueries(t *testing.T, p *promServer) {
 	checkQuery := func(by, format string, args ...any) {
 		t.Helper()
 		text := fmt.Sprintf(format, args...)
-		got := p.labelSets(text)
+		got := p.queryLabelSets(text)
 		if len(got) == 0 {
 			t.Errorf("no data: %s", text)
 		}

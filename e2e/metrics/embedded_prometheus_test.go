@@ -39,12 +39,12 @@ const podIP = "10.244.0.9"
 // A promServer is an in-process Prometheus without its web interface. It has
 // the scraper, the database and the query engine.
 type promServer struct {
-	t         *testing.T
-	db        *tsdb.DB
-	engine    *promql.Engine
-	scraper   *scrape.Manager
-	jobs      []string
-	startTime time.Time
+	t              *testing.T
+	db             *tsdb.DB
+	queryEngine    *promql.Engine
+	scraper        *scrape.Manager
+	scrapeJobNames []string
+	startTime      time.Time
 }
 
 // scrapeInterval is the time between scrapes. Istio's 15 s would make the tests
@@ -73,12 +73,12 @@ relabel_configs:
 // admin server's ports.
 func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer {
 	t.Helper()
-	s := &promServer{t: t, jobs: jobs, startTime: time.Now()}
+	s := &promServer{t: t, scrapeJobNames: jobs, startTime: time.Now()}
 	var err error
 	s.db, err = tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
 	testutil.NoError(t, err)
 	t.Cleanup(func() { testutil.NoError(t, s.db.Close()) })
-	s.engine = promql.NewEngine(promql.EngineOpts{
+	s.queryEngine = promql.NewEngine(promql.EngineOpts{
 		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute, EnableAtModifier: true,
 		EnableNegativeOffset: true,
 	})
@@ -209,7 +209,7 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 				return fmt.Errorf("%d of %d", got, n)
 			}
 		}
-		if len(m) != len(s.jobs) {
+		if len(m) != len(s.scrapeJobNames) {
 			return fmt.Errorf("%d targets are up", len(m))
 		}
 		return nil
@@ -220,7 +220,7 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 // not close the query, because that would release the returned points.
 func (s *promServer) rawSamples(metric string) promql.Matrix {
 	s.t.Helper()
-	q, err := s.engine.NewInstantQuery(s.t.Context(), s.db, nil, metric+"[1h]", time.Now())
+	q, err := s.queryEngine.NewInstantQuery(s.t.Context(), s.db, nil, metric+"[1h]", time.Now())
 	testutil.NoError(s.t, err)
 	m, err := q.Exec(s.t.Context()).Matrix()
 	testutil.NoError(s.t, err)
@@ -231,7 +231,7 @@ func (s *promServer) rawSamples(metric string) promql.Matrix {
 // as a dashboard panel does.
 func (s *promServer) queryRange(text string) promql.Matrix {
 	s.t.Helper()
-	q, err := s.engine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.startTime, time.Now(), scrapeInterval)
+	q, err := s.queryEngine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.startTime, time.Now(), scrapeInterval)
 	if err != nil {
 		s.t.Fatalf("%s: %v", text, err)
 	}
@@ -244,7 +244,7 @@ func (s *promServer) queryRange(text string) promql.Matrix {
 
 // labelSets evaluates the range query text and returns the label sets of the
 // series that have at least one value other than NaN.
-func (s *promServer) labelSets(text string) (out []map[string]string) {
+func (s *promServer) queryLabelSets(text string) (out []map[string]string) {
 	s.t.Helper()
 	for _, series := range s.queryRange(text) {
 		if slices.ContainsFunc(series.Floats, func(p promql.FPoint) bool { return !math.IsNaN(p.F) }) {

@@ -37,7 +37,7 @@ func TestOpenStreamMessagesAreCounted(t *testing.T) {
 	testutil.NoError(t, err)
 	req.Header.Set("Content-Type", "application/grpc")
 	done := make(chan error, 1)
-	client := m.Client("sleep").HTTPClient("10.96.0.34:82", true)
+	client := m.ClientPod("sleep").HTTPClient("10.96.0.34:82", true)
 	go func() {
 		resp, err := client.Do(req)
 		if err == nil {

@@ -50,7 +50,7 @@ var istioStandardMetrics = []struct {
 // have known consumers: Istio's dashboards, Kiali, istioctl, the readiness
 // probe (under the names in Envoy's text format), and hosted Grafana's
 // allowlist.
-var otherConsumedMetrics = []string{
+var nonStandardMetricsInUse = []string{
 	// The control plane dashboard reads this metric with
 	// cluster_name="xds-grpc".
 	"envoy_cluster_upstream_cx_active",
@@ -96,10 +96,10 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 			}
 		}
 	}
-	if got := istioFamilies(families); !slices.Equal(got, names) {
+	if got := istioMetricFamilyNames(families); !slices.Equal(got, names) {
 		t.Errorf("the metrics of Istio are %q, want %q", got, names)
 	}
-	for _, name := range otherConsumedMetrics {
+	for _, name := range nonStandardMetricsInUse {
 		if families[name] == nil {
 			t.Errorf("%s is missing", name)
 		}

@@ -14,12 +14,12 @@ import (
 // module requires, downloading it if necessary.
 func istioDir(t *testing.T) string {
 	t.Helper()
-	dir, err := istioSource()
+	dir, err := istioModuleDirOnce()
 	testutil.NoError(t, err)
 	return dir
 }
 
-var istioSource = sync.OnceValues(func() (string, error) {
+var istioModuleDirOnce = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "mod", "download", "-json", "istio.io/istio").Output()
 	var module struct{ Dir, Error string }
 	if err := errors.Join(err, json.Unmarshal(out, &module)); err != nil {

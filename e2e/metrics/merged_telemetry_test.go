@@ -11,7 +11,7 @@ import (
 
 // mergedTelemetry has Telemetry resources for the mesh, the namespace and the
 // gateway, in increasing order of precedence. istiod merges them.
-const mergedTelemetry = `
+const layeredTelemetryYAML = `
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
 metadata: {name: mesh-default, namespace: istio-system}
@@ -80,8 +80,8 @@ spec:
 // documentation and in users' articles, and verifies that invalid Prometheus
 // label names are sanitized.
 func TestMergedTelemetry(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: mergedTelemetry})
-	resp, err := m.Client("sleep").HTTPClient("10.96.0.12:80", false).Get("http://echo-v2/")
+	m := fake.Start(t, fake.Options{Manifests: layeredTelemetryYAML})
+	resp, err := m.ClientPod("sleep").HTTPClient("10.96.0.12:80", false).Get("http://echo-v2/")
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)

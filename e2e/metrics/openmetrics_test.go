@@ -23,8 +23,8 @@ import (
 // These are the Accept headers of a scraper that supports only the text format
 // and of a Prometheus with default settings.
 const (
-	acceptText        = "text/plain;version=0.0.4"
-	acceptOpenMetrics = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
+	textFormatAcceptHeader  = "text/plain;version=0.0.4"
+	openMetricsAcceptHeader = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
 		"text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
 )
 
@@ -85,12 +85,12 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 // TestOpenMetricsHasTheSameSeries verifies that the OpenMetrics format, which
 // Prometheus requests by default, has the same series as the text format.
 func TestOpenMetricsHasTheSameSeries(t *testing.T) {
-	m := runTraffic(t)
+	m := startMeshAndSendTraffic(t)
 	a := startAdmin(t, m)
-	scrapeMerged(t, a) // create the metrics that count scrapes
+	scrapeMergedMetrics(t, a) // create the metrics that count scrapes
 	for port, url := range statsURLs(a) {
-		text, _ := scrapeAndParse(t, url, acceptText)
-		open, _ := scrapeAndParse(t, url, acceptOpenMetrics)
+		text, _ := scrapeAndParse(t, url, textFormatAcceptHeader)
+		open, _ := scrapeAndParse(t, url, openMetricsAcceptHeader)
 		for series := range text {
 			if _, ok := open[series]; !ok {
 				t.Errorf("%s: OpenMetrics lacks %s", port, series)
@@ -110,12 +110,12 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 // name, and then by the name without _total. It turns a metric with a missing
 // or unknown type into a gauge.
 func TestCounterMetadataIsFound(t *testing.T) {
-	m := runTraffic(t)
+	m := startMeshAndSendTraffic(t)
 	a := startAdmin(t, m)
 	p := startPrometheus(t, a, istioScrapeJob)
 	p.waitForScrapes(1, p.startTime)
 	target, checked := p.scraper.TargetsActive()[istioScrapeJob][0], 0
-	for name, family := range parseMetrics(t, scrapeMerged(t, a)) {
+	for name, family := range parseMetrics(t, scrapeMergedMetrics(t, a)) {
 		if family.GetType() != dto.MetricType_COUNTER {
 			continue
 		}
@@ -168,7 +168,7 @@ func TestExemplars(t *testing.T) {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://echo/", nil)
 		testutil.NoError(t, err)
 		req.Header.Set("b3", trace+"-b7ad6b7169203331-1")
-		resp, err := m.Client("sleep").HTTPClient(address, false).Do(req)
+		resp, err := m.ClientPod("sleep").HTTPClient(address, false).Do(req)
 		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		testutil.NoError(t, err)
@@ -177,12 +177,12 @@ func TestExemplars(t *testing.T) {
 	want := []string{`istio_request_duration_milliseconds_bucket of echo-v1 {trace_id="` + trace + `"}`}
 	for port, url := range statsURLs(startAdmin(t, m)) {
 		fake.Eventually(t, port+" leads to the trace", func() error {
-			if _, got := scrapeAndParse(t, url, acceptOpenMetrics); !slices.Equal(got, want) {
+			if _, got := scrapeAndParse(t, url, openMetricsAcceptHeader); !slices.Equal(got, want) {
 				return fmt.Errorf("exemplars %q", got)
 			}
 			return nil
 		})
-		if _, got := scrapeAndParse(t, url, acceptText); len(got) > 0 {
+		if _, got := scrapeAndParse(t, url, textFormatAcceptHeader); len(got) > 0 {
 			t.Errorf("%s: the text format has exemplars %q", port, got)
 		}
 	}

@@ -18,11 +18,11 @@ import (
 // runTraffic starts a mesh and runs testdata/traffic.txt. It then sends a
 // request from a pod that has been removed from workload discovery, and waits
 // until everything is counted.
-func runTraffic(t *testing.T) *fake.Mesh {
+func startMeshAndSendTraffic(t *testing.T) *fake.Mesh {
 	t.Helper()
 	m := fake.RunFixture(t, "testdata/traffic.txt")
 	before := recordedRequestCount(t, m)
-	sendFromUnknownPod(t, m, m.Client("curl"), "echo-v2", "10.96.0.12:80")
+	sendFromUnknownPod(t, m, m.ClientPod("curl"), "echo-v2", "10.96.0.12:80")
 	fake.Eventually(t, "the last request is counted", func() error {
 		if n := recordedRequestCount(t, m); n <= before {
 			return fmt.Errorf("%d are", n)
@@ -72,8 +72,8 @@ func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 // TestScrape checks the metrics on ports 15020 and 15090 after the test
 // traffic.
 func TestScrape(t *testing.T) {
-	a := startAdmin(t, runTraffic(t))
-	all := scrapeMerged(t, a)
+	a := startAdmin(t, startMeshAndSendTraffic(t))
+	all := scrapeMergedMetrics(t, a)
 	families := parseMetrics(t, all)
 	t.Run("golden", func(t *testing.T) { checkGolden(t, families) })
 	t.Run("contract", func(t *testing.T) { checkMetricNamesAndLabels(t, all, families) })
@@ -97,7 +97,7 @@ func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 		"metrics that have them; of histograms, the\n" +
 		"number of observations. Other metrics that Istio's proxy has are listed by name, type and labels.\n\n")
 	writeIstioMetrics(&b, families)
-	writeOtherMetrics(&b, families)
+	writeNonStandardMetricNames(&b, families)
 	const file = "testdata/metrics.txt"
 	if *update {
 		testutil.NoError(t, os.WriteFile(file, []byte(b.String()), 0o600))
@@ -113,7 +113,7 @@ func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 // with the values of the metrics that have it.
 func writeIstioMetrics(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	sets := map[string][]string{} // metric lines by label set
-	for _, name := range istioFamilies(families) {
+	for _, name := range istioMetricFamilyNames(families) {
 		f := families[name]
 		for _, m := range f.GetMetric() {
 			labels := formatLabels(m)
@@ -138,7 +138,7 @@ func writeIstioMetrics(b *strings.Builder, families map[string]*dto.MetricFamily
 	for _, labels := range slices.Sorted(maps.Keys(sets)) {
 		b.WriteString(labels + strings.Join(sets[labels], "\n") + "\n\n")
 	}
-	for _, name := range istioFamilies(families) {
+	for _, name := range istioMetricFamilyNames(families) {
 		if f := families[name]; f.GetType() == dto.MetricType_HISTOGRAM {
 			var bounds []string
 			for _, x := range f.GetMetric()[0].GetHistogram().GetBucket() {
@@ -179,11 +179,11 @@ func formatLabels(m *dto.Metric) string {
 // has. It omits the Go runtime and process metrics, which depend on the Go
 // version, and the waypoint_* metrics, which are checked against the chart's
 // dashboard instead.
-func writeOtherMetrics(b *strings.Builder, families map[string]*dto.MetricFamily) {
+func writeNonStandardMetricNames(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]
 		runtime := strings.HasPrefix(name, "istio_agent_go_") || strings.HasPrefix(name, "istio_agent_process_")
-		if slices.Contains(istioFamilies(families), name) || runtime || strings.HasPrefix(name, "waypoint_") {
+		if slices.Contains(istioMetricFamilyNames(families), name) || runtime || strings.HasPrefix(name, "waypoint_") {
 			continue
 		}
 		labels := map[string]bool{}

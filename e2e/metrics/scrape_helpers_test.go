@@ -64,7 +64,7 @@ func httpGet(t *testing.T, url string) string {
 
 // scrapeMerged returns the merged proxy and agent metrics from the status port,
 // which Prometheus finds through the pod's annotations.
-func scrapeMerged(t *testing.T, a *admin.Server) string {
+func scrapeMergedMetrics(t *testing.T, a *admin.Server) string {
 	t.Helper()
 	return httpGet(t, "http://"+a.StatusAddr().String()+"/stats/prometheus")
 }
@@ -81,7 +81,7 @@ func parseMetrics(t *testing.T, text string) map[string]*dto.MetricFamily {
 
 // istioFamilies returns the sorted names of Istio's standard metrics in
 // families.
-func istioFamilies(families map[string]*dto.MetricFamily) (names []string) {
+func istioMetricFamilyNames(families map[string]*dto.MetricFamily) (names []string) {
 	for name := range families {
 		if strings.HasPrefix(name, "istio_") && !strings.HasPrefix(name, "istio_agent_") {
 			names = append(names, name)

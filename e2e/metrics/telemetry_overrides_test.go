@@ -146,7 +146,7 @@ func checkLabels(t *testing.T, description string, labels, want map[string]strin
 // deleting the resource must undo its effects.
 func TestTelemetryOverrides(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: metricsDisabledServiceYAML + telemetryOverridesYAML})
-	c := m.Client("sleep")
+	c := m.ClientPod("sleep")
 	request := func(address, url string) {
 		t.Helper()
 		resp, err := c.HTTPClient(address, false).Get(url)
@@ -214,7 +214,7 @@ func TestTelemetryOverrides(t *testing.T) {
 // testTCPOverrides verifies the overrides of the TCP metrics, and that the
 // bytes of an open session are reported at the configured interval.
 func testTCPOverrides(t *testing.T, m *fake.Mesh) {
-	conn, err := m.Client("sleep").OpenTunnel(t.Context(), "10.96.0.12:90")
+	conn, err := m.ClientPod("sleep").OpenTunnel(t.Context(), "10.96.0.12:90")
 	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }()
 	opened := time.Now()

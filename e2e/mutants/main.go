@@ -49,24 +49,24 @@ var lineNumberRegexp = regexp.MustCompile(`\.go:\d+:`)
 
 // commandFlags holds the command-line flags.
 type commandFlags struct {
-	seed                             uint64
-	sampleSize, parallelJobs         int
-	packageGroupNames, survivorsFile string
-	shortTestsOnly                   bool
+	seed                                    uint64
+	mutationSampleSize, parallelJobs        int
+	packageGroupNames, survivingMutantsFile string
+	shortTestsOnly                          bool
 }
 
 func main() {
 	log.SetFlags(0)
 	var o commandFlags
 	flag.Uint64Var(&o.seed, "seed", 1, "which sample")
-	flag.IntVar(&o.sampleSize, "n", 300, "how many faults in each group; 0: all")
+	flag.IntVar(&o.mutationSampleSize, "n", 300, "how many faults in each group; 0: all")
 	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "how many at a time")
 	flag.StringVar(&o.packageGroupNames, "in", "access,path",
 		"the groups: access is what decides about it, path is what requests and their bytes go through; or folders "+
 			"of packages")
 	flag.BoolVar(&o.shortTestsOnly, "alone", false,
 		"run the short tests of the package alone: much quicker, and more survive")
-	flag.StringVar(&o.survivorsFile, "again", "",
+	flag.StringVar(&o.survivingMutantsFile, "again", "",
 		"a file with the output of another run: only its survivors are planted, as far as the code still has them")
 	flag.Parse()
 	if err := runMutationTests(o); err != nil {
@@ -124,8 +124,8 @@ func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []muta
 	}
 	rng := rand.New(rand.NewPCG(o.seed, 1)) // the sample must be reproducible
 	rng.Shuffle(len(mutations), func(i, j int) { mutations[i], mutations[j] = mutations[j], mutations[i] })
-	if o.survivorsFile != "" {
-		before, err := os.ReadFile(o.survivorsFile)
+	if o.survivingMutantsFile != "" {
+		before, err := os.ReadFile(o.survivingMutantsFile)
 		if err != nil {
 			return nil, err
 		}
@@ -135,7 +135,7 @@ func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []muta
 		})
 	}
 	for _, f := range mutations {
-		if (o.sampleSize == 0 || len(sample) < o.sampleSize) && f.compiles() {
+		if (o.mutationSampleSize == 0 || len(sample) < o.mutationSampleSize) && f.compiles() {
 			sample = append(sample, f)
 		}
 	}
@@ -165,7 +165,7 @@ func (m *goModule) testMutations(ctx context.Context, mutations []mutation, o co
 	var mu sync.Mutex
 	err = forEachParallel(mutations, o.parallelJobs, func(f mutation) (err error) {
 		var killed bool
-		if short.switchByMutation[f] > 0 {
+		if short.idByMutation[f] > 0 {
 			killed, err = short.killsMutation(ctx, f)
 		} else {
 			killed, err = m.testsKillMutation(ctx, f, "-short", "-timeout", "2m", s.ImportPath)

@@ -19,7 +19,7 @@ import (
 // switchRuntimeSource is the Go source of a file that is added to the package
 // under test. Its helpers enable one mutation at run time, so that all
 // mutations can share one test binary.
-const switchRuntimeSource = `
+const mutationSwitchHelperSource = `
 import (
 	mutantCmp "cmp"
 	mutantOS "os"
@@ -61,55 +61,56 @@ func mutantADD[T mutantNumber](n int, a, b T) T { return mutantPick(n, a-b, a+b)
 func mutantSUB[T mutantNumber](n int, a, b T) T { return mutantPick(n, a+b, a-b) }
 `
 
-var operatorHelperNames = map[token.Token]string{
+var helperNameByOperator = map[token.Token]string{
 	token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB",
 }
 
 // A nodeWrapper is source code to insert around a syntax node. It contains no
 // line breaks, so that line numbers are preserved.
 type nodeWrapper struct {
-	node          ast.Node
-	before, after string
+	node                  ast.Node
+	codeBefore, codeAfter string
 	// operator, if not empty, replaces the operator of a binary expression.
-	operator string
+	replacementOperator string
 }
 
 // switchWrapper returns the code to insert around the mutated syntax node so
 // that the mutation takes effect only when mutation number n is enabled at run
 // time.
-func (f mutation) switchWrapper(n int) nodeWrapper {
+func (f mutation) runtimeToggleWrapper(n int) nodeWrapper {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
 		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
 		changed := string(f.file.src[from:f.startOffset]) + f.replacement + string(f.file.src[f.endOffset:to])
 		return nodeWrapper{
-			node: whole, before: fmt.Sprintf("mutantPick[%s](%d, %s, ",
-				f.file.typeString(f.file.pkg.typeInfo.TypeOf(whole)), n, changed), after: ")",
+			node: whole, codeBefore: fmt.Sprintf("mutantPick[%s](%d, %s, ",
+				f.file.typeString(f.file.pkg.typeInfo.TypeOf(whole)), n, changed), codeAfter: ")",
 		}
 	}
 	switch node := f.node.(type) {
 	case *ast.IfStmt:
-		return nodeWrapper{node: node.Cond, before: "(bool(", after: ") != " + on + ")"}
+		return nodeWrapper{node: node.Cond, codeBefore: "(bool(", codeAfter: ") != " + on + ")"}
 	case *ast.BinaryExpr:
 		switch node.Op {
 		case token.EQL, token.NEQ:
-			return nodeWrapper{node: node, before: "((", after: ") != " + on + ")"}
+			return nodeWrapper{node: node, codeBefore: "((", codeAfter: ") != " + on + ")"}
 		case token.LAND, token.LOR:
 			// Use De Morgan's law, so that each operand is written only once.
 			return nodeWrapper{
-				node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(",
-				after: ") != " + on + ")) != " + on + ")",
+				node: node, codeBefore: "(((bool(",
+				replacementOperator: ") != " + on + ") " + node.Op.String() + " (bool(",
+				codeAfter:           ") != " + on + ")) != " + on + ")",
 			}
 		}
 		return nodeWrapper{
-			node: node, before: fmt.Sprintf("mutant%s(%d, ", operatorHelperNames[node.Op], n),
-			operator: ",", after: ")",
+			node: node, codeBefore: fmt.Sprintf("mutant%s(%d, ", helperNameByOperator[node.Op], n),
+			replacementOperator: ",", codeAfter: ")",
 		}
 	}
 	if path := f.enclosingNodes(); len(path) > 1 && isInStmtHeader(path[len(path)-2]) {
-		return nodeWrapper{node: f.node, before: "func() { if !" + on + " { ", after: " } }()"}
+		return nodeWrapper{node: f.node, codeBefore: "func() { if !" + on + " { ", codeAfter: " } }()"}
 	}
-	return nodeWrapper{node: f.node, before: "if !" + on + " { ", after: " }"}
+	return nodeWrapper{node: f.node, codeBefore: "if !" + on + " { ", codeAfter: " }"}
 }
 
 // isInStmtHeader reports whether a statement with the given parent is part of
@@ -173,10 +174,10 @@ func (f *sourceFile) sourceWithNodeWrappers(wraps []nodeWrapper) []byte {
 	}
 	var edits []edit
 	for i, w := range wraps {
-		edits = append(edits, edit{f.tokenFile.Offset(w.node.Pos()), 0, i + 1, w.before},
-			edit{f.tokenFile.Offset(w.node.End()), 0, -i - 1, w.after})
-		if b, ok := w.node.(*ast.BinaryExpr); ok && w.operator != "" {
-			edits = append(edits, edit{f.tokenFile.Offset(b.OpPos), len(b.Op.String()), 0, w.operator})
+		edits = append(edits, edit{f.tokenFile.Offset(w.node.Pos()), 0, i + 1, w.codeBefore},
+			edit{f.tokenFile.Offset(w.node.End()), 0, -i - 1, w.codeAfter})
+		if b, ok := w.node.(*ast.BinaryExpr); ok && w.replacementOperator != "" {
+			edits = append(edits, edit{f.tokenFile.Offset(b.OpPos), len(b.Op.String()), 0, w.replacementOperator})
 		}
 	}
 	slices.SortFunc(edits, func(a, b edit) int { return cmp.Or(a.at-b.at, a.order-b.order) })
@@ -202,13 +203,14 @@ func (s *sourcePackage) filesWithMutationSwitches(
 	for {
 		files = map[string][]byte{
 			filepath.Join(s.Dir,
-				"mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+switchRuntimeSource, len(mutations)+1),
+				"mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+mutationSwitchHelperSource,
+				len(mutations)+1),
 		}
 		for _, file := range s.files {
 			var wraps []nodeWrapper
 			for _, f := range listMutations(file) { // lists outer nodes first
 				if n := numbers[f]; n > 0 {
-					wraps = append(wraps, f.switchWrapper(n))
+					wraps = append(wraps, f.runtimeToggleWrapper(n))
 				}
 			}
 			files[file.path] = file.sourceWithNodeWrappers(wraps)

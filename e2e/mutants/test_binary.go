@@ -21,9 +21,9 @@ import (
 // short tests.
 type mutantTestBinary struct {
 	*sourcePackage
-	binary           string
-	switchByMutation map[mutation]int
-	tests            []*baselineTest // fastest first
+	binaryPath   string
+	idByMutation map[mutation]int
+	tests        []*baselineTest // fastest first
 
 	// lastKillingTestByFile maps each *sourceFile to the test that detected the
 	// most recent mutation in that file.
@@ -33,9 +33,9 @@ type mutantTestBinary struct {
 // A baselineTest is one test of a mutantTestBinary, with the results of running
 // it without a mutation.
 type baselineTest struct {
-	name                    string
-	duration                time.Duration
-	reachedMutationSwitches map[int]bool // by switch number
+	name               string
+	duration           time.Duration
+	coveredMutationIDs map[int]bool // by switch number
 }
 
 // buildMutantTestBinary compiles the tests of the package s into dir. It runs
@@ -53,17 +53,17 @@ func (m *goModule) buildMutantTestBinary(
 	if err != nil {
 		return nil, err
 	}
-	u := &mutantTestBinary{sourcePackage: s, binary: filepath.Join(dir, "test"), switchByMutation: numbers}
-	if out, err := m.goTest(ctx, "-overlay", overlay, "-c", "-o", u.binary, s.ImportPath); err != nil {
+	u := &mutantTestBinary{sourcePackage: s, binaryPath: filepath.Join(dir, "test"), idByMutation: numbers}
+	if out, err := m.goTest(ctx, "-overlay", overlay, "-c", "-o", u.binaryPath, s.ImportPath); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
-	names, err := exec.CommandContext(ctx, u.binary, "-test.list",
+	names, err := exec.CommandContext(ctx, u.binaryPath, "-test.list",
 		"^(Test|Fuzz|Example)").Output() // built above
 	if err != nil {
 		return nil, err
 	}
 	for name := range strings.FieldsSeq(string(names)) {
-		u.tests = append(u.tests, &baselineTest{name: name, reachedMutationSwitches: map[int]bool{}})
+		u.tests = append(u.tests, &baselineTest{name: name, coveredMutationIDs: map[int]bool{}})
 	}
 	err = forEachParallel(u.tests, 2*jobs, func(t *baselineTest) error {
 		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
@@ -84,7 +84,7 @@ func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *baselineTest, 
 	reached, err := os.ReadFile(log) // written by the test binary
 	for word := range strings.FieldsSeq(string(reached)) {
 		n, _ := strconv.Atoi(word) // mutantOn writes only numbers
-		t.reachedMutationSwitches[n] = true
+		t.coveredMutationIDs[n] = true
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (u *mutantTestBinary) runTests(
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	c := exec.CommandContext(ctx, u.binary, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
+	c := exec.CommandContext(ctx, u.binaryPath, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
 		"^("+strings.Join(names, "|")+")$") // binary built by buildMutantTestBinary
 	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
 	return c.CombinedOutput()
@@ -110,9 +110,9 @@ func (u *mutantTestBinary) runTests(
 // any of them fails. It starts with the test that detected the previous
 // mutation in the same file, and continues with increasingly slow batches.
 func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
-	n := u.switchByMutation[f]
+	n := u.idByMutation[f]
 	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *baselineTest) bool {
-		return !t.reachedMutationSwitches[n]
+		return !t.coveredMutationIDs[n]
 	})
 	var batches [][]*baselineTest
 	if last, ok := u.lastKillingTestByFile.Load(f.file); ok {

@@ -42,7 +42,7 @@ type fractionByOutcome map[string]float64
 
 // checkFractions fails the test if the observed counts do not fit the expected
 // fractions.
-func checkFractions(t *testing.T, proxy string, counts map[string]int, want fractionByOutcome) {
+func checkOutcomeFractions(t *testing.T, proxy string, counts map[string]int, want fractionByOutcome) {
 	t.Helper()
 	n := 0
 	for outcome, count := range counts {
@@ -71,17 +71,17 @@ func fractionTolerance(p float64, n int) float64 {
 // A backendSet holds the upstream servers of one proxy. Each server responds
 // with its name.
 type backendSet struct {
-	addresses map[rune]netip.AddrPort
+	addressByName map[rune]netip.AddrPort
 
 	mu            sync.Mutex
 	requestCounts map[string]int // by backend name and path, such as "b/mirror"
 }
 
-func startBackends(t *testing.T, s *sidebyside.Side) *backendSet {
-	b := &backendSet{addresses: map[rune]netip.AddrPort{}, requestCounts: map[string]int{}}
+func startBackends(t *testing.T, s *sidebyside.ProxySide) *backendSet {
+	b := &backendSet{addressByName: map[rune]netip.AddrPort{}, requestCounts: map[string]int{}}
 	for _, name := range backendNames {
 		l := s.Listen()
-		b.addresses[name] = l.Addr().(*net.TCPAddr).AddrPort()
+		b.addressByName[name] = l.Addr().(*net.TCPAddr).AddrPort()
 		server := &http.Server{Handler: b.handler(string(name))}
 		go func() { _ = server.Serve(l) }()
 		t.Cleanup(func() { _ = server.Close() })
@@ -128,7 +128,7 @@ func (b *backendSet) buildLocalityEndpoints(groups ...string) (all []any) {
 				continue
 			}
 			name, weight, weighted := strings.Cut(strings.TrimLeft(word, "-~"), "*")
-			address := b.addresses[rune(name[0])]
+			address := b.addressByName[rune(name[0])]
 			endpoint := jsonObject{"endpoint": jsonObject{"address": jsonObject{"socket_address": jsonObject{
 				"address": address.Addr().Unmap().String(), "port_value": address.Port(),
 			}}}}
@@ -198,7 +198,7 @@ func sendAndDrain(t *testing.T, client *http.Client, path string, headers ...str
 
 // backendOf returns the name of the backend that sent r, or the status code if
 // r is a local reply.
-func backendOf(r *http.Response) string {
+func respondingBackendName(r *http.Response) string {
 	if name := r.Header.Get("Backend"); name != "" {
 		return name
 	}

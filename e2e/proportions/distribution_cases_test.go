@@ -6,15 +6,15 @@ import "net/http"
 
 // A testCase describes a route, its cluster, and the expected distribution of
 // requests over outcomes. The route and the cluster are named after the case.
-type testCase struct {
-	name        string
-	cluster     jsonObject // settings of the cluster
-	endpoints   []string   // see backends.localities; the default is backend a
-	route       jsonObject // replaces fields of the route
-	routeAction jsonObject // replaces fields of the route's action
+type distributionCase struct {
+	name                 string
+	clusterSettings      jsonObject // settings of the cluster
+	endpoints            []string   // see backends.localities; the default is backend a
+	routeOverrides       jsonObject // replaces fields of the route
+	routeActionOverrides jsonObject // replaces fields of the route's action
 	// activeRequests is the number of requests that stay open on each backend
 	// during the measurement.
-	activeRequests map[string]int
+	activeRequestsByBackend map[string]int
 	// headers holds header names and values to add to each request; see
 	// sendRequest.
 	headers []string
@@ -48,7 +48,7 @@ func faultFilterConfig(settings jsonObject) jsonObject {
 	return jsonObject{"typed_per_filter_config": jsonObject{"envoy.filters.http.fault": settings}}
 }
 
-func testCases() []testCase {
+func testCases() []distributionCase {
 	least, robin, random := lbPolicy("LEAST_REQUEST"), lbPolicy("ROUND_ROBIN"), lbPolicy("RANDOM")
 	// A large ring keeps the error of the ring itself far below the tolerance.
 	ring := jsonObject{"lb_policy": "RING_HASH", "ring_hash_lb_config": jsonObject{"minimum_ring_size": 1 << 17}}
@@ -57,139 +57,154 @@ func testCases() []testCase {
 		fractionByOutcome{"a": 0.5, "b": 0.5}
 	busy := map[string]int{"a": 5}
 	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, fractionByOutcome{"a": 0.25, "b": 0.5, "c": 0.25}
-	return []testCase{
-		{name: "least-request", cluster: least, endpoints: threeToOne, want: quarters},
+	return []distributionCase{
+		{name: "least-request", clusterSettings: least, endpoints: threeToOne, want: quarters},
 		{
-			name: "least-request-canary", cluster: least, endpoints: []string{"a*95 b*5"},
+			name: "least-request-canary", clusterSettings: least, endpoints: []string{"a*95 b*5"},
 			want: fractionByOutcome{"a": 0.95, "b": 0.05},
 		},
 		{
-			name: "least-request-three", cluster: least, endpoints: []string{"a*5 b*3 c*2"},
+			name: "least-request-three", clusterSettings: least, endpoints: []string{"a*5 b*3 c*2"},
 			want: fractionByOutcome{"a": 0.5, "b": 0.3, "c": 0.2},
 		},
 		// The effective weights are 3/(5+1) and 1.
 		{
-			name: "least-request-busy", cluster: least, endpoints: threeToOne, activeRequests: busy,
+			name: "least-request-busy", clusterSettings: least, endpoints: threeToOne, activeRequestsByBackend: busy,
 			want: fractionByOutcome{"a": 1.0 / 3, "b": 2.0 / 3},
 		},
 		{
-			name: "least-request-all-busy", cluster: least, endpoints: threeToOne,
-			activeRequests: map[string]int{"a": 9, "b": 9}, want: quarters,
+			name: "least-request-all-busy", clusterSettings: least, endpoints: threeToOne,
+			activeRequestsByBackend: map[string]int{"a": 9, "b": 9}, want: quarters,
 		},
 		// With equal weights, the busy endpoint wins only if it is drawn twice.
 		{
-			name: "least-request-equal-busy", cluster: least, endpoints: []string{"a*2 b*2"}, activeRequests: busy,
-			want: fractionByOutcome{"a": 0.25, "b": 0.75},
+			name: "least-request-equal-busy", clusterSettings: least, endpoints: []string{"a*2 b*2"},
+			activeRequestsByBackend: busy,
+			want:                    fractionByOutcome{"a": 0.25, "b": 0.75},
 		},
-		{name: "round-robin", cluster: robin, endpoints: threeToOne, want: quarters},
-		{name: "round-robin-busy", cluster: robin, endpoints: threeToOne, activeRequests: busy, want: quarters},
+		{name: "round-robin", clusterSettings: robin, endpoints: threeToOne, want: quarters},
+		{
+			name: "round-robin-busy", clusterSettings: robin, endpoints: threeToOne,
+			activeRequestsByBackend: busy, want: quarters,
+		},
 		// RANDOM ignores endpoint weights.
-		{name: "random", cluster: random, endpoints: threeToOne, want: halves},
-		{name: "random-busy", cluster: random, endpoints: threeToOne, activeRequests: busy, want: halves},
-		{name: "ring-hash", cluster: ring, endpoints: threeToOne, routeAction: hashed, want: quarters},
+		{name: "random", clusterSettings: random, endpoints: threeToOne, want: halves},
 		{
-			name: "ring-hash-busy-without-key", cluster: ring, endpoints: threeToOne,
-			activeRequests: busy, want: quarters,
+			name: "random-busy", clusterSettings: random, endpoints: threeToOne,
+			activeRequestsByBackend: busy, want: halves,
 		},
-		{name: "maglev", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne, routeAction: hashed, want: quarters},
+		{name: "ring-hash", clusterSettings: ring, endpoints: threeToOne, routeActionOverrides: hashed, want: quarters},
 		{
-			name: "maglev-busy-without-key", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne,
-			activeRequests: busy, want: quarters,
+			name: "ring-hash-busy-without-key", clusterSettings: ring, endpoints: threeToOne,
+			activeRequestsByBackend: busy, want: quarters,
+		},
+		{
+			name: "maglev", clusterSettings: lbPolicy("MAGLEV"), endpoints: threeToOne,
+			routeActionOverrides: hashed, want: quarters,
+		},
+		{
+			name: "maglev-busy-without-key", clusterSettings: lbPolicy("MAGLEV"), endpoints: threeToOne,
+			activeRequestsByBackend: busy, want: quarters,
 		},
 
 		{
-			name: "locality-least-request", cluster: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones,
+			name: "locality-least-request", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones,
 			want: zoneShares,
 		},
 		{
-			name: "locality-round-robin", cluster: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones,
+			name: "locality-round-robin", clusterSettings: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones,
 			want: zoneShares,
 		},
 		{
-			name: "locality-maglev", cluster: localityWeightedPolicy("MAGLEV"), endpoints: zones, routeAction: hashed,
-			want: zoneShares,
+			name: "locality-maglev", clusterSettings: localityWeightedPolicy("MAGLEV"), endpoints: zones,
+			routeActionOverrides: hashed,
+			want:                 zoneShares,
 		},
 		{
-			name: "locality-random", cluster: localityWeightedPolicy("RANDOM"), endpoints: zones,
+			name: "locality-random", clusterSettings: localityWeightedPolicy("RANDOM"), endpoints: zones,
 			want: fractionByOutcome{"a": 0.375, "b": 0.375, "c": 0.25},
 		},
 		{
-			name: "locality-weights-unused", cluster: least,
+			name: "locality-weights-unused", clusterSettings: least,
 			endpoints: []string{"weight=3 a", "weight=1 b"}, want: halves,
 		},
 		// A locality's weight is multiplied by 1.4 times its healthy fraction.
 		{
-			name: "locality-unhealthy", cluster: localityWeightedPolicy("LEAST_REQUEST"),
+			name: "locality-unhealthy", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
 			want:      fractionByOutcome{"a": 0.35 / 1.35, "e": 1 / 1.35},
 		},
 		{
-			name: "locality-draining", cluster: localityWeightedPolicy("LEAST_REQUEST"),
+			name: "locality-draining", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
 			want:      fractionByOutcome{"a": 0.5, "e": 0.5},
 		},
 
 		{
-			name: "priority-healthy", cluster: withPanicThreshold(0),
+			name: "priority-healthy", clusterSettings: withPanicThreshold(0),
 			endpoints: []string{"a*3 b", "priority=1 c"}, want: quarters,
 		},
 		{
-			name: "priority-spills", cluster: withPanicThreshold(0), endpoints: []string{"a -b", "priority=1 c"},
-			want: fractionByOutcome{"a": 0.7, "c": 0.3},
+			name: "priority-spills", clusterSettings: withPanicThreshold(0),
+			endpoints: []string{"a -b", "priority=1 c"},
+			want:      fractionByOutcome{"a": 0.7, "c": 0.3},
 		},
 		{
-			name: "priority-draining", cluster: withPanicThreshold(0), endpoints: []string{"a ~b", "priority=1 c"},
-			want: fractionByOutcome{"a": 1},
+			name: "priority-draining", clusterSettings: withPanicThreshold(0),
+			endpoints: []string{"a ~b", "priority=1 c"},
+			want:      fractionByOutcome{"a": 1},
 		},
 		{
-			name: "priority-all-short", cluster: withPanicThreshold(0),
+			name: "priority-all-short", clusterSettings: withPanicThreshold(0),
 			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
 			want:      fractionByOutcome{"a": 0.5, "d": 0.5},
 		},
 		// No priority panics while the next one can accept the remaining
 		// traffic.
 		{
-			name: "panic-avoided", cluster: withPanicThreshold(50), endpoints: []string{"a -b -c -d", "priority=1 e"},
-			want: fractionByOutcome{"a": 0.35, "e": 0.65},
+			name: "panic-avoided", clusterSettings: withPanicThreshold(50),
+			endpoints: []string{"a -b -c -d", "priority=1 e"},
+			want:      fractionByOutcome{"a": 0.35, "e": 0.65},
 		},
 		{
-			name: "panic-everywhere", cluster: withPanicThreshold(50), endpoints: []string{"a -b -c", "priority=1 -d"},
-			want: fractionByOutcome{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
+			name: "panic-everywhere", clusterSettings: withPanicThreshold(50),
+			endpoints: []string{"a -b -c", "priority=1 -d"},
+			want:      fractionByOutcome{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
 		},
 
 		{
 			name: "route-weights", want: fractionByOutcome{"a": 0.7, "b": 0.25, "c": 0.05},
-			route: jsonObject{"route": jsonObject{"weighted_clusters": jsonObject{"clusters": []any{
+			routeOverrides: jsonObject{"route": jsonObject{"weighted_clusters": jsonObject{"clusters": []any{
 				jsonObject{"name": "a", "weight": 14}, jsonObject{"name": "b", "weight": 5},
 				jsonObject{"name": "c", "weight": 1}, jsonObject{"name": "d", "weight": 0},
 			}}}},
 		},
 		{
 			name: "route-fraction", want: fractionByOutcome{"a": 0.3, "404": 0.7},
-			route: jsonObject{"match": jsonObject{
+			routeOverrides: jsonObject{"match": jsonObject{
 				"path":             "/route-fraction",
 				"runtime_fraction": jsonObject{"default_value": fractionalPercent(3000, "TEN_THOUSAND")},
 			}},
 		},
 		{
 			name: "fault-abort", want: fractionByOutcome{"a": 0.8, "418": 0.2},
-			route: faultFilterConfig(jsonObject{
+			routeOverrides: faultFilterConfig(jsonObject{
 				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(200_000, "MILLION")},
 			}),
 		},
 		{
 			// The access log test also counts these delays.
 			name: "fault-delay-and-abort", want: fractionByOutcome{"a": 0.6, "418": 0.4},
-			route: faultFilterConfig(jsonObject{
+			routeOverrides: faultFilterConfig(jsonObject{
 				"delay": jsonObject{
-					"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedPercent, "HUNDRED"),
+					"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedRequestPercent, "HUNDRED"),
 				},
 				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(40, "HUNDRED")},
 			}),
 		},
 		{
 			name: "mirror", want: fractionByOutcome{"a": 1},
-			routeAction: jsonObject{"request_mirror_policies": []any{jsonObject{
+			routeActionOverrides: jsonObject{"request_mirror_policies": []any{jsonObject{
 				"cluster": "b", "runtime_fraction": jsonObject{
 					"default_value": fractionalPercent(mirroredPercent*10_000, "MILLION"),
 				},

@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	delayedPercent  = 15
-	mirroredPercent = 30
-	tracedPercent   = 25
-	loggedPercent   = 35
+	delayedRequestPercent = 15
+	mirroredPercent       = 30
+	tracedPercent         = 25
+	loggedRequestPercent  = 35
 
 	slowStartWindow = 10 * time.Second
 )
@@ -46,8 +46,8 @@ func TestHTTPProportions(t *testing.T) {
 	servers := map[string]*backendSet{}
 	var editing sync.Mutex // The proxies are configured concurrently.
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: func(*sidebyside.Side, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: func(*sidebyside.ProxySide, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			b := startBackends(t, s)
 			editing.Lock()
 			servers[s.Name] = b
@@ -59,7 +59,7 @@ func TestHTTPProportions(t *testing.T) {
 
 	t.Run("cases", func(t *testing.T) {
 		for _, c := range testCases() {
-			lab.ForEachSide(func(s *sidebyside.Side) {
+			lab.ForEachSide(func(s *sidebyside.ProxySide) {
 				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
 					t.Parallel()
 					c.run(t, s)
@@ -70,30 +70,31 @@ func TestHTTPProportions(t *testing.T) {
 	t.Run("slow start", func(t *testing.T) {
 		// Until then, the first endpoint is in slow start too.
 		time.Sleep(time.Until(warm))
-		lab.ForEachSide(func(s *sidebyside.Side) { testSlowStart(t, s, servers[s.Name]) })
+		lab.ForEachSide(func(s *sidebyside.ProxySide) { testSlowStart(t, s, servers[s.Name]) })
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
-		lab.ForEachSide(func(s *sidebyside.Side) {
+		lab.ForEachSide(func(s *sidebyside.ProxySide) {
 			checkPercentageEventually(t, s, mirroredPercent, func() int {
 				return servers[s.Name].requestCount("b/mirror")
 			})
 		})
 	})
 	t.Run("access log", func(t *testing.T) {
-		lab.ForEachSide(func(s *sidebyside.Side) {
+		lab.ForEachSide(func(s *sidebyside.ProxySide) {
 			s.Stop() // Envoy flushes its log when it exits.
-			text, err := os.ReadFile(filepath.Join(s.Dir, "access.log"))
+			text, err := os.ReadFile(filepath.Join(s.TempDir, "access.log"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkPercentage(t, s, loggedPercent, strings.Count(string(text), "sampled /round-robin\n"))
-			checkPercentage(t, s, delayedPercent, strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
+			checkRequestPercentage(t, s, loggedRequestPercent, strings.Count(string(text), "sampled /round-robin\n"))
+			checkRequestPercentage(t, s, delayedRequestPercent,
+				strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
 		})
 	})
 }
 
 // configureCases adds the routes and clusters of all test cases to r.
-func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
+func configureCases(s *sidebyside.ProxySide, r *testmesh.Resources, b *backendSet) {
 	var routes []any
 	addRoute := func(name string, fields, actionFields jsonObject) {
 		action := jsonObject{"cluster": name, "timeout": "0s"}
@@ -109,8 +110,8 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 		if c.endpoints == nil {
 			c.endpoints = []string{"a"}
 		}
-		r.Clusters = append(r.Clusters, b.cluster(c.name, c.cluster, c.endpoints...))
-		addRoute(c.name, c.route, c.routeAction)
+		r.Clusters = append(r.Clusters, b.cluster(c.name, c.clusterSettings, c.endpoints...))
+		addRoute(c.name, c.routeOverrides, c.routeActionOverrides)
 	}
 	for _, c := range slowStartCases {
 		cluster := s.EDSCluster(r, c.name, b.buildLocalityEndpoints(c.before))
@@ -125,7 +126,7 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 		addRoute(c.name, nil, nil)
 	}
 
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})
@@ -144,13 +145,13 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	accessLog := func(label string, filter jsonObject) jsonObject {
 		return jsonObject{"name": "envoy.access_loggers.file", "filter": filter, "typed_config": jsonObject{
 			"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
-			"path":       filepath.Join(s.Dir, "access.log"),
+			"path":       filepath.Join(s.TempDir, "access.log"),
 			"log_format": jsonObject{"text_format_source": jsonObject{"inline_string": label + " %REQ(:PATH)%\n"}},
 		}}
 	}
 	hcm["access_log"] = []any{
 		accessLog("sampled", jsonObject{"runtime_filter": jsonObject{
-			"runtime_key": "unused", "percent_sampled": fractionalPercent(loggedPercent, "HUNDRED"),
+			"runtime_key": "unused", "percent_sampled": fractionalPercent(loggedRequestPercent, "HUNDRED"),
 		}}),
 		accessLog("delayed", jsonObject{"response_flag_filter": jsonObject{"flags": []any{"DI"}}}),
 	}
@@ -159,13 +160,13 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 // run sends the requests of the test case through the proxy s and checks the
 // distribution of the outcomes. It sends one request at a time, so that only
 // the requests in c.activeRequests are active when the proxy picks an endpoint.
-func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
+func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxySide) {
 	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	client.Timeout = 0 // held requests stay open until the test ends
-	for backend, n := range c.activeRequests {
+	for backend, n := range c.activeRequestsByBackend {
 		for held, tries := 0, 0; held < n; tries++ {
 			response := sendRequest(t, client, c.name, "Hold-At", backend)
-			if backendOf(response) == backend {
+			if respondingBackendName(response) == backend {
 				held++
 				t.Cleanup(func() { _ = response.Body.Close() })
 			} else if _ = response.Body.Close(); tries > requestsPerCase {
@@ -175,17 +176,17 @@ func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 	}
 	outcome := c.classifyResponse
 	if outcome == nil {
-		outcome = backendOf
+		outcome = respondingBackendName
 	}
 	counts := map[string]int{}
 	for range requestsPerCase {
 		counts[outcome(sendAndDrain(t, client, c.name,
 			c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
 	}
-	checkFractions(t, s.Name, counts, c.want)
+	checkOutcomeFractions(t, s.Name, counts, c.want)
 }
 
-func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
+func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
 	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	for _, c := range slowStartCases {
 		// A slow machine gets fewer samples and a wider tolerance.
@@ -193,7 +194,8 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 		s.SetEndpoints(c.name, b.buildLocalityEndpoints(c.after))
 		counts := map[string]int{}
 		for n := 0; n < requestsPerCase; {
-			backend := backendOf(sendAndDrain(t, client, c.name)) //nolint:bodyclose // sendAndDrain closes the body
+			backend := respondingBackendName(sendAndDrain(t, client,
+				c.name)) //nolint:bodyclose // sendAndDrain closes the body
 			if time.Now().After(deadline) {
 				break
 			}
@@ -202,27 +204,27 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 				n++
 			}
 		}
-		checkFractions(t, s.Name+": "+c.name, counts, c.want)
+		checkOutcomeFractions(t, s.Name+": "+c.name, counts, c.want)
 	}
 }
 
 // checkPercentage verifies that n is the given percentage of one case's
 // requests, within the tolerance.
-func checkPercentage(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
+func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage float64, n int) {
 	t.Helper()
-	checkFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
+	checkOutcomeFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
 		fractionByOutcome{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // checkPercentageEventually is like checkPercentage but waits for events that
 // can occur after the response.
-func checkPercentageEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
+func checkPercentageEventually(t *testing.T, s *sidebyside.ProxySide, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	checkPercentage(t, s, percentage, count())
+	checkRequestPercentage(t, s, percentage, count())
 }
 
 // TestTCPProportions verifies the weights of a TCPRoute and of the endpoints
@@ -231,8 +233,8 @@ func TestTCPProportions(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{
 		PortProtocol: testmesh.TCP,
-		ServeTunnel:  func(*sidebyside.Side, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel:  func(*sidebyside.ProxySide, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			b := startBackends(t, s)
 			r.Clusters = append(r.Clusters, b.cluster("ab", lbPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
 			r.ForEachJSONObject(func(o jsonObject) {
@@ -248,15 +250,16 @@ func TestTCPProportions(t *testing.T) {
 			})
 		},
 	})
-	lab.ForEachSide(func(s *sidebyside.Side) {
+	lab.ForEachSide(func(s *sidebyside.ProxySide) {
 		counts := map[string]int{}
 		// The client closes each tunnel by resetting it, all on one HBONE
 		// connection. That must not be mistaken for a rapid reset attack.
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		for range requestsPerCase {
-			counts[backendOf(sendAndDrain(t, client, ""))]++ //nolint:bodyclose // sendAndDrain closes the body
+			counts[respondingBackendName(sendAndDrain(t, client,
+				""))]++ //nolint:bodyclose // sendAndDrain closes the body
 			client.CloseIdleConnections()
 		}
-		checkFractions(t, s.Name, counts, fractionByOutcome{"a": 0.6, "b": 0.2, "c": 0.2})
+		checkOutcomeFractions(t, s.Name, counts, fractionByOutcome{"a": 0.6, "b": 0.2, "c": 0.2})
 	})
 }

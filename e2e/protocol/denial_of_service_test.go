@@ -28,8 +28,8 @@ type floodAttack struct {
 	name string
 	// setup, if non-nil, is called once. Then step is called repeatedly, with i
 	// counting from 0.
-	setup    func(f *floodConn) error
-	sendStep func(f *floodConn, i uint32) error
+	setup         func(f *floodConn) error
+	sendIteration func(f *floodConn, i uint32) error
 	// maxStreams is the number of streams that the proxy may have seen when it
 	// closes the connection, according to its GOAWAY. maxRequests is the number
 	// of those streams that may have reached the pod.
@@ -38,8 +38,8 @@ type floodAttack struct {
 	// REFUSED_STREAM. A well-behaved client may open such streams, so they
 	// count toward the limit on control frames (1,000) rather than the limit on
 	// resets (500).
-	maxStreams  uint32
-	maxRequests int64
+	maxStreamsBeforeClose uint32
+	maxRequests           int64
 }
 
 // A floodConn is the client connection of one flood. Its requests carry floodID
@@ -58,60 +58,67 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 // closed a flooding connection. The proxy's limits are 1,000 control frames and
 // 500 resets. The remainder allows for the frames, of at least nine bytes each,
 // that fill the socket buffers before the client notices the close.
-const maxFloodSteps = 5_000_000
+const maxFloodIterations = 5_000_000
 
 var floodAttacks = []floodAttack{
-	{name: "rapid reset (CVE-2023-44487)", maxStreams: 3000, maxRequests: 700,
-		sendStep: func(f *floodConn, i uint32) error {
+	{name: "rapid reset (CVE-2023-44487)", maxStreamsBeforeClose: 3000, maxRequests: 700,
+		sendIteration: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 		}},
-	{name: "making the proxy reset (CVE-2025-8671)", maxStreams: 3000, maxRequests: 700,
-		sendStep: func(f *floodConn, i uint32) error {
+	{name: "making the proxy reset (CVE-2025-8671)", maxStreamsBeforeClose: 3000, maxRequests: 700,
+		sendIteration: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
 		}},
-	{name: "CONTINUATION (CVE-2024-27316)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+	{name: "CONTINUATION (CVE-2024-27316)", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
-	}, sendStep: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, encodeHeaders("x", "y")) }},
-	{name: "empty CONTINUATION", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
-	}, sendStep: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
-	{name: "RST_STREAM of a stream that has ended", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return f.writeRequest(1, "/wait")
-	},
-		sendStep: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
-	{name: "HEADERS on a stream that was reset", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return errors.Join(f.writeRequest(1, "/wait"), f.WriteWindowUpdate(1, 0))
-	}, sendStep: func(f *floodConn, _ uint32) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
+	}, sendIteration: func(f *floodConn, _ uint32) error {
+		return f.WriteContinuation(1, false, encodeHeaders("x", "y"))
 	}},
+	{name: "empty CONTINUATION", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
+	}, sendIteration: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
+	{name: "RST_STREAM of a stream that has ended", maxStreamsBeforeClose: 1, maxRequests: 1,
+		setup: func(f *floodConn) error {
+			return f.writeRequest(1, "/wait")
+		},
+		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
+	{name: "HEADERS on a stream that was reset", maxStreamsBeforeClose: 1, maxRequests: 1,
+		setup: func(f *floodConn) error {
+			return errors.Join(f.writeRequest(1, "/wait"), f.WriteWindowUpdate(1, 0))
+		}, sendIteration: func(f *floodConn, _ uint32) error {
+			return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
+		}},
 	{
-		name:     "PING acknowledgements",
-		sendStep: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) },
+		name:          "PING acknowledgements",
+		sendIteration: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) },
 	},
-	{name: "SETTINGS acknowledgements", sendStep: func(f *floodConn, _ uint32) error { return f.WriteSettingsAck() }},
 	{
-		name:     "PING (CVE-2019-9512)",
-		sendStep: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) },
+		name:          "SETTINGS acknowledgements",
+		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteSettingsAck() },
 	},
-	{name: "SETTINGS (CVE-2019-9515)", sendStep: func(f *floodConn, i uint32) error {
+	{
+		name:          "PING (CVE-2019-9512)",
+		sendIteration: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) },
+	},
+	{name: "SETTINGS (CVE-2019-9515)", sendIteration: func(f *floodConn, i uint32) error {
 		return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
 	}},
-	{name: "PRIORITY (CVE-2019-9513)", sendStep: func(f *floodConn, i uint32) error {
+	{name: "PRIORITY (CVE-2019-9513)", sendIteration: func(f *floodConn, i uint32) error {
 		return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
 	}},
-	{name: "WINDOW_UPDATE", sendStep: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
-	{name: "empty DATA (CVE-2019-9518)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+	{name: "WINDOW_UPDATE", sendIteration: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
+	{name: "empty DATA (CVE-2019-9518)", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.writeRequest(1, "/wait")
 	},
-		sendStep: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
-	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreams: 1, maxRequests: 1,
+		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
+	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreamsBeforeClose: 1, maxRequests: 1,
 		setup: func(f *floodConn) error {
 			return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}),
 				f.writeRequest(1, "/endless"))
-		}, sendStep: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
+		}, sendIteration: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
 	{
-		name:     "frames of unknown type",
-		sendStep: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) },
+		name:          "frames of unknown type",
+		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) },
 	},
 }
 
@@ -153,7 +160,7 @@ func http2Dialers(n *proxyTestEnv) map[string]func() (net.Conn, error) {
 func TestFloods(t *testing.T) {
 	var number atomic.Int64 // ID of the current flood
 	onRequest := make([]atomic.Int64, 2*len(floodAttacks)+1)
-	n := startEnv(t, waypointUnderTest(t), "127.11.25", requestObservingApp(func(r *http.Request) {
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.25", backendWithRequestCallback(func(r *http.Request) {
 		floodID, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
 		if err != nil {
 			floodID = number.Load()
@@ -183,10 +190,11 @@ func TestFloods(t *testing.T) {
 					t.Errorf("no GOAWAY after %d steps", sent)
 				case goAway.ErrCode != http2.ErrCodeEnhanceYourCalm:
 					t.Errorf("GOAWAY %v %q, want ENHANCE_YOUR_CALM", goAway.ErrCode, goAway.DebugData())
-				case (goAway.LastStreamID+1)/2 > a.maxStreams:
-					t.Errorf("%d streams were seen, want at most %d", (goAway.LastStreamID+1)/2, a.maxStreams)
+				case (goAway.LastStreamID+1)/2 > a.maxStreamsBeforeClose:
+					t.Errorf("%d streams were seen, want at most %d", (goAway.LastStreamID+1)/2,
+						a.maxStreamsBeforeClose)
 				}
-				if sent >= maxFloodSteps {
+				if sent >= maxFloodIterations {
 					t.Errorf("the connection survives %d steps", sent)
 				}
 				if got := onRequest[this].Load(); got > a.maxRequests {
@@ -240,8 +248,8 @@ func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, rece
 		err = errors.Join(err, a.setup(f))
 	}
 	testutil.NoError(t, err)
-	for ; sent < maxFloodSteps; sent++ {
-		if err := a.sendStep(f, uint32(sent)); err != nil {
+	for ; sent < maxFloodIterations; sent++ {
+		if err := a.sendIteration(f, uint32(sent)); err != nil {
 			break // the connection is closed
 		}
 		if len(goAways) > 0 {
@@ -258,14 +266,14 @@ func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, rece
 
 // requestCountingApp returns a [requestObservingApp] that increments the
 // counter onRequest for each request that it observes.
-func requestCountingApp(onRequest *atomic.Int64) func(net.Conn) {
-	return requestObservingApp(func(*http.Request) { onRequest.Add(1) })
+func requestCountingBackend(onRequest *atomic.Int64) func(net.Conn) {
+	return backendWithRequestCallback(func(*http.Request) { onRequest.Add(1) })
 }
 
 // requestObservingApp returns a pod application that responds immediately to
 // /bystander, sends an endless body for /endless, and never responds to other
 // paths. It calls onRequest for every request except those for /bystander.
-func requestObservingApp(onRequest func(*http.Request)) func(net.Conn) {
+func backendWithRequestCallback(onRequest func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
@@ -358,7 +366,7 @@ func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T
 // the connection.
 func TestHugeHeaderLists(t *testing.T) {
 	var onRequest atomic.Int64
-	n := startEnv(t, waypointUnderTest(t), "127.11.26", requestCountingApp(&onRequest))
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.26", requestCountingBackend(&onRequest))
 	stopBystander := startWellBehavedClient(t, n)
 	const wanted = ":method\x00GET\x00:scheme\x00http\x00:authority\x00helloworld:8080\x00:path\x00/"
 	indexed := func(name string) []byte {
@@ -460,7 +468,7 @@ func proxyPeakMemoryBytes(t *testing.T, n *proxyTestEnv) int64 {
 // 4xx response when a limit is exceeded.
 func TestEndlessHeadersAreRejected(t *testing.T) {
 	var onRequest atomic.Int64
-	n := startEnv(t, waypointUnderTest(t), "127.11.27", requestCountingApp(&onRequest))
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.27", requestCountingBackend(&onRequest))
 	stopBystander := startWellBehavedClient(t, n)
 	addr := n.startTunnelForwarder().String()
 	for name, head := range map[string]struct{ first, then string }{
@@ -518,7 +526,7 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 // connection is still served.
 func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	var onRequest atomic.Int64
-	n := startEnv(t, waypointUnderTest(t), "127.11.28", requestCountingApp(&onRequest))
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.28", requestCountingBackend(&onRequest))
 	stopBystander := startWellBehavedClient(t, n)
 	before := proxyPeakMemoryBytes(t, n)
 	h := n.dialHBONE()
@@ -545,7 +553,7 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 // first SETTINGS frame.
 func TestSilentConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
-	n := startEnv(t, waypointUnderTest(t), "127.11.29", helloApp)
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.29", serveHello)
 	for name, dial := range map[string]func() (net.Conn, error){
 		"before TLS":      func() (net.Conn, error) { return net.Dial("tcp", n.config.HBONEAddress()) },
 		"before SETTINGS": func() (net.Conn, error) { return n.dialTLS() },

@@ -23,12 +23,12 @@ import (
 // ztunnels do not retry, and neither do the applications, which send POST
 // requests.
 func TestDrainLosesNoRequests(t *testing.T) {
-	app := appFromHandler(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	app := backendFromHandler(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = fmt.Fprintf(w, "got %s", body)
 	}))
-	old, next := startEnv(t, waypointUnderTest(t), "127.11.61", app),
-		startEnv(t, waypointUnderTest(t), "127.11.62", app)
+	old, next := startProxyAndPod(t, waypointUnderTest(t), "127.11.61", app),
+		startProxyAndPod(t, waypointUnderTest(t), "127.11.62", app)
 	before, after := old.newZtunnelPool(), next.newZtunnelPool()
 	var withdrawn atomic.Bool
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -64,13 +64,13 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	defer withdrawal.Stop()
 	ending, cancel := context.WithTimeout(ctx, 2*defaultTimeout)
 	defer cancel()
-	if err := old.proxy.(proxyproc.Terminator).Terminate(ending); err != nil {
+	if err := old.proxy.(proxyproc.GracefulTerminator).Terminate(ending); err != nil {
 		t.Error(err)
 	}
 	time.Sleep(500 * time.Millisecond)
 	stop()
 	workers.Wait()
-	drained, all := before.ConnCounts()
+	drained, all := before.GoAwayAndTotalConnCounts()
 	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(),
 		sent.Load(), drained, all)
 	if drained == 0 {
@@ -97,7 +97,7 @@ func (n *proxyTestEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.ca.RootPEM)
 	p := &ztun.Pool{
-		OpenDelay: 2 * time.Millisecond,
+		TunnelOpenDelay: 2 * time.Millisecond,
 		Identity: &ztun.Identity{
 			SPIFFE: n.clientIdentity.SPIFFE, Certificate: n.clientIdentity.Certificate, Roots: roots,
 		},

@@ -39,7 +39,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := make(chan string, 4)
-			n := startEnv(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
+			n := startProxyAndPod(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
 				defer func() { _ = c.Close() }() // best-effort cleanup
 				r := bufio.NewReader(c)
 				req, err := http.ReadRequest(r)
@@ -89,8 +89,8 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 // client has already sent.
 func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	var early, tunnels atomic.Int64
-	app := transferApp(t)
-	n := startEnvWithPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
+	app := newTransferBackend(t)
+	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
 		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
 			time.Sleep(earlyDataWait)
 			if s.UnreadBytes() > 0 {
@@ -98,13 +98,13 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 			}
 			tunnels.Add(1)
 			if s.Respond(http.StatusOK) == nil {
-				bridgeToApp(s, app)
+				relayTunnelToBackend(s, app)
 			}
 		})
 	}, removeRBACFilters)
 	c, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
-	testutil.NoError(t, smallRoundTrip(c))
+	testutil.NoError(t, roundTripSmallRequest(c))
 	if early.Load() > 0 || tunnels.Load() == 0 {
 		t.Errorf("%d of %d tunnels had bytes before the pod's answer", early.Load(), tunnels.Load())
 	}
@@ -114,7 +114,7 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 // A stream that exceeds them is reset, and the connection stays open.
 func TestHugeTrailers(t *testing.T) {
 	var reached atomic.Int64
-	n := startEnv(t, waypointUnderTest(t), "127.11.46", requestCountingApp(&reached))
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.46", requestCountingBackend(&reached))
 	stopBystander := startWellBehavedClient(t, n)
 	before := proxyPeakMemoryBytes(t, n)
 	for target, dial := range http2Dialers(n) {

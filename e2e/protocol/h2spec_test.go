@@ -24,18 +24,18 @@ import (
 
 // An h2specException is an h2spec case that is allowed not to pass.
 type h2specException struct {
-	id      string // h2spec's case ID, such as "http2/5.1.1/2"
-	outcome string // "skipped", or part of h2spec's error
-	reason  string // the text of RFC 9113 that allows it
+	caseID          string // h2spec's case ID, such as "http2/5.1.1/2"
+	expectedOutcome string // "skipped", or part of h2spec's error
+	reason          string // the text of RFC 9113 that allows it
 }
 
 // hboneExceptions and tunnelExceptions list all h2spec exceptions for the HBONE
 // port and for HTTP/2 inside a tunnel.
 var (
-	hboneExceptions  = []h2specException{}
-	tunnelExceptions = []h2specException{{
-		id:      "http2/3.5/2",
-		outcome: "the frame header looked like an HTTP/1.1 header",
+	hboneH2specExceptions  = []h2specException{}
+	tunnelH2specExceptions = []h2specException{{
+		caseID:          "http2/3.5/2",
+		expectedOutcome: "the frame header looked like an HTTP/1.1 header",
 		reason: `3.4: "A GOAWAY frame (Section 6.8) MAY be omitted in this case, since an invalid preface indicates that the peer is ` +
 			`not using HTTP/2." A port of the mesh that takes HTTP takes HTTP/1.1 as well, without TLS and so without ALPN (3.3, prior ` +
 			`knowledge): what does not begin with the preface is HTTP/1.1, is answered with an HTTP/1.1 400 since it is no request ` +
@@ -51,7 +51,7 @@ var (
 // need a response body or a request that is still in flight, so the test adds a
 // route to the service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
-	n := startEnvWithEdit(t, waypointUnderTest(t), "127.11.21", helloApp, func(r *testmesh.Resources) {
+	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.Resources) {
 		removeRBACFilters(r)
 		added := 0
 		r.ForEachJSONObject(func(o map[string]any) {
@@ -76,15 +76,15 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	}
 	testutil.NoError(t, os.WriteFile(c.CertFile, n.clientIdentity.CertPEM, 0o600))
 	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.clientIdentity.KeyPEM, 0o600))
-	runH2spec(t, c, hboneExceptions)
+	runH2spec(t, c, hboneH2specExceptions)
 }
 
 // TestH2specInsideATunnel runs every h2spec case on HTTP/2 inside a tunnel,
 // with an HTTP/1.1 server as the upstream.
 func TestH2specInsideATunnel(t *testing.T) {
-	n := startEnv(t, waypointUnderTest(t), "127.11.22", helloApp)
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.22", serveHello)
 	addr := n.startTunnelForwarder()
-	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelExceptions)
+	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelH2specExceptions)
 }
 
 // runH2spec runs each h2spec case on a separate connection. It does not use
@@ -109,8 +109,8 @@ func runH2spec(t *testing.T, c *config.Config, exceptions []h2specException) {
 		t.Errorf("only %d cases of h2spec", count)
 	}
 	for _, e := range exceptions {
-		if !seen[e.id] {
-			t.Errorf("h2spec has no case %s: the table of exceptions is out of date", e.id)
+		if !seen[e.caseID] {
+			t.Errorf("h2spec has no case %s: the table of exceptions is out of date", e.caseID)
 		}
 	}
 }
@@ -145,10 +145,11 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 	case err != nil:
 		outcome = err.Error()
 	}
-	i := slices.IndexFunc(exceptions, func(e h2specException) bool { return e.id == id })
+	i := slices.IndexFunc(exceptions, func(e h2specException) bool { return e.caseID == id })
 	switch {
-	case i >= 0 && !strings.Contains(outcome, exceptions[i].outcome):
-		t.Errorf("%s (%s): %s; the table of exceptions has %q", tc.Desc, tc.Requirement, outcome, exceptions[i].outcome)
+	case i >= 0 && !strings.Contains(outcome, exceptions[i].expectedOutcome):
+		t.Errorf("%s (%s): %s; the table of exceptions has %q", tc.Desc, tc.Requirement, outcome,
+			exceptions[i].expectedOutcome)
 	case i < 0 && err != nil:
 		t.Errorf("%s (%s): %s", tc.Desc, tc.Requirement, outcome)
 	}
@@ -156,7 +157,7 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 
 // helloApp is a pod application that responds to every request with a short
 // body.
-func helloApp(c net.Conn) {
+func serveHello(c net.Conn) {
 	l := &singleConnListener{conns: make(chan net.Conn, 1)}
 	l.conns <- c
 	_ = (&http.Server{ReadHeaderTimeout: defaultTimeout,

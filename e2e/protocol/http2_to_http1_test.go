@@ -27,12 +27,12 @@ import (
 // @ are added in this order unless the case sets them. A line such as ">
 // -:path" omits one. The last frame ends the stream unless it is followed by
 // the line "> ...".
-var translationCases = caseFile{"testdata/translation.txt", encodeHTTP2Case, roundTripHTTP2, 40}
+var http2ToHTTP1Cases = caseFile{"testdata/translation.txt", encodeHTTP2Case, roundTripHTTP2, 40}
 
 // TestHTTP2ToHTTP1Translation verifies that an HTTP/2 request that HTTP/1.1
 // cannot express, or would interpret differently, is either rejected or
 // forwarded to the pod in an unambiguous form.
-func TestHTTP2ToHTTP1Translation(t *testing.T) { translationCases.runAgainstWaypoint(t, "127.11.48") }
+func TestHTTP2ToHTTP1Translation(t *testing.T) { http2ToHTTP1Cases.runAgainstWaypoint(t, "127.11.48") }
 
 func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	t.Helper()

@@ -29,16 +29,17 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reached atomic.Int64
-			n := startEnvWithEdit(t, waypointUnderTest(t), tc.network, requestCountingApp(&reached), removeRBACFilters,
+			n := startEnvWithConfigEdit(t, waypointUnderTest(t), tc.network, requestCountingBackend(&reached),
+				removeRBACFilters,
 				"GOMEMLIMIT="+smallMemoryLimit)
 			memory := watchMemory(t, n)
 			stopBystander := startWellBehavedClient(t, n)
 			tc.attack(t, n)
 			time.Sleep(500 * time.Millisecond) // let the bystander send requests
 			stopBystander(t)
-			if peak := memory(); peak > maxAnonymousMemory {
+			if peak := memory(); peak > maxAnonymousMemoryBytes {
 				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
-					float64(maxAnonymousMemory)/1e6)
+					float64(maxAnonymousMemoryBytes)/1e6)
 			}
 		})
 	}

@@ -25,7 +25,7 @@ const (
 // in-flight request use no more memory than documented.
 func TestMemoryFootprint(t *testing.T) {
 	t.Parallel()
-	n := startEnvWithEdit(t, waypointUnderTest(t), "127.11.58", transferApp(t), removeRBACFilters)
+	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.58", newTransferBackend(t), removeRBACFilters)
 	inUse := func() int64 {
 		t.Helper()
 		b, err := n.proxy.(proxyproc.MemoryReporter).BytesInUse()
@@ -35,7 +35,7 @@ func TestMemoryFootprint(t *testing.T) {
 	warm, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
 	for range 200 {
-		testutil.NoError(t, smallRoundTrip(warm))
+		testutil.NoError(t, roundTripSmallRequest(warm))
 	}
 	const conns, tunnels, requests = 100, 50, 500
 	idle := func() { time.Sleep(4 * time.Second) } // until idle goroutines are released
@@ -45,7 +45,7 @@ func TestMemoryFootprint(t *testing.T) {
 			for range each {
 				c, err := n.openTunnel(h)
 				testutil.NoError(t, err)
-				testutil.NoError(t, smallRoundTrip(c))
+				testutil.NoError(t, roundTripSmallRequest(c))
 				all = append(all, c)
 			}
 		}

@@ -31,12 +31,12 @@ const (
 	// that Go does not count (the binary's variables, threads) or cannot
 	// reclaim immediately. It excludes the read-only pages of the binary, which
 	// are file-backed and which the kernel can evict.
-	maxAnonymousMemory = 80 << 20
+	maxAnonymousMemoryBytes = 80 << 20
 
 	idleConnCount, idleTunnelsPerConn = 100, 99 // 9,900 idle tunnels in total
-	largeBodiesPerKind                = 8       // for download, upload and echo
+	largeBodiesPerTransferType        = 8       // for download, upload and echo
 	largeBodySize                     = 150_000_000
-	slowTransfersPerKind              = 4 // for each kind of slow reader and writer
+	slowTransfersPerType              = 4 // for each kind of slow reader and writer
 	partialRequestCount               = 1000
 )
 
@@ -48,7 +48,7 @@ const (
 // afterward.
 func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
-	n := startEnvWithEdit(t, waypointUnderTest(t), "127.11.40", transferApp(t), removeRBACFilters,
+	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.40", newTransferBackend(t), removeRBACFilters,
 		"GOMEMLIMIT="+smallMemoryLimit)
 	memory := watchMemory(t, n)
 	idle := n.openIdleTunnels(t)
@@ -57,9 +57,9 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	stop := n.startWellBehavedClients(t)
 
 	began := time.Now()
-	before := slow.bytesMovedSnapshot()
+	before := slow.bytesTransferredSnapshot()
 	var g errgroup.Group
-	for range largeBodiesPerKind {
+	for range largeBodiesPerTransferType {
 		for _, path := range []string{"/download", "/upload", "/echo"} {
 			h := n.dialHBONE()
 			g.Go(func() error {
@@ -80,7 +80,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	if err := g.Wait(); err != nil {
 		t.Error(err)
 	}
-	t.Logf("%d bodies of 150 MB in %.1f s", 3*largeBodiesPerKind, time.Since(began).Seconds())
+	t.Logf("%d bodies of 150 MB in %.1f s", 3*largeBodiesPerTransferType, time.Since(began).Seconds())
 	slow.checkProgress(t, before)
 	requests, worst := stop()
 	t.Logf("beside them %d small requests, the slowest in %v", requests, worst)
@@ -92,13 +92,14 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 		}
 	}
 	for i, c := range idle {
-		if err := smallRoundTrip(c); err != nil {
+		if err := roundTripSmallRequest(c); err != nil {
 			t.Errorf("idle tunnel %d: %v", i, err)
 			break
 		}
 	}
-	if peak := memory(); peak > maxAnonymousMemory {
-		t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, float64(maxAnonymousMemory)/1e6)
+	if peak := memory(); peak > maxAnonymousMemoryBytes {
+		t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
+			float64(maxAnonymousMemoryBytes)/1e6)
 	}
 }
 
@@ -116,11 +117,11 @@ func watchMemory(t *testing.T, n *proxyTestEnv) (peak func() int64) {
 				t.Error(err)
 				return
 			}
-			anonymous = max(anonymous, m.Anonymous)
+			anonymous = max(anonymous, m.AnonymousBytes)
 			select {
 			case <-end:
 				t.Logf("at most %.1f MB of anonymous memory, %.1f MB resident with the binary", float64(anonymous)/1e6,
-					float64(m.Peak)/1e6)
+					float64(m.PeakResidentBytes)/1e6)
 				return
 			case <-time.After(50 * time.Millisecond):
 			}
@@ -145,7 +146,7 @@ func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.Conn {
 				if err != nil {
 					return err
 				}
-				if err := smallRoundTrip(c); err != nil {
+				if err := roundTripSmallRequest(c); err != nil {
 					return err
 				}
 				mu.Lock()
@@ -162,11 +163,11 @@ func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.Conn {
 // A partialRequest is a request of which only the beginning has been sent.
 type partialRequest struct {
 	message.Conn
-	unsent string
+	unsentRemainder string
 }
 
 func (u *partialRequest) sendRemainder() error {
-	if _, err := io.WriteString(u, u.unsent); err != nil {
+	if _, err := io.WriteString(u, u.unsentRemainder); err != nil {
 		return err
 	}
 	return readSmallResponse(u)
@@ -197,9 +198,9 @@ func (n *proxyTestEnv) sendPartialRequests(t *testing.T) (all []*partialRequest)
 
 // slowTransfers tracks slow transfers that run until the test ends.
 type slowTransfers struct {
-	names      []string
-	bytesMoved []*atomic.Int64
-	firstErr   chan error
+	names            []string
+	bytesTransferred []*atomic.Int64
+	firstErr         chan error
 }
 
 const (
@@ -213,7 +214,7 @@ func (n *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 	t.Helper()
 	s := &slowTransfers{firstErr: make(chan error, 1)}
 	h := n.dialHBONE()
-	for range slowTransfersPerKind {
+	for range slowTransfersPerType {
 		for _, kind := range []struct {
 			name, path string
 			reads      bool
@@ -227,7 +228,7 @@ func (n *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 			c, err := n.openTunnel(h)
 			testutil.NoError(t, err)
 			moved := &atomic.Int64{}
-			s.names, s.bytesMoved = append(s.names, kind.name), append(s.bytesMoved, moved)
+			s.names, s.bytesTransferred = append(s.names, kind.name), append(s.bytesTransferred, moved)
 			testutil.NoError(t, beginLargeTransfer(c, kind.path))
 			go func() {
 				p := bytes.Clone(bodyPattern[:slowTransferChunkSize])
@@ -261,9 +262,9 @@ func (s *slowTransfers) recordError(err error) {
 	}
 }
 
-func (s *slowTransfers) bytesMovedSnapshot() []int64 {
-	out := make([]int64, len(s.bytesMoved))
-	for i, m := range s.bytesMoved {
+func (s *slowTransfers) bytesTransferredSnapshot() []int64 {
+	out := make([]int64, len(s.bytesTransferred))
+	for i, m := range s.bytesTransferred {
 		out[i] = m.Load()
 	}
 	return out
@@ -278,7 +279,7 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 		t.Error(err)
 	default:
 	}
-	for i, now := range s.bytesMovedSnapshot() {
+	for i, now := range s.bytesTransferredSnapshot() {
 		if now == before[i] {
 			t.Errorf("%s has not moved since it had %d bytes", s.names[i], now)
 		}
@@ -316,13 +317,13 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 			}
 		})
 	}
-	loop(func() error { return smallRoundTrip(persistent) })
+	loop(func() error { return roundTripSmallRequest(persistent) })
 	loop(func() error {
 		c, err := n.openTunnel(h)
 		if err != nil {
 			return err
 		}
-		return errors.Join(smallRoundTrip(c), c.Close())
+		return errors.Join(roundTripSmallRequest(c), c.Close())
 	})
 	return func() (int64, time.Duration) {
 		close(ended)
@@ -334,7 +335,7 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 }
 
 // smallRoundTrip sends a request for /small on c and checks the response.
-func smallRoundTrip(c message.Conn) error {
+func roundTripSmallRequest(c message.Conn) error {
 	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
 		return err
 	}
@@ -437,7 +438,7 @@ const typicalResponseBytes = 50_000
 
 // transferApp returns a pod application that serves small responses and large
 // or slow transfers.
-func transferApp(t *testing.T) func(net.Conn) {
+func newTransferBackend(t *testing.T) func(net.Conn) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/small", func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body) // the client detects a failure
@@ -483,12 +484,12 @@ func transferApp(t *testing.T) func(net.Conn) {
 			time.Sleep(slowTransferPause)
 		}
 	})
-	return appFromHandler(t, mux)
+	return backendFromHandler(t, mux)
 }
 
 // appFromHandler returns a pod application that serves h on each connection
 // passed to it.
-func appFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
+func backendFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
 	l := &chanListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	done := make(chan struct{})

@@ -26,7 +26,7 @@ import (
 
 // overloadMaxMemory is the maximum anonymous memory, in bytes, that the proxy
 // may use with GOMEMLIMIT=64MiB under any load. It is 90% of the limit.
-const overloadMaxMemory = 64 << 20 * 9 / 10
+const overloadMaxMemoryBytes = 64 << 20 * 9 / 10
 
 // TestOverloadStaysWithinMemoryLimit overloads a proxy that has 64 MiB. One
 // client exhausts each source of memory use that docs/concepts/memory.md lists.
@@ -54,17 +54,18 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 			"handshakes that do not end", testmesh.HTTP,
 			func(n *proxyTestEnv) error { return n.openStalledHandshakes(5000) },
 		},
-		{"connections without a word", testmesh.HTTP, func(n *proxyTestEnv) error { return n.openSilentConns(5000) }},
+		{"connections without a word", testmesh.HTTP, func(n *proxyTestEnv) error { return n.openIdleTLSConns(5000) }},
 		{
 			"TCP sessions with a slow client", testmesh.TCP,
 			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			n := startEnvWithPort(t, waypointUnderTest(t), fmt.Sprint("127.11.", 70+i), tc.port, lowMemoryPod(t),
+			n := startEnvWithPortProtocol(t, waypointUnderTest(t), fmt.Sprint("127.11.", 70+i), tc.port,
+				lowMemoryPodStarter(t),
 				removeRBACFilters, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
-			stopOtherClient := n.startOtherClient(t)
+			stopOtherClient := n.startSeparateIdentityClient(t)
 			testutil.NoError(t, tc.overload(n))
 			time.Sleep(3 * time.Second) // observe the steady state
 			requests, failed, worst := stopOtherClient()
@@ -73,8 +74,8 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 			if len(failed)*100 > requests {
 				t.Errorf("another client got no answer %d times of %d: %v", len(failed), requests, failed[0])
 			}
-			if peak := memory(); peak > overloadMaxMemory {
-				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, overloadMaxMemory/1e6)
+			if peak := memory(); peak > overloadMaxMemoryBytes {
+				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, overloadMaxMemoryBytes/1e6)
 			}
 		})
 	}
@@ -84,7 +85,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 // continuously sends small requests. Each request uses a new tunnel, and every
 // tenth request uses a new connection. The returned function stops the client
 // and returns its request count, its errors and its highest latency.
-func (n *proxyTestEnv) startOtherClient(
+func (n *proxyTestEnv) startSeparateIdentityClient(
 	t *testing.T,
 ) (stop func() (requests int, failed []error, worst time.Duration)) {
 	t.Helper()
@@ -98,7 +99,7 @@ func (n *proxyTestEnv) startOtherClient(
 			return fmt.Errorf("tunnel: %w", err)
 		}
 		defer c.Close() //nolint:errcheck // only the response matters
-		return smallRoundTrip(c)
+		return roundTripSmallRequest(c)
 	}
 	ended, done := make(chan struct{}), make(chan struct{})
 	var requests int
@@ -241,7 +242,7 @@ func sendUnansweredRequest(c message.Conn) {
 // lowMemoryPod returns a function that starts a pod. To save memory, the pod
 // serves requests directly on its tunnels, without an HTTP server or a socket
 // per tunnel.
-func lowMemoryPod(t *testing.T) func(string, *tls.Config) {
+func lowMemoryPodStarter(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
 		testutil.NoError(t, err)
@@ -314,7 +315,7 @@ func (n *proxyTestEnv) openStalledHandshakes(count int) error {
 
 // openSilentConns opens count connections that complete the TLS handshake and
 // then send nothing.
-func (n *proxyTestEnv) openSilentConns(count int) error {
+func (n *proxyTestEnv) openIdleTLSConns(count int) error {
 	return n.openHBONEPortConns(count, func(c net.Conn) error {
 		return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context())
 	})

@@ -33,35 +33,35 @@ type proxyTestEnv struct {
 // octets of their IPv4 addresses: the pod gets .2 and the proxy gets .3. The
 // app function serves the connections to the pod's port. The RBAC filters are
 // removed, because the behavior under test precedes authorization.
-func startEnv(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
+func startProxyAndPod(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithEdit(t, s, network, app, removeRBACFilters)
+	return startEnvWithConfigEdit(t, s, network, app, removeRBACFilters)
 }
 
-func startEnvWithEdit(
+func startEnvWithConfigEdit(
 	t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn),
 	edit func(*testmesh.Resources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithPod(t, s, network, func(addr string, config *tls.Config) {
-		startStrictPod(t, addr, config, new(atomic.Int64), app)
+	return startEnvWithCustomPod(t, s, network, func(addr string, config *tls.Config) {
+		startStrictHBONEPod(t, addr, config, new(atomic.Int64), app)
 	}, edit, env...)
 }
 
 // startEnvWithPod starts a proxy and a custom backend pod. The function pod
 // must start listening on the given address with the given TLS configuration.
-func startEnvWithPod(
+func startEnvWithCustomPod(
 	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithPort(t, s, network, testmesh.HTTP, pod, edit, env...)
+	return startEnvWithPortProtocol(t, s, network, testmesh.HTTP, pod, edit, env...)
 }
 
 // startEnvWithPort starts a proxy and a custom backend pod, like
 // startEnvWithPod. The argument port is the declared protocol of the service
 // port.
-func startEnvWithPort(
+func startEnvWithPortProtocol(
 	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
 ) *proxyTestEnv {

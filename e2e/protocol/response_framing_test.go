@@ -23,7 +23,7 @@ import (
 // method if the case has a line "< METHOD". The pod keeps its connection open
 // unless the case has a line ">.". After each case, another client sends a
 // different request and must receive its own response.
-var responseCases = caseFile{path: "testdata/answers.txt", minCases: 40,
+var responseFramingCases = caseFile{path: "testdata/answers.txt", minCaseCount: 40,
 	encodeInput: func(t *testing.T, prose, path string) []byte {
 		return encodeHTTP1Case(t, strings.ReplaceAll(prose, podClosesConnMarker, ""), path)
 	}}
@@ -34,16 +34,16 @@ const podClosesConnMarker = "\n>."
 // client complete and unchanged or visibly fails. Extra bytes that the pod
 // sends after a response must never reach the next client.
 func TestUpstreamResponseFraming(t *testing.T) {
-	responseCases.runResponseCases(t, waypointUnderTest(t), "127.11.50",
-		func(c *wireCase) *[]string { return &c.wantWaypoint })
+	responseFramingCases.runResponseCases(t, waypointUnderTest(t), "127.11.50",
+		func(c *rawHTTPCase) *[]string { return &c.wantWaypointResults })
 }
 
 func (x *caseFile) runResponseCases(
-	t *testing.T, s proxyproc.ProxyKind, network string, expectedLines func(*wireCase) *[]string,
+	t *testing.T, s proxyproc.ProxyKind, network string, expectedLines func(*rawHTTPCase) *[]string,
 ) {
 	t.Helper()
 	intro, cases := x.readCases(t)
-	n := startEnv(t, s, network, func(c net.Conn) { serveResponseCases(c, cases) })
+	n := startProxyAndPod(t, s, network, func(c net.Conn) { serveResponseCases(c, cases) })
 	h := n.dialHBONE()
 	for i, c := range cases {
 		var got []string
@@ -81,7 +81,7 @@ func (x *caseFile) runResponseCases(
 
 // serveResponseCases serves one connection of the pod. It writes the raw
 // response of the case that each request's path selects.
-func serveResponseCases(c net.Conn, cases []*wireCase) {
+func serveResponseCases(c net.Conn, cases []*rawHTTPCase) {
 	defer func() { _ = c.Close() }()
 	r := bufio.NewReader(c)
 	for kept := ""; ; kept = ", on a kept connection" {

@@ -41,17 +41,18 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 		app            func(net.Conn)
 		upgradeRequest string
 	}{
-		"TCP": {"127.11.59", testmesh.TCP, echoApp, ""},
+		"TCP": {"127.11.59", testmesh.TCP, serveTCPEcho, ""},
 		"WebSocket": {
-			"127.11.60", testmesh.HTTP, upgradeEchoApp,
+			"127.11.60", testmesh.HTTP, serveWebSocketUpgradeEcho,
 			"GET /ws HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var connections atomic.Int64
-			n := startEnvWithPort(t, waypointUnderTest(t), tc.network, tc.port, func(addr string, config *tls.Config) {
-				startStrictPod(t, addr, config, &connections, tc.app)
-			}, removeRBACFilters)
+			n := startEnvWithPortProtocol(t, waypointUnderTest(t), tc.network, tc.port,
+				func(addr string, config *tls.Config) {
+					startStrictHBONEPod(t, addr, config, &connections, tc.app)
+				}, removeRBACFilters)
 			c := n.dialHBONE()
 			worst := time.Duration(0)
 			for i := range sessions {
@@ -71,14 +72,14 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 	}
 }
 
-func echoApp(c net.Conn) {
+func serveTCPEcho(c net.Conn) {
 	// The client detects missing bytes.
 	_, _ = io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c})
 	_ = c.Close()
 }
 
 // upgradeEchoApp accepts a WebSocket upgrade and then echoes all bytes.
-func upgradeEchoApp(c net.Conn) {
+func serveWebSocketUpgradeEcho(c net.Conn) {
 	r := bufio.NewReader(c)
 	if _, err := http.ReadRequest(r); err != nil {
 		_ = c.Close()

@@ -17,29 +17,33 @@ import (
 // than Envoy does.
 func TestSmugglingComparedWithEnvoy(t *testing.T) { smugglingCases.runAgainstEnvoy(t, "127.11.24") }
 
-func TestTranslationComparedWithEnvoy(t *testing.T) { translationCases.runAgainstEnvoy(t, "127.11.49") }
+func TestTranslationComparedWithEnvoy(t *testing.T) {
+	http2ToHTTP1Cases.runAgainstEnvoy(t, "127.11.49")
+}
 
 func TestResponseFramingComparedWithEnvoy(t *testing.T) {
-	responseCases.runResponseCases(t, istioEnvoy(), "127.11.51", func(c *wireCase) *[]string { return &c.wantEnvoy })
+	responseFramingCases.runResponseCases(t, envoyWithIstioRuntimeFlag(), "127.11.51",
+		func(c *rawHTTPCase) *[]string { return &c.wantEnvoyResults })
 }
 
 func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	t.Helper()
 	x.parallelUnlessUpdating(t)
 	intro, cases := x.readCases(t)
-	r := &recordingApp{}
-	n := startEnv(t, istioEnvoy(), network, r.serve)
+	r := &recordingBackend{}
+	n := startProxyAndPod(t, envoyWithIstioRuntimeFlag(), network, r.serve)
 	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
 		c := cases[i]
 		switch {
-		case matchesExpectedLines(got, c.wantEnvoy):
+		case matchesExpectedLines(got, c.wantEnvoyResults):
 		case *update:
-			c.wantEnvoy = got
+			c.wantEnvoyResults = got
 		default:
 			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
-				strings.Join(c.wantEnvoy, "\n"))
+				strings.Join(c.wantEnvoyResults, "\n"))
 		}
-		if ours, theirs := countForwardedRequests(c.wantWaypoint), countForwardedRequests(c.wantEnvoy); ours > theirs {
+		if ours, theirs := countForwardedRequests(c.wantWaypointResults),
+			countForwardedRequests(c.wantEnvoyResults); ours > theirs {
 			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
 		}
 	}
@@ -54,14 +58,14 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 // mayBeLostSuffix marks an expected Envoy response that does not always arrive.
 // When Envoy closes the connection after a response, the close of the tunnel
 // can overtake the response.
-const mayBeLostSuffix = " (may be lost)"
+const optionalResponseSuffix = " (may be lost)"
 
 // matchesExpectedLines reports whether got, the lines that describe the outcome
 // of a test case, match the expected lines want. Expected lines that end in
 // mayBeLostSuffix are optional.
 func matchesExpectedLines(got, want []string) bool {
 	for _, want := range want {
-		response, lost := strings.CutSuffix(want, mayBeLostSuffix)
+		response, lost := strings.CutSuffix(want, optionalResponseSuffix)
 		if len(got) > 0 && got[0] == response {
 			got = got[1:]
 		} else if !lost {
@@ -74,7 +78,7 @@ func matchesExpectedLines(got, want []string) bool {
 // istioEnvoy returns stock Envoy with the one relevant runtime flag from
 // Istio's bootstrap (pkg/bootstrap/config.go). With that flag, Envoy strips a
 // fragment from the path instead of rejecting the request.
-func istioEnvoy() proxyproc.ProxyKind {
+func envoyWithIstioRuntimeFlag() proxyproc.ProxyKind {
 	return proxyproc.ProxyKind{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {
 			r, err := s.Config.Resources()
@@ -86,8 +90,8 @@ func istioEnvoy() proxyproc.ProxyKind {
 				return nil, err
 			}
 			return envoy.Start(ctx, envoy.Config{
-				Bootstrap: text,
-				Runtime:   map[string]any{"envoy.reloadable_features.http_reject_path_with_fragment": false},
+				Bootstrap:     text,
+				RuntimeValues: map[string]any{"envoy.reloadable_features.http_reject_path_with_fragment": false},
 			})
 		}}
 }

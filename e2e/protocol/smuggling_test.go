@@ -24,13 +24,13 @@ var update = flag.Bool("update", false,
 
 // A wireCase is a test case that consists of raw bytes to send and the outcome
 // that is expected from gowaypoint and from Envoy.
-type wireCase struct {
+type rawHTTPCase struct {
 	title       string
 	sourceText  string // the verbatim lines before "----"
 	bytesToSend []byte
 	// wantWaypoint and wantEnvoy are the expected results for each proxy, one
 	// per line: first the requests that the pod received, then the responses.
-	wantWaypoint, wantEnvoy []string
+	wantWaypointResults, wantEnvoyResults []string
 }
 
 // A caseFile is a file of wire-level test cases. It has an introduction
@@ -43,8 +43,8 @@ type caseFile struct {
 	// path argument is the unique path of the case, "/case-N/".
 	encodeInput func(t *testing.T, source, path string) []byte
 	// roundTrip sends b on c and returns the result lines for the responses.
-	roundTrip func(c *net.TCPConn, b []byte) []string
-	minCases  int // a file with fewer cases fails the test
+	roundTrip    func(c *net.TCPConn, b []byte) []string
+	minCaseCount int // a file with fewer cases fails the test
 }
 
 // smugglingCases holds raw HTTP/1.1 requests. An input line that starts with ">
@@ -52,26 +52,26 @@ type caseFile struct {
 // contain Go escapes, and "@" is replaced by the path of the case.
 var smugglingCases = caseFile{"testdata/smuggling.txt", encodeHTTP1Case, roundTripHTTP1, 60}
 
-func (x *caseFile) readCases(t *testing.T) (intro string, cases []*wireCase) {
+func (x *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) {
 	t.Helper()
 	raw, err := os.ReadFile(x.path)
 	testutil.NoError(t, err)
 	parts := strings.Split(string(raw), "\n## ")
 	for i, part := range parts[1:] {
 		source, results, _ := strings.Cut(part, "\n----\n")
-		c := &wireCase{sourceText: source}
+		c := &rawHTTPCase{sourceText: source}
 		c.title, _, _ = strings.Cut(source, "\n")
 		c.bytesToSend = x.encodeInput(t, source, requestPathForCase(i))
 		for l := range strings.SplitSeq(results, "\n") {
 			if rest, ok := strings.CutPrefix(l, "ours: "); ok {
-				c.wantWaypoint = append(c.wantWaypoint, rest)
+				c.wantWaypointResults = append(c.wantWaypointResults, rest)
 			} else if rest, ok := strings.CutPrefix(l, "envoy: "); ok {
-				c.wantEnvoy = append(c.wantEnvoy, rest)
+				c.wantEnvoyResults = append(c.wantEnvoyResults, rest)
 			}
 		}
 		cases = append(cases, c)
 	}
-	if len(cases) < x.minCases {
+	if len(cases) < x.minCaseCount {
 		t.Fatalf("%s: only %d cases", x.path, len(cases))
 	}
 	return parts[0], cases
@@ -97,16 +97,16 @@ func encodeHTTP1Case(t *testing.T, source, path string) (b []byte) {
 	return b
 }
 
-func (x *caseFile) writeCases(t *testing.T, intro string, cases []*wireCase) {
+func (x *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) {
 	t.Helper()
 	var b strings.Builder
 	b.WriteString(intro)
 	for _, c := range cases {
 		fmt.Fprintf(&b, "\n## %s\n----\n", c.sourceText)
-		for _, l := range c.wantWaypoint {
+		for _, l := range c.wantWaypointResults {
 			fmt.Fprintf(&b, "ours: %s\n", l)
 		}
-		for _, l := range c.wantEnvoy {
+		for _, l := range c.wantEnvoyResults {
 			fmt.Fprintf(&b, "envoy: %s\n", l)
 		}
 	}
@@ -121,14 +121,15 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	t.Helper()
 	x.parallelUnlessUpdating(t)
 	intro, cases := x.readCases(t)
-	r := &recordingApp{}
-	n := startEnv(t, waypointUnderTest(t), network, r.serve)
+	r := &recordingBackend{}
+	n := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
 	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
 		c := cases[i]
 		if *update {
-			c.wantWaypoint = got
-		} else if strings.Join(got, "\n") != strings.Join(c.wantWaypoint, "\n") {
-			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.wantWaypoint, "\n"))
+			c.wantWaypointResults = got
+		} else if strings.Join(got, "\n") != strings.Join(c.wantWaypointResults, "\n") {
+			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
+				strings.Join(c.wantWaypointResults, "\n"))
 		}
 	}
 	for _, problem := range r.framingAmbiguities() {
@@ -151,7 +152,8 @@ func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
 // as lines of text. The lines list the requests that the pod received, followed
 // by the responses that the client received.
 func sendCases(
-	t *testing.T, n *proxyTestEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string,
+	t *testing.T, n *proxyTestEnv, r *recordingBackend, cases []*rawHTTPCase,
+	roundTrip func(*net.TCPConn, []byte) []string,
 ) [][]string {
 	t.Helper()
 	h := n.dialHBONE()
@@ -175,9 +177,9 @@ func sendCases(
 	time.Sleep(50 * time.Millisecond) // let the last truncated bodies be recorded
 	out := make([][]string, len(cases))
 	for i := range cases {
-		out[i] = append(r.summariesFor(requestPathForCase(i)), responses[i]...)
+		out[i] = append(r.requestSummariesForPath(requestPathForCase(i)), responses[i]...)
 	}
-	for _, stray := range r.requestsOutsideCases() {
+	for _, stray := range r.requestsMatchingNoCase() {
 		t.Errorf("the pod got a request of no case: %s", stray)
 	}
 	return out
@@ -230,23 +232,23 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 
 // A recordingApp is a pod application that records the exact bytes of each
 // request and responds with 200.
-type recordingApp struct {
+type recordingBackend struct {
 	mu       sync.Mutex
 	requests []receivedRequest
 }
 
 type receivedRequest struct {
-	raw     []byte // headers and body as sent on the wire
-	summary string // the result line for the case file
-	path    string
+	wireBytes []byte // headers and body as sent on the wire
+	summary   string // the result line for the case file
+	path      string
 	// truncated is true if the connection closed within the body, so that the
 	// pod does not treat the message as a request. Whether a proxy has already
 	// forwarded the headers when it finds an invalid body is a race, so
 	// truncated requests are omitted from the case file.
-	truncated bool
+	bodyTruncated bool
 }
 
-func (r *recordingApp) serve(c net.Conn) {
+func (r *recordingBackend) serve(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	wire := &recordingReader{r: c}
 	buffered := bufio.NewReader(wire)
@@ -257,7 +259,7 @@ func (r *recordingApp) serve(c net.Conn) {
 			if left := wire.recorded[from:]; len(left) > 0 {
 				line, _, _ := strings.Cut(string(left), "\r\n")
 				r.recordRequest(receivedRequest{
-					raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line,
+					wireBytes: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line,
 				})
 				// Without a response, the proxy would retry.
 				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
@@ -273,7 +275,7 @@ func (r *recordingApp) serve(c net.Conn) {
 				text += fmt.Sprintf(", %s %q", strings.ToLower(name), strings.Join(v, "|"))
 			}
 		}
-		r.recordRequest(receivedRequest{raw: raw, summary: text, path: req.RequestURI, truncated: cut})
+		r.recordRequest(receivedRequest{wireBytes: raw, summary: text, path: req.RequestURI, bodyTruncated: cut})
 		if cut {
 			return
 		}
@@ -283,7 +285,7 @@ func (r *recordingApp) serve(c net.Conn) {
 	}
 }
 
-func (r *recordingApp) recordRequest(x receivedRequest) {
+func (r *recordingBackend) recordRequest(x receivedRequest) {
 	r.mu.Lock()
 	r.requests = append(r.requests, x)
 	r.mu.Unlock()
@@ -293,18 +295,18 @@ var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)
 
 // summariesFor returns a one-line summary of each complete request that the pod
 // received with a URL path that contains the given string.
-func (r *recordingApp) summariesFor(path string) (lines []string) {
+func (r *recordingBackend) requestSummariesForPath(path string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {
-		if strings.Contains(x.path, path) && !x.truncated {
+		if strings.Contains(x.path, path) && !x.bodyTruncated {
 			lines = append(lines, strings.ReplaceAll(x.summary, path, "@"))
 		}
 	}
 	return lines
 }
 
-func (r *recordingApp) requestsOutsideCases() (lines []string) {
+func (r *recordingBackend) requestsMatchingNoCase() (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {
@@ -336,12 +338,12 @@ func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
 // framingAmbiguities describes each received request that another server might
 // parse differently. It is not enough that net/http parsed a request: its bytes
 // must allow only one interpretation.
-func (r *recordingApp) framingAmbiguities() (problems []string) {
+func (r *recordingBackend) framingAmbiguities() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {
-		if reason := findAmbiguity(x.raw); reason != "" {
-			problems = append(problems, fmt.Sprintf("%s: the pod got %q", reason, x.raw))
+		if reason := findRequestFramingAmbiguity(x.wireBytes); reason != "" {
+			problems = append(problems, fmt.Sprintf("%s: the pod got %q", reason, x.wireBytes))
 		}
 	}
 	return problems
@@ -356,7 +358,7 @@ var (
 
 // findAmbiguity describes how the raw request violates the strictest reading of
 // RFC 9112. It returns "" if there is no violation.
-func findAmbiguity(raw []byte) string {
+func findRequestFramingAmbiguity(raw []byte) string {
 	head, body, ok := strings.Cut(string(raw), "\r\n\r\n")
 	if !ok {
 		return "a head without an end"
@@ -384,7 +386,7 @@ func findAmbiguity(raw []byte) string {
 		if coding[0] != "chunked" {
 			return "a transfer coding other than chunked"
 		}
-		return findChunkAmbiguity(body)
+		return findChunkedFramingAmbiguity(body)
 	case len(length) == 1:
 		if !decimalPattern.MatchString(length[0]) {
 			return "the content length"
@@ -402,7 +404,7 @@ func findAmbiguity(raw []byte) string {
 // reading of RFC 9112, or returns "" if it does not. It allows a truncated
 // body, because the connection was closed in that case and a server must not
 // treat the body as complete.
-func findChunkAmbiguity(body string) string {
+func findChunkedFramingAmbiguity(body string) string {
 	for body != "" {
 		line, rest, ok := strings.Cut(body, "\r\n")
 		if !ok {

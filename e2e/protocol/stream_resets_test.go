@@ -19,14 +19,14 @@ import (
 // server built on Rust's h2, such as ztunnel, has accepted them. One more reset
 // makes the server close the connection, and with it the tunnels of all
 // clients.
-const maxPendingAcceptResets = 20
+const maxResetsBeforeAccept = 20
 
 // TestEarlyResetsStayWithinZtunnelLimit has a client cancel requests before the
 // pod's ztunnel has accepted them. ztunnel closes a connection after too many
 // such resets. The test verifies that the proxy stays below that limit.
 func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	var tunnelCount, maxPendingResets atomic.Int64
-	n := startEnvWithPod(t, waypointUnderTest(t), "127.11.56", func(addr string, config *tls.Config) {
+	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.56", func(addr string, config *tls.Config) {
 		l, err := tls.Listen("tcp", addr, config)
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })
@@ -36,7 +36,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 				if err != nil {
 					return // the test has ended
 				}
-				go countPendingAcceptResets(c, &tunnelCount, &maxPendingResets)
+				go countResetsBeforeAccept(c, &tunnelCount, &maxPendingResets)
 			}
 		}()
 	}, removeRBACFilters)
@@ -58,9 +58,9 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 		}
 	}
 	time.Sleep(100 * time.Millisecond) // let the last frames arrive
-	if got := maxPendingResets.Load(); got > maxPendingAcceptResets {
+	if got := maxPendingResets.Load(); got > maxResetsBeforeAccept {
 		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got,
-			maxPendingAcceptResets)
+			maxResetsBeforeAccept)
 	}
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }
@@ -69,7 +69,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 // reads all buffered frames before it accepts new streams. It adds the number
 // of streams to tunnelCount, and stores in maxPendingResets the highest number
 // of streams that were reset before being accepted.
-func countPendingAcceptResets(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
+func countResetsBeforeAccept(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return

@@ -25,11 +25,11 @@ import (
 // startStrictPod starts a pod on addr that accepts every CONNECT and relays
 // each tunnel to app over a TCP connection. It counts the accepted HBONE
 // connections in connections.
-func startStrictPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
+func startStrictHBONEPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
 	t.Helper()
 	serveHBONE(t, addr, config, connections, func(s *hbonepeer.Stream, _ string) {
 		if s.Respond(http.StatusOK) == nil {
-			bridgeToApp(s, app)
+			relayTunnelToBackend(s, app)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func serveHBONE(
 
 // bridgeToApp passes one end of a new TCP connection to app and relays the
 // other end to the tunnel s.
-func bridgeToApp(s *hbonepeer.Stream, app func(net.Conn)) {
+func relayTunnelToBackend(s *hbonepeer.Stream, app func(net.Conn)) {
 	near, far, err := socketPair()
 	if err != nil {
 		s.Reset(http2.ErrCodeConnect)

@@ -28,12 +28,12 @@ const hugeStreamCount = 10
 // has been read.
 func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	var bytesMoved atomic.Int64
-	app := transferApp(t)
-	n := startEnv(t, waypointUnderTest(t), "127.11.41", func(c net.Conn) {
-		app(&writeCountingConn{Conn: c, written: &bytesMoved})
+	app := newTransferBackend(t)
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.41", func(c net.Conn) {
+		app(&writeCountingConn{Conn: c, bytesWritten: &bytesMoved})
 	})
 	target := load.Target{
-		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld",
+		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, ConnectAuthority: n.config.Authority(), Host: "helloworld",
 		GrantWindowOnRead: true,
 	}
 	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
@@ -69,7 +69,7 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 				}
 				return
 			}
-			repeatUntilStalled(&bytesMoved, sendRequests)
+			repeatUntilTransfersStall(&bytesMoved, sendRequests)
 		})
 	}
 }
@@ -80,9 +80,9 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 // more flow-control credit.
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
-	n := startEnv(t, waypointUnderTest(t), "127.11.47", transferApp(t))
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))
 	target := load.Target{
-		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld",
+		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, ConnectAuthority: n.config.Authority(), Host: "helloworld",
 		GrantWindowOnRead: true,
 	}
 	c, err := load.Dial(t.Context(), target)
@@ -147,8 +147,8 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		<-t.Context().Done()
 	})
 	var connections atomic.Int64
-	n := startEnvWithPod(t, waypointUnderTest(t), "127.11.42", func(addr string, config *tls.Config) {
-		startStrictPod(t, addr, config, &connections, appFromHandler(t, mux))
+	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.42", func(addr string, config *tls.Config) {
+		startStrictHBONEPod(t, addr, config, &connections, backendFromHandler(t, mux))
 	}, removeRBACFilters)
 	uploads := n.dialHBONE()
 	var huge []message.Conn
@@ -165,7 +165,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	testutil.NoError(t, err)
 	// Open the upstream tunnel now. A tunnel that is needed while the
 	// connection's output is full would get another connection.
-	testutil.NoError(t, smallRoundTrip(same))
+	testutil.NoError(t, roundTripSmallRequest(same))
 	var sent atomic.Int64
 	for _, c := range huge {
 		go func() {
@@ -177,9 +177,9 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 			}
 		}()
 	}
-	repeatUntilStalled(&sent, func() {
+	repeatUntilTransfersStall(&sent, func() {
 		for _, c := range []message.Conn{same, another} {
-			testutil.NoError(t, smallRoundTrip(c))
+			testutil.NoError(t, roundTripSmallRequest(c))
 		}
 	})
 	if got := connections.Load(); got != 1 {
@@ -190,7 +190,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 // repeatUntilStalled calls sendRequests repeatedly until the background
 // transfers, whose progress is counted in bytesMoved, have made no progress for
 // 100 consecutive calls.
-func repeatUntilStalled(bytesMoved *atomic.Int64, sendRequests func()) {
+func repeatUntilTransfersStall(bytesMoved *atomic.Int64, sendRequests func()) {
 	const own = 4 << 10 // bytes that sendRequests itself may move
 	for still := 0; still < 100; still++ {
 		before := bytesMoved.Load()
@@ -215,11 +215,11 @@ func runWithTimeout(reset func(), operation func() error) error {
 
 type writeCountingConn struct {
 	net.Conn
-	written *atomic.Int64
+	bytesWritten *atomic.Int64
 }
 
 func (c *writeCountingConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
-	c.written.Add(int64(n))
+	c.bytesWritten.Add(int64(n))
 	return n, err
 }

@@ -66,7 +66,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &testWaypoint{chain: &compiled.Chain{HTTP: &compiled.HTTPManager{
+	w := &testWaypoint{filterChain: &compiled.Chain{HTTP: &compiled.HTTPManager{
 		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100,
 		MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
@@ -84,7 +84,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 			},
 		},
 	}}})
-	w.env = &exchange.Env{
+	w.exchangeEnv = &exchange.Env{
 		Clusters: clusters, Logger: slog.New(slog.DiscardHandler),
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
@@ -99,19 +99,21 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 // A testWaypoint is a minimal in-memory waypoint with one filter chain and one
 // endpoint.
 type testWaypoint struct {
-	chain          *compiled.Chain
-	env            *exchange.Env
+	filterChain    *compiled.Chain
+	exchangeEnv    *exchange.Env
 	endpointServer *http.Server
 	goroutines     sync.WaitGroup
 }
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the test
 // waypoint's only filter chain.
-func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.chain }
+func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.filterChain }
 
 // Current implements [exchange.ChainResolver]. It returns the test waypoint's
 // only filter chain, which never changes.
-func (w *testWaypoint) Current() (*compiled.Chain, recheck.Result) { return w.chain, recheck.Result{} }
+func (w *testWaypoint) Current() (*compiled.Chain, recheck.Result) {
+	return w.filterChain, recheck.Result{}
+}
 
 // DialContext returns an in-memory connection to the endpoint's HTTP server.
 func (w *testWaypoint) DialContext(context.Context, string, string) (net.Conn, error) {
@@ -144,16 +146,18 @@ func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 // copies the response to out.
 func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	info := &filter.Conn{
-		Local: netip.MustParseAddrPort("10.96.0.1:80"), Remote: netip.MustParseAddrPort("10.0.0.9:1234"),
+		LocalAddr: netip.MustParseAddrPort("10.96.0.1:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.9:1234"),
 	}
 	from, _ := r.Context().Value(clientIdentityKey{}).(string)
 	if from == "" {
 		from = Client
 	}
-	info.State.Set(filter.PeerPrincipalKey, from, filter.NotShared)
+	info.State.Set(filter.PeerPrincipalKey, from, filter.NotSharedWithUpstream)
 	client, server := net.Pipe()
 	w.goroutines.Go(func() {
-		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, ChainResolver: w})
+		_ = w.exchangeEnv.ServeConn(&exchange.Connection{
+			Conn: hbone.FromNetConn(server), ConnInfo: info, ChainResolver: w,
+		})
 	}) // the client observes how the connection ends
 	tr := &http.Transport{
 		DisableCompression: true,

@@ -70,7 +70,7 @@ func TestMiddlewareBehaviors(t *testing.T) {
 		},
 		"refuses a body while it passes": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-				r.Body = rejectingBody{r.Body, w}
+				r.Body = errorRespondingBody{r.Body, w}
 				next.ServeHTTP(w, r)
 			}), 422, "not this one", "",
 		},
@@ -163,12 +163,12 @@ func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Wr
 
 // A rejectingBody is a request body that writes an error response when it is
 // read.
-type rejectingBody struct {
+type errorRespondingBody struct {
 	io.ReadCloser
 	w http.ResponseWriter
 }
 
-func (p rejectingBody) Read([]byte) (int, error) {
+func (p errorRespondingBody) Read([]byte) (int, error) {
 	http.Error(p.w, "not this one", http.StatusUnprocessableEntity)
 	return 0, errors.New("refused")
 }

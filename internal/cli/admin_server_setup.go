@@ -11,7 +11,7 @@ import (
 
 // adminSources returns the data sources and callbacks through which the admin
 // endpoints inspect and control s.
-func adminSources(
+func adminEndpointSources(
 	s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 ) admin.Sources {
 	return admin.Sources{

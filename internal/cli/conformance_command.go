@@ -46,7 +46,7 @@ By default, the command sends no request that could reach an application. Use
 --path to permit specific paths, --probe to permit any request to specific
 Services, or --send-all to permit everything. On a non-HTTP port, the test opens
 a connection and sends an empty line. Every HTTP request has the header
-` + conformance.MarkerHeader + `.
+` + conformance.TestRequestMarkerHeader + `.
 
 The command uses kubectl to read the configuration, connect to the waypoint and
 obtain client certificates. You need permission to create tokens for the clients'
@@ -74,12 +74,13 @@ test could not be completed.`,
 		"(repeatable)")
 	p.StringSliceVar(&f.ProbeServices, "probe", nil,
 		"Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
-	p.BoolVar(&f.SendAll, "send-all", false, "permit any request; those that the policies allow will reach your "+
-		"applications")
+	p.BoolVar(&f.SendAllRequests, "send-all", false,
+		"permit any request; those that the policies allow will reach your "+
+			"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
 	p.IntVar(&f.MaxRequestsPerService, "limit", conformance.DefaultRequestsPerService,
 		"maximum number of requests per Service")
-	p.Float64Var(&f.requestsPerSecond, "rate", conformance.DefaultPerSecond, "requests per second")
+	p.Float64Var(&f.requestsPerSecond, "rate", conformance.DefaultRequestsPerSecond, "requests per second")
 	p.StringVar(&f.OnlyRequestID, "only", "", "send only the request with this ID")
 	p.StringVarP(&f.outputFormat, "output", "o", "text", "output format: text, json or junit")
 	p.StringArrayVarP(&f.manifestFiles, "filename", "f", nil,
@@ -133,7 +134,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	defer cancel()
 	cluster := &conformance.Cluster{Kubectl: f.cluster.kubectlCommand(), IstioNamespace: f.istioNamespace}
 	defer cluster.Close()
-	plan, err := f.buildPlan(ctx, cmd, cluster)
+	plan, err := f.buildRequestPlan(ctx, cmd, cluster)
 	if err != nil {
 		return usageError{err}
 	}
@@ -179,10 +180,10 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	switch {
 	case err != nil:
 		return err
-	case conformance.CountOutcome(results, conformance.Differs) > 0:
+	case conformance.CountOutcome(results, conformance.OutcomeMismatch) > 0:
 		return exitCode(1)
-	case conformance.CountOutcome(results, conformance.Agrees) == 0,
-		conformance.CountOutcome(results, conformance.Failed) > 0:
+	case conformance.CountOutcome(results, conformance.OutcomeAsExpected) == 0,
+		conformance.CountOutcome(results, conformance.OutcomeFailed) > 0:
 		return exitCode(2)
 	}
 	return nil
@@ -196,7 +197,7 @@ func printJSON(cmd *cobra.Command, v any) error {
 
 // buildPlan reads the configuration from the manifest files or from the
 // cluster, and generates the test requests for it.
-func (f *conformanceFlags) buildPlan(
+func (f *conformanceFlags) buildRequestPlan(
 	ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster,
 ) (*conformance.Plan, error) {
 	var err error
@@ -237,10 +238,10 @@ func (f *conformanceFlags) buildPlan(
 // addresses. Client certificates are signed with --ca-cert if that is set, and
 // by istiod otherwise.
 func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
-	c := &conformance.Client{Waypoint: f.waypointAddr, WaypointIdentity: f.waypointIdentity}
+	c := &conformance.Client{WaypointAddr: f.waypointAddr, WaypointIdentity: f.waypointIdentity}
 	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
 	var err error
-	if c.Waypoint == "" {
+	if c.WaypointAddr == "" {
 		// Expect the Gateway's identity, so that no other proxy is tested by
 		// mistake.
 		if c.WaypointIdentity == "" {
@@ -248,7 +249,7 @@ func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.C
 				return nil, err
 			}
 		}
-		if c.Waypoint, err = cluster.ForwardPort(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
+		if c.WaypointAddr, err = cluster.ForwardPort(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
 			return nil, err
 		}
 		if f.adminAddr, err = cluster.ForwardPort(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
@@ -261,11 +262,11 @@ func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.C
 	}
 	istiod := &conformance.IstiodIssuer{
 		ServerName: "istiod." + f.istioNamespace + ".svc",
-		Token: func(namespace, account string) (string, error) {
+		CreateToken: func(namespace, account string) (string, error) {
 			return cluster.CreateToken(ctx, namespace, account)
 		},
 	}
-	if istiod.Roots, err = cluster.RootCerts(ctx, f.namespace); err != nil {
+	if istiod.RootCertsPEM, err = cluster.RootCerts(ctx, f.namespace); err != nil {
 		return nil, err
 	}
 	c.Issuer, istiod.Address = istiod, f.istiodAddr

@@ -19,8 +19,8 @@ func normalizeDemoAddresses(o *demo.Options) (err error) {
 			return fmt.Errorf("--listen: %w", err)
 		}
 	}
-	for name, address := range o.Backends {
-		if o.Backends[name], err = parseHostPort(address, 0); err != nil {
+	for name, address := range o.BackendAddrByService {
+		if o.BackendAddrByService[name], err = parseHostPort(address, 0); err != nil {
 			return fmt.Errorf("--backend %s: %w", name, err)
 		}
 	}
@@ -28,7 +28,7 @@ func normalizeDemoAddresses(o *demo.Options) (err error) {
 }
 
 func demoCommand(extensions []extend.Extension) *cobra.Command {
-	o := demo.Options{Extensions: extensions, Version: version, AdminSources: adminSources}
+	o := demo.Options{Extensions: extensions, Version: version, AdminSources: adminEndpointSources}
 	var once bool
 	var initDir string
 	c := &cobra.Command{
@@ -48,7 +48,7 @@ the complete mesh.`,
   waypoint demo -f policy.yaml --backend cart=localhost:3000`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.Out, o.Paths = cmd.OutOrStdout(), append(o.Paths, args...)
+			o.Out, o.ManifestPaths = cmd.OutOrStdout(), append(o.ManifestPaths, args...)
 			for _, path := range args {
 				if _, err := os.Stat(path); err != nil {
 					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory: %w", path, err)}
@@ -61,7 +61,7 @@ the complete mesh.`,
 				return usageError{err}
 			}
 			if initDir != "" {
-				if err := demo.Init(initDir); err != nil {
+				if err := demo.WriteDefaultManifests(initDir); err != nil {
 					return err
 				}
 				fmt.Fprintf(o.Out,
@@ -78,12 +78,13 @@ the complete mesh.`,
 			return err
 		},
 	}
-	c.Flags().StringArrayVarP(&o.Paths, "filename", "f", nil,
+	c.Flags().StringArrayVarP(&o.ManifestPaths, "filename", "f", nil,
 		"manifest file or directory with policies, routes, plugins, "+
 			"Services, workloads or a Gateway (repeatable)")
 	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
-	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
-		"as cart=localhost:3000")
+	c.Flags().StringToStringVar(&o.BackendAddrByService, "backend", nil,
+		"use your own local server as a Service's backend, such "+
+			"as cart=localhost:3000")
 	c.Flags().BoolVar(&o.GenerateTraffic, "traffic", false,
 		"run a small shop with generated requests, some denials and a failing Service")
 	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
@@ -91,7 +92,8 @@ the complete mesh.`,
 	c.Flags().StringVar(&o.ListenAddr, "listen", "",
 		"address for test requests (default 127.0.0.1:8080, or a free port "+
 			"if it is in use)")
-	c.Flags().StringVar(&o.AccessLog, "access-log", "", "write the access log to this file, for example for waypoint "+
-		"authz replay")
+	c.Flags().StringVar(&o.AccessLogPath, "access-log", "",
+		"write the access log to this file, for example for waypoint "+
+			"authz replay")
 	return c
 }

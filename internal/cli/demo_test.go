@@ -25,7 +25,7 @@ func TestDemoOnce(t *testing.T) {
 	var out bytes.Buffer
 	log := filepath.Join(t.TempDir(), "access.log")
 	err := demo.RunScenarioOnce(ctx, demo.Options{
-		AnyPort: true, Out: &out, Version: version, AdminSources: adminSources, AccessLog: log,
+		UseFreePorts: true, Out: &out, Version: version, AdminSources: adminEndpointSources, AccessLogPath: log,
 	})
 	t.Log(out.String())
 	if err != nil {
@@ -120,7 +120,8 @@ func TestDemoReload(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
-			Paths: []string{dir}, AnyPort: true, Out: out, Version: version, AdminSources: adminSources,
+			ManifestPaths: []string{dir}, UseFreePorts: true, Out: out, Version: version,
+			AdminSources: adminEndpointSources,
 		})
 	}()
 	defer func() {

@@ -15,7 +15,7 @@ import (
 // second, which cost a tenth of the time of a gRPC call. A floor of 32 MiB cuts
 // the number of collections to a quarter, and the process uses up to 20 MB more
 // while it is busy. For larger heaps, Go's default is appropriate.
-const heapFloorBytes = 32 << 20
+const minHeapBytesBeforeGC = 32 << 20
 
 // enableHeapFloor keeps the garbage collector from running while the heap is
 // smaller than heapFloorBytes. The Go runtime has no such setting, so the GC
@@ -24,16 +24,16 @@ const heapFloorBytes = 32 << 20
 //
 // The runtime's memory limit still applies. Near that limit, the runtime
 // collects garbage earlier than the percentage requires.
-func enableHeapFloor() {
+func enableMinHeapBeforeGC() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	floor := uint64(heapFloorBytes)
+	floor := uint64(minHeapBytesBeforeGC)
 	if limit := debug.SetMemoryLimit(-1); limit > 0 {
 		// In a small container, leave most of the memory for live objects.
 		floor = min(floor, uint64(limit)/4)
 	}
-	f := &gcTuner{heapFloorBytes: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
+	f := &gcTuner{minHeapBytesBeforeGC: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
 	}}
 	f.adjustGCPercent()
@@ -41,9 +41,9 @@ func enableHeapFloor() {
 }
 
 type gcTuner struct {
-	heapFloorBytes uint64
-	gcPercent      int
-	runtimeMetrics []metrics.Sample
+	minHeapBytesBeforeGC uint64
+	gcPercent            int
+	runtimeMetrics       []metrics.Sample
 }
 
 const (
@@ -67,7 +67,7 @@ func (f *gcTuner) adjustAfterEachGC() {
 // It must not be called concurrently.
 func (f *gcTuner) adjustGCPercent() {
 	metrics.Read(f.runtimeMetrics)
-	percent := gcPercentForFloor(f.heapFloorBytes, f.runtimeMetrics[0].Value.Uint64(),
+	percent := gcPercentForMinHeap(f.minHeapBytesBeforeGC, f.runtimeMetrics[0].Value.Uint64(),
 		f.runtimeMetrics[1].Value.Uint64()+f.runtimeMetrics[2].Value.Uint64())
 	// SetGCPercent stops the world for some microseconds, so skip changes of
 	// 10% or less.
@@ -83,7 +83,7 @@ func (f *gcTuner) adjustGCPercent() {
 // heap, and rootBytes is the size of the GC roots. Since Go 1.18, the heap may
 // grow to liveBytes + (liveBytes + rootBytes) × percent / 100; see
 // SetGCPercent.
-func gcPercentForFloor(floor, liveBytes, rootBytes uint64) int {
+func gcPercentForMinHeap(floor, liveBytes, rootBytes uint64) int {
 	if liveBytes >= floor {
 		return defaultGCPercent
 	}

@@ -14,7 +14,7 @@ func TestGCPercentForFloor(t *testing.T) {
 		{live: 13 * mb, roots: 2 * mb, want: defaultGCPercent},
 		{live: 500 * mb, want: defaultGCPercent},
 	} {
-		if got := gcPercentForFloor(24*mb, c.live, c.roots); got != c.want {
+		if got := gcPercentForMinHeap(24*mb, c.live, c.roots); got != c.want {
 			t.Errorf("%d MiB alive: %d %%, want %d", c.live/mb, got, c.want)
 		}
 	}

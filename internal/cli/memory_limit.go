@@ -11,7 +11,7 @@ import (
 // gcLimitFraction is the fraction of the container's memory limit that becomes
 // the garbage collector's limit, as in pilot-agent. The rest is left for the
 // kernel, whose socket buffers count against the same container limit.
-const gcLimitFraction = 0.9
+const gcMemoryLimitFraction = 0.9
 
 // memoryPollInterval is how often the container's memory limit is read again,
 // because Kubernetes can resize a pod in place.
@@ -25,7 +25,7 @@ type containerMemory struct {
 
 	// lastLimit is the container's most recent memory limit in bytes, or 0 if
 	// it has had no limit.
-	lastLimit uint64
+	lastLimitBytes uint64
 	// envGoMemLimit is the GOMEMLIMIT from the environment if that was below
 	// the container's limit, and 0 otherwise. It caps the garbage collector's
 	// limit.
@@ -43,7 +43,7 @@ func (m *containerMemory) setInitialGCLimit() {
 		m.log.Debug("the container has no memory limit", "error", err)
 		return
 	}
-	m.lastLimit = containerBytes
+	m.lastLimitBytes = containerBytes
 	if setGCLimit > 0 && uint64(setGCLimit) < containerBytes {
 		m.envGoMemLimit = setGCLimit
 		return
@@ -54,7 +54,7 @@ func (m *containerMemory) setInitialGCLimit() {
 // gcLimit returns the garbage collector's memory limit for a container whose
 // memory limit is containerBytes.
 func (m *containerMemory) gcLimit(containerBytes uint64) int64 {
-	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcLimitFraction)
+	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcMemoryLimitFraction)
 	if m.envGoMemLimit > 0 {
 		return min(limit, m.envGoMemLimit)
 	}
@@ -74,13 +74,13 @@ func (m *containerMemory) watchLimit(ctx context.Context, setGCLimit func(limit 
 		case <-t.C:
 		}
 		containerBytes, err := m.readLimit()
-		if err != nil || containerBytes == m.lastLimit || containerBytes == 0 {
+		if err != nil || containerBytes == m.lastLimitBytes || containerBytes == 0 {
 			// If the limit was removed, keep the last one, which has been
 			// sufficient so far.
 			continue
 		}
-		m.log.Info("the container's memory limit has changed", "bytes", containerBytes, "before", m.lastLimit)
-		m.lastLimit = containerBytes
+		m.log.Info("the container's memory limit has changed", "bytes", containerBytes, "before", m.lastLimitBytes)
+		m.lastLimitBytes = containerBytes
 		setGCLimit(m.gcLimit(containerBytes))
 	}
 }

@@ -93,11 +93,13 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	memory := &containerMemory{readLimit: memlimit.FromCgroup, log: log}
 	memory.setInitialGCLimit()
-	enableHeapFloor()
+	enableMinHeapBeforeGC()
 
-	store := identity.NewStore(identity.StoreOptions{RootDir: b.RootDir, Log: log, Debounce: b.CertFileDebounce})
+	store := identity.NewStore(identity.StoreOptions{
+		RootDir: b.RootDir, Log: log, FileReloadDebounce: b.CertFileDebounce,
+	})
 	defer store.Close()
-	if err := store.SetExtraAnchors(b.ExtraTrustAnchors); err != nil {
+	if err := store.SetExtraTrustAnchors(b.ExtraTrustAnchors); err != nil {
 		return fmt.Errorf("ProxyConfig.caCertificatesPem: %w", err)
 	}
 	registry := waypoint.NewRegistry(b.Node,
@@ -152,7 +154,7 @@ func serveWithAdmin(
 	ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(),
 	log *slog.Logger,
 ) error {
-	sources := adminSources(server, b.UnsupportedSettings, level, quit)
+	sources := adminEndpointSources(server, b.UnsupportedSettings, level, quit)
 	sources.StatsInclusion = b.Stats.Asked
 	a := admin.New(sources, adminOptions(b, log))
 	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))

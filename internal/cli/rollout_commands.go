@@ -17,11 +17,11 @@ import (
 // rolloutFlags holds the flags shared by the apply, canary, delete and status
 // commands.
 type rolloutFlags struct {
-	namespace string
-	cluster   clusterFlags
-	confirmed bool
-	force     bool
-	timeout   time.Duration
+	namespace  string
+	cluster    clusterFlags
+	hasYesFlag bool
+	force      bool
+	timeout    time.Duration
 }
 
 func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
@@ -30,8 +30,8 @@ func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-func (f *rolloutFlags) registerWithConfirm(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.confirmed, "yes", false, "run the kubectl commands instead of printing them")
+func (f *rolloutFlags) registerWithYesFlag(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&f.hasYesFlag, "yes", false, "run the kubectl commands instead of printing them")
 	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
 	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
 		"become ready")
@@ -46,7 +46,7 @@ func (f *rolloutFlags) runSteps(
 	c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string,
 ) error {
 	out, k := c.OutOrStdout(), f.cluster.kubectlCommand()
-	unenforced, err := state.UnenforcedAfter(steps)
+	unenforced, err := state.PoliciesUnenforcedAfter(steps)
 	for _, l := range unenforced {
 		fmt.Fprintln(out, "# this change would stop enforcing", l)
 	}
@@ -65,7 +65,7 @@ func (f *rolloutFlags) runSteps(
 		fmt.Fprintln(out, "Nothing to change.")
 		return nil
 	}
-	if !f.confirmed {
+	if !f.hasYesFlag {
 		for i := range steps {
 			fmt.Fprintln(out, steps[i].ShellCommand(k))
 		}
@@ -75,7 +75,7 @@ func (f *rolloutFlags) runSteps(
 	return rollout.Run(c.Context(), k, steps, out, c.ErrOrStderr())
 }
 
-func (f *rolloutFlags) readNamespace(ctx context.Context) (*rollout.NamespaceState, error) {
+func (f *rolloutFlags) readNamespaceState(ctx context.Context) (*rollout.NamespaceState, error) {
 	if f.timeout <= 0 {
 		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
 	}
@@ -105,7 +105,7 @@ and stops, unless you pass --force.`,
   waypoint status cart-waypoint -n shop`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if o.Account == "" {
+			if o.ServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the pods that will use the " +
 					"waypoint")}
 			}
@@ -114,10 +114,10 @@ and stops, unless you pass --force.`,
 					"pull (\"make image\" builds one), or --image= for Istio's default Envoy image")}
 			}
 			var err error
-			if o.Percent, err = parsePercent(canary); err != nil {
+			if o.TrafficPercent, err = parsePercent(canary); err != nil {
 				return usageError{err}
 			}
-			state, err := f.readNamespace(c.Context())
+			state, err := f.readNamespaceState(c.Context())
 			if err != nil {
 				return err
 			}
@@ -128,9 +128,9 @@ and stops, unless you pass --force.`,
 			return f.runSteps(c, state, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.Account, "service-account", "",
+	c.Flags().StringVar(&o.ServiceAccount, "service-account", "",
 		"service account whose pods will use the waypoint (required)")
-	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
+	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
 		"Istio's Envoy image)")
 	c.Flags().StringVar(&o.IstiodRevision, "revision", "",
@@ -138,10 +138,11 @@ and stops, unless you pass --force.`,
 			"the Services' current waypoint)")
 	c.Flags().StringVar(&canary, "canary", "100%", "percentage of connections to send to the new waypoint; the rest "+
 		"use the Services' current waypoint")
-	c.Flags().StringVar(&o.For, "for", "service", "traffic that the waypoint handles: service, workload (sent to pod "+
-		"IPs) or all")
+	c.Flags().StringVar(&o.TrafficType, "for", "service",
+		"traffic that the waypoint handles: service, workload (sent to pod "+
+			"IPs) or all")
 	complete.FlagValues(c, "for", "service", "workload", "all")
-	return f.registerWithConfirm(c)
+	return f.registerWithYesFlag(c)
 }
 
 func canaryCommand() *cobra.Command {
@@ -162,13 +163,13 @@ and stops, unless you pass --force.`,
   waypoint canary 50% --service-account cart -n shop --yes`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if o.Percent, err = parsePercent(args[0]); err != nil {
+			if o.TrafficPercent, err = parsePercent(args[0]); err != nil {
 				return usageError{err}
 			}
-			if o.Account == "" {
+			if o.ServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
-			state, err := f.readNamespace(c.Context())
+			state, err := f.readNamespaceState(c.Context())
 			if err != nil {
 				return err
 			}
@@ -179,9 +180,9 @@ and stops, unless you pass --force.`,
 			return f.runSteps(c, state, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose traffic is shifted (required)")
-	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
-	return f.registerWithConfirm(c)
+	c.Flags().StringVar(&o.ServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
+	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
+	return f.registerWithYesFlag(c)
 }
 
 // parsePercent parses an integer from 0 to 100 with an optional percent sign,
@@ -196,7 +197,7 @@ func parsePercent(s string) (int, error) {
 
 func deleteCommand() *cobra.Command {
 	f := &rolloutFlags{}
-	return f.registerWithConfirm(&cobra.Command{
+	return f.registerWithYesFlag(&cobra.Command{
 		Use:   "delete GATEWAY",
 		Short: "Delete a waypoint and remove the labels that refer to it",
 		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the
@@ -209,7 +210,7 @@ and stops, unless you pass --force.`,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			state, err := f.readNamespace(c.Context())
+			state, err := f.readNamespaceState(c.Context())
 			if err != nil {
 				return err
 			}

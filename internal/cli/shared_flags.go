@@ -30,7 +30,7 @@ func (f *clusterFlags) register(c *cobra.Command) {
 	flags := c.Flags()
 	flags.StringVar(&f.context, "context", "", "kubeconfig context to use (default: the current context)")
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "path to the kubeconfig file (default: kubectl's default)")
-	flags.StringSliceVar(&f.kubectl, "kubectl", kubectl.Default,
+	flags.StringSliceVar(&f.kubectl, "kubectl", kubectl.DefaultCommand,
 		"kubectl command and extra arguments, separated by commas, such as kubectl,--as,admin")
 }
 
@@ -39,7 +39,7 @@ func (f *clusterFlags) register(c *cobra.Command) {
 func (f *clusterFlags) kubectlCommand() kubectl.Command {
 	k := slices.Clone(f.kubectl)
 	if len(k) == 0 {
-		k = slices.Clone(kubectl.Default)
+		k = slices.Clone(kubectl.DefaultCommand)
 	}
 	if f.kubeconfig != "" {
 		k = append(k, "--kubeconfig", f.kubeconfig)

@@ -51,9 +51,10 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 			if wait < 0 {
 				return usageError{fmt.Errorf("invalid --wait %v: must not be negative", wait)}
 			}
-			report, err := awaitStatus(c.Context(), wait, c.ErrOrStderr(), func() (*rollout.StatusReport, error) {
-				return rollout.Status(c.Context(), f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
-			})
+			report, err := awaitHealthyStatus(c.Context(), wait, c.ErrOrStderr(),
+				func() (*rollout.StatusReport, error) {
+					return rollout.Status(c.Context(), f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
+				})
 			if err != nil {
 				return err
 			}
@@ -78,7 +79,7 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 // awaitStatus calls fetchReport once a second until the waypoint is healthy and
 // no pods are starting or terminating, or until timeout has elapsed. It returns
 // the last report.
-func awaitStatus(ctx context.Context, timeout time.Duration, log io.Writer,
+func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Writer,
 	fetchReport func() (*rollout.StatusReport, error),
 ) (*rollout.StatusReport, error) {
 	deadline, last := time.Now().Add(timeout), ""

@@ -55,14 +55,14 @@ each replica. The output reports how many were skipped.
 			if err := (tap.Filter{Status: status}).Check(); err != nil {
 				return usageError{err}
 			}
-			return target.withReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+			return target.withConnectedReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
 				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.ReplicaCoverage) {
-					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.Name(), coverage)
+					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
 				})
 			})
 		},
 	}
-	target.registerWithAdmin(c)
+	target.registerWithAdminFlag(c)
 	f := c.Flags()
 	f.StringVar(&service, "service", "", "show only services whose hostname contains this text")
 	f.StringVar(&path, "path", "", "show only paths with this prefix")
@@ -93,7 +93,7 @@ func printTapStream(ctx context.Context, address string, raw bool, out io.Writer
 func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 	return func(l *admin.TapLine) (err error) {
 		switch {
-		case l.Request == nil && l.MissedRequests == 0:
+		case l.Request == nil && l.DroppedRequestCount == 0:
 		case raw:
 			err = json.NewEncoder(out).Encode(l)
 		default:
@@ -108,8 +108,8 @@ func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 // starts with a line that reports how many.
 func formatTapLine(l *admin.TapLine) string {
 	missed := ""
-	if l.MissedRequests > 0 {
-		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.MissedRequests)
+	if l.DroppedRequestCount > 0 {
+		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.DroppedRequestCount)
 	}
 	r := l.Request
 	if r == nil {

@@ -49,16 +49,16 @@ client is watching, so the first figures appear after one interval.
 				return err
 			}
 			if base != "" {
-				return o.run(cmd.Context(), cmd.OutOrStdout(), adminSampler(base))
+				return o.run(cmd.Context(), cmd.OutOrStdout(), adminPortTrafficSampler(base))
 			}
-			return target.withReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+			return target.withConnectedReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
 				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopSnapshot, error) {
-					return set.Top(ctx), nil
+					return set.MergedTopSnapshot(ctx), nil
 				})
 			})
 		},
 	}
-	target.registerWithAdmin(c)
+	target.registerWithAdminFlag(c)
 	f := c.Flags()
 	f.DurationVar(&o.refreshInterval, "interval", 2*time.Second, "refresh interval")
 	f.BoolVar(&o.printOnce, "once", false, "print the statistics for one interval and exit")
@@ -101,7 +101,7 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 		}
 		w := top.NewWindow(before, now)
 		before = now
-		if err := o.printWindow(out, &w); err != nil || o.printOnce {
+		if err := o.printIntervalStats(out, &w); err != nil || o.printOnce {
 			return err
 		}
 	}
@@ -111,7 +111,7 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 // top left and clears the screen.
 const clearScreenSequence = "\x1b[H\x1b[2J"
 
-func (o *topOptions) printWindow(out io.Writer, w *top.Window) error {
+func (o *topOptions) printIntervalStats(out io.Writer, w *top.Window) error {
 	if o.outputJSON {
 		return json.NewEncoder(out).Encode(w)
 	}
@@ -138,7 +138,7 @@ func isTerminal(w io.Writer) bool {
 
 // adminSampler returns a trafficSampler that reads the statistics from the
 // admin port whose URL is base.
-func adminSampler(base string) trafficSampler {
+func adminPortTrafficSampler(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopSnapshot, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
 		var status *replicas.StatusError

@@ -39,7 +39,9 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	out := &syncBuffer{}
 	done := make(chan error, 1)
 	go func() {
-		done <- demo.Run(ctx, demo.Options{AnyPort: true, Out: out, Version: version, AdminSources: adminSources})
+		done <- demo.Run(ctx, demo.Options{
+			UseFreePorts: true, Out: out, Version: version, AdminSources: adminEndpointSources,
+		})
 	}()
 	defer func() {
 		cancel()
@@ -81,8 +83,8 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 		t.Fatalf("%+v", w)
 	}
 	if r := w.Routes[0]; !strings.HasPrefix(r.Service, "helloworld.") || r.Requests < 2 || r.Errors != 0 ||
-		r.Denied < r.Requests/2-1 || r.Denied > r.Requests/2+1 ||
-		r.P50 <= 0 || r.P99 < r.P50 || r.Rate < 1 {
+		r.DeniedRequests < r.Requests/2-1 || r.DeniedRequests > r.Requests/2+1 ||
+		r.P50LatencyMillis <= 0 || r.P99LatencyMillis < r.P50LatencyMillis || r.RequestsPerSecond < 1 {
 		t.Errorf("%+v", r)
 	}
 	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].DecisionsInWindow == 0 ||
@@ -124,7 +126,7 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 	}))
 	defer s.Close()
 	o := topOptions{refreshInterval: time.Hour, printOnce: true, keepaliveInterval: 50 * time.Millisecond}
-	if err := o.run(ctx, io.Discard, adminSampler(s.URL)); err != nil {
+	if err := o.run(ctx, io.Discard, adminPortTrafficSampler(s.URL)); err != nil {
 		t.Fatal(err)
 	}
 	if n := samples.Load(); n < 4 {

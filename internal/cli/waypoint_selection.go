@@ -38,7 +38,7 @@ func (f *waypointSelectionFlags) register(c *cobra.Command) {
 	f.cluster.register(c)
 }
 
-func (f *waypointSelectionFlags) registerWithAdmin(c *cobra.Command) {
+func (f *waypointSelectionFlags) registerWithAdminFlag(c *cobra.Command) {
 	f.register(c)
 	c.Flags().StringVar(&f.adminAddr, "admin", "http://localhost:15000", "address of a single waypoint's admin port")
 }
@@ -63,7 +63,7 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 // withReplicas connects to the replicas of the selected waypoint, passes them
 // to the callback use, and then disconnects. An interrupt or a closed output
 // pipe is not an error.
-func (f *waypointSelectionFlags) withReplicas(
+func (f *waypointSelectionFlags) withConnectedReplicas(
 	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
 ) error {
 	// A closed terminal or pipe would otherwise kill this process before it has

@@ -38,19 +38,19 @@ func (s *environment) activateMesh(ctx context.Context, mesh *manifests.Mesh) er
 	if err := s.publishMesh(mesh); err != nil {
 		return err
 	}
-	return s.waitUntilActive(ctx)
+	return s.waitUntilConfigActive(ctx)
 }
 
 // compileTimeout is the longest time to wait for the waypoint to activate
 // resources that it has received. Compiling the demo's configuration takes only
 // milliseconds.
-const compileTimeout = 300 * time.Millisecond
+const configActivationTimeout = 300 * time.Millisecond
 
 // waitUntilActive waits until the waypoint has received all of the control
 // plane's resources, and then until it has compiled them.
-func (s *environment) waitUntilActive(ctx context.Context) error {
+func (s *environment) waitUntilConfigActive(ctx context.Context) error {
 	for {
-		missing, err := s.pendingResource()
+		missing, err := s.unackedXDSResource()
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func (s *environment) waitUntilActive(ctx context.Context) error {
 	// yet. The next version, if there is one, does.
 	defer func() { s.activeMesh.Store(s.mesh.Load()) }()
 	version := s.waypointServer.CompiledConfig().Version
-	for end := time.Now().Add(compileTimeout); time.Now().Before(end) &&
+	for end := time.Now().Add(configActivationTimeout); time.Now().Before(end) &&
 		s.waypointServer.CompiledConfig().Version == version; {
 		time.Sleep(2 * time.Millisecond)
 	}
@@ -100,10 +100,10 @@ func (s *environment) warnAboutPlugins() {
 // pendingResource describes an xDS resource whose current version the waypoint
 // has not yet acknowledged. It returns "" if the waypoint is up to date, and an
 // error if the waypoint has rejected a resource since the last update.
-func (s *environment) pendingResource() (string, error) {
+func (s *environment) unackedXDSResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.waypointServer.XDS().Snapshot(t)
-		if snap.LastError != "" && snap.LastErrorTime.After(s.publishTime) {
+		if snap.LastError != "" && snap.LastErrorTime.After(s.xdsPublishTime) {
 			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)
 		}
 		got := map[string]xdsclient.Entry{}

@@ -14,8 +14,8 @@ import (
 func (s *environment) printBanner(out io.Writer) {
 	m := s.mesh.Load()
 	from := "the built-in manifests (use -f to load your own)"
-	if len(s.opts.Paths) > 0 {
-		from = strings.Join(s.opts.Paths, ", ") + " (reloaded on changes)"
+	if len(s.opts.ManifestPaths) > 0 {
+		from = strings.Join(s.opts.ManifestPaths, ", ") + " (reloaded on changes)"
 	}
 	fmt.Fprintf(out, "waypoint %s/%s is ready, configured from %s\n\n", m.Waypoint.Namespace, m.Waypoint.Name, from)
 	for _, svc := range m.Services {
@@ -28,7 +28,7 @@ func (s *environment) printBanner(out io.Writer) {
 	for _, p := range m.Policies {
 		fmt.Fprintf(out, "  policy   %s/%s  %s\n", p.Namespace, p.Name, p.Spec.GetAction())
 	}
-	in := "http://" + s.frontend.addr()
+	in := "http://" + s.requestFrontend.addr()
 	fmt.Fprintf(out, "\n  listen   %s\n", in)
 	s.printExamples(out, m, in)
 	fmt.Fprintf(out, "  metrics  http://%s/stats/prometheus\n", s.admin.PrometheusAddr())
@@ -37,7 +37,7 @@ func (s *environment) printBanner(out io.Writer) {
 	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", s.admin.AdminAddr())
 	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", s.admin.AdminAddr())
 	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n",
-		s.collector.addr())
+		s.traceCollector.addr())
 	fmt.Fprintf(out, "  log      %s\n\n", s.logFile)
 }
 
@@ -69,8 +69,8 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	line("allowed", allowed)
 	line("denied", finder.findRequest(defaultPod, false))
 	for _, other := range podsWithClientsFirst(m) {
-		if e := finder.findRequest(other, true); e != nil && other.Account != allowed.client.Account {
-			e.explicitClient = true
+		if e := finder.findRequest(other, true); e != nil && other.ServiceAccount != allowed.client.ServiceAccount {
+			e.setsClientHeader = true
 			line("as another service account", e)
 			break
 		}

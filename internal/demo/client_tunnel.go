@@ -16,12 +16,12 @@ import (
 // cancel an HTTP/1.1 request, because the waypoint treats it as a half-close.
 type clientTunnel struct {
 	net.Conn
-	request atomic.Pointer[http.Request] // in flight, or nil
+	inFlightRequest atomic.Pointer[http.Request] // in flight, or nil
 }
 
 // Close implements [net.Conn].
 func (t *clientTunnel) Close() error {
-	if r := t.request.Load(); r != nil && r.Context().Err() != nil {
+	if r := t.inFlightRequest.Load(); r != nil && r.Context().Err() != nil {
 		_ = t.SetDeadline(time.Unix(1, 0)) // an expired deadline resets a tunnel
 	}
 	return t.Conn.Close()
@@ -38,13 +38,13 @@ func trackTunnel(r *http.Request) (ctx context.Context, done func()) {
 			conn = c.NetConn()
 		}
 		if t, ok := conn.(*clientTunnel); ok {
-			t.request.Store(r)
+			t.inFlightRequest.Store(r)
 			current.Store(t)
 		}
 	}}
 	return httptrace.WithClientTrace(r.Context(), trace), func() {
 		if t := current.Load(); t != nil {
-			t.request.CompareAndSwap(r, nil)
+			t.inFlightRequest.CompareAndSwap(r, nil)
 		}
 	}
 }

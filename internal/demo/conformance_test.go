@@ -111,7 +111,7 @@ func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Gateway, o.SendAll, o.SourceIP = "default/waypoint", true, testSourceIP
+	o.Gateway, o.SendAllRequests, o.SourceIP = "default/waypoint", true, testSourceIP
 	plan, err := conformance.NewPlan(set, o)
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,8 @@ func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 func (s *environment) runConformance(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
-		Waypoint: "10.245.0.1:15008", WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
+		WaypointAddr:     "10.245.0.1:15008",
+		WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
 		Dial: func(ctx context.Context, to string) (net.Conn, error) {
 			return s.network.DialFrom(ctx, testSourceIP, to)
 		},
@@ -160,8 +161,8 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 				t.Fatal(err)
 			}
 			results := s.runConformance(t, plan, 50) // /tap reports at most 100 per second
-			agree, differ := conformance.CountOutcome(results, conformance.Agrees),
-				conformance.CountOutcome(results, conformance.Differs)
+			agree, differ := conformance.CountOutcome(results, conformance.OutcomeAsExpected),
+				conformance.CountOutcome(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
 				t.Errorf("%+v", results)
 			}
@@ -192,9 +193,10 @@ func TestConformanceFindsFaults(t *testing.T) {
 			if err := conformance.WriteText(&report, plan, results); err != nil {
 				t.Fatal(err)
 			}
-			differ := conformance.CountOutcome(results, conformance.Differs)
-			if (differ == 0) != (fault.name == "none") || conformance.CountOutcome(results, conformance.Failed) > 0 ||
-				differ+conformance.CountOutcome(results, conformance.Agrees) < 100 {
+			differ := conformance.CountOutcome(results, conformance.OutcomeMismatch)
+			if (differ == 0) != (fault.name == "none") ||
+				conformance.CountOutcome(results, conformance.OutcomeFailed) > 0 ||
+				differ+conformance.CountOutcome(results, conformance.OutcomeAsExpected) < 100 {
 				t.Error(report.String())
 			}
 		})

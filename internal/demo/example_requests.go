@@ -16,9 +16,9 @@ import (
 // An exampleRequest is a request that the startup banner suggests to the user.
 type exampleRequest struct {
 	query.Query
-	client         *manifests.Pod
-	explicitClient bool   // the command sets x-demo-as
-	service        string // empty for the default Service
+	client           *manifests.Pod
+	setsClientHeader bool   // the command sets x-demo-as
+	service          string // empty for the default Service
 }
 
 // curlCommand returns the curl command line that sends e to the demo's listener
@@ -29,8 +29,8 @@ func (e *exampleRequest) curlCommand(baseURL string) string {
 	if e.Method != http.MethodGet {
 		add("-X", e.Method)
 	}
-	if e.explicitClient {
-		add("-H", "x-demo-as: "+e.client.Account.String())
+	if e.setsClientHeader {
+		add("-H", "x-demo-as: "+e.client.ServiceAccount.String())
 	}
 	if e.service != "" {
 		add("-H", "x-demo-to: "+e.service)
@@ -71,18 +71,18 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 	if err != nil {
 		return nil //nolint:nilerr // also reported elsewhere
 	}
-	path := a.routedPath()
+	path := a.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
 	if found, err := witness.Generate(a.mesh.Policies, witness.Options{Target: policyTarget(a.mesh, a.service),
-		Defaults: tries[0], Limit: maxExampleCandidates}); err == nil {
+		DefaultRequest: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
 	defaultPod, _ := findClientPod(a.mesh, "")
 	for _, q := range tries {
-		if !isCurlFriendly(&q, len(a.mesh.Authentications) > 0) {
+		if !isCurlFriendly(&q, len(a.mesh.RequestAuthentications) > 0) {
 			continue
 		}
-		q.ClientIdentity, q.SourceIP, q.RemoteIP = clientPod.Account.Principal(), clientPod.IP, clientPod.IP
+		q.ClientIdentity, q.SourceIP, q.RemoteIP = clientPod.ServiceAccount.Principal(), clientPod.IP, clientPod.IP
 		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port),
 			a.port, a.service.VIP
 		r, err := q.ToAuthzRequest(pathnorm.Base)
@@ -94,7 +94,7 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
 		}
 		if passes == wantAllowed {
-			return &exampleRequest{Query: q, client: clientPod, explicitClient: clientPod != defaultPod}
+			return &exampleRequest{Query: q, client: clientPod, setsClientHeader: clientPod != defaultPod}
 		}
 	}
 	return nil
@@ -113,7 +113,7 @@ func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 
 // routedPath returns a request path that one of the Service's routes matches.
 // It returns "/hello" if the Service has no suitable route.
-func (a *exampleRequestFinder) routedPath() string {
+func (a *exampleRequestFinder) pathMatchingRoute() string {
 	for _, r := range a.mesh.Routes {
 		for _, p := range r.Parents {
 			if p.Namespace != a.service.Namespace || p.Name != a.service.Name {

@@ -16,7 +16,7 @@ import (
 // against the manifests' policies, using package authz. The actual decision was
 // made by the waypoint.
 func explainDecision(x *requestRecord) string {
-	mesh := x.mesh
+	mesh := x.activeMesh
 	rules, err := istio.Compile(mesh.Policies, policyTarget(mesh, x.service))
 	if err != nil {
 		return err.Error()
@@ -91,9 +91,10 @@ func shortRuleName(key string) string {
 // authzRequest converts x to a request that package authz can evaluate.
 func (x *requestRecord) authzRequest() (*authz.Request, error) {
 	q := query.Query{
-		ClientIdentity: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri,
-		Claims: x.claims, Port: x.port,
-		DestinationIP: x.service.VIP, SourceIP: x.client.IP, RemoteIP: x.client.IP,
+		ClientIdentity: x.clientPod.ServiceAccount.Principal(), Method: x.method, Scheme: "http",
+		Host: x.host, Path: x.uri,
+		Claims: x.jwtClaims, Port: x.port,
+		DestinationIP: x.service.VIP, SourceIP: x.clientPod.IP, RemoteIP: x.clientPod.IP,
 	}
 	for name, values := range x.header {
 		for _, v := range values {

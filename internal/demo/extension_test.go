@@ -33,7 +33,8 @@ spec:
   pluginConfig: {header: x-tenant}
 `})
 	for tenant, want := range map[string]int{"": http.StatusPaymentRequired, "a": http.StatusOK} {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.frontend.addr()+"/", http.NoBody)
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
+			"http://"+s.requestFrontend.addr()+"/", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,7 +63,7 @@ func TestRateLimitGuide(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
 	checkout := func(user string) (status int, retryAfter string) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
-			"http://"+s.frontend.addr()+"/checkout", http.NoBody)
+			"http://"+s.requestFrontend.addr()+"/checkout", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

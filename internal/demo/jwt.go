@@ -44,7 +44,7 @@ func (i *jwtIssuer) signToken(m *manifests.Mesh, text string) (string, map[strin
 	if err := json.Unmarshal([]byte(text), &claims); err != nil {
 		return "", nil, fmt.Errorf("%s: expected JSON claims such as {\"role\":\"admin\"}: %w", claimsHeader, err)
 	}
-	if len(m.Authentications) == 0 {
+	if len(m.RequestAuthentications) == 0 {
 		return "", nil, errors.New(claimsHeader + " requires a RequestAuthentication in the manifests")
 	}
 	add := func(name string, value any) {
@@ -52,7 +52,7 @@ func (i *jwtIssuer) signToken(m *manifests.Mesh, text string) (string, map[strin
 			claims[name] = value
 		}
 	}
-	for _, a := range m.Authentications {
+	for _, a := range m.RequestAuthentications {
 		for _, r := range a.Spec.GetJwtRules() {
 			add("iss", r.GetIssuer())
 			if len(r.GetAudiences()) > 0 && claims["iss"] == r.GetIssuer() {

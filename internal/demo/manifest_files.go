@@ -16,7 +16,7 @@ import (
 // readManifests reads the user's manifests from o.Paths and adds the built-in
 // defaults that they need. It also returns notes to print for the user.
 func readManifests(o Options) (files []manifests.File, notes []string, err error) {
-	paths, dir := o.Paths, "default"
+	paths, dir := o.ManifestPaths, "default"
 	if o.GenerateTraffic {
 		dir = "shop"
 	}
@@ -136,7 +136,7 @@ func embeddedFiles(dir string) ([]manifests.File, error) {
 
 // Init writes the embedded default manifests to dir as a starting point for the
 // user. It returns an error instead of overwriting an existing file.
-func Init(dir string) error {
+func WriteDefaultManifests(dir string) error {
 	files, err := embeddedFiles("default")
 	if err != nil {
 		return err

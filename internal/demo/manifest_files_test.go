@@ -19,7 +19,7 @@ func sendRequest(
 	t *testing.T, s *environment, method, path string, header map[string]string,
 ) (status int, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.frontend.addr()+path, http.NoBody)
+	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.requestFrontend.addr()+path, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func sendRequest(
 func startWithManifests(t *testing.T, o Options, files map[string]string) (s *environment, notes []string) {
 	t.Helper()
 	dir := t.TempDir()
-	o.Paths = []string{dir}
+	o.ManifestPaths = []string{dir}
 	for name, text := range files {
 		name = filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
@@ -53,7 +53,7 @@ func startWithManifests(t *testing.T, o Options, files map[string]string) (s *en
 		}
 	}
 	if len(files) == 0 {
-		o.Paths = nil
+		o.ManifestPaths = nil
 	}
 	all, notes, err := readManifests(o)
 	if err != nil {
@@ -131,7 +131,7 @@ func TestUserBackend(t *testing.T) {
 	}))
 	defer mine.Close()
 	o := testOptions(&bytes.Buffer{})
-	o.Backends = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
+	o.BackendAddrByService = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
 	s, _ := startWithManifests(t, o, map[string]string{"service.yaml": `
 apiVersion: v1
 kind: Service
@@ -152,10 +152,10 @@ spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 8
 // unrelated to the demo.
 func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	dir := t.TempDir()
-	if err := Init(dir); err != nil {
+	if err := WriteDefaultManifests(dir); err != nil {
 		t.Fatal(err)
 	}
-	if err := Init(dir); err == nil {
+	if err := WriteDefaultManifests(dir); err == nil {
 		t.Error("files are overwritten")
 	}
 	if err := os.Mkdir(filepath.Join(dir, "old"), 0o750); err != nil {
@@ -169,7 +169,7 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 		0o600); err != nil {
 		t.Fatal(err)
 	}
-	files, notes, err := readManifests(Options{Paths: []string{dir}})
+	files, notes, err := readManifests(Options{ManifestPaths: []string{dir}})
 	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "is defined more than once") {
 		t.Errorf("%v, %d files, %q", err, len(files), notes)
 	}
@@ -254,7 +254,9 @@ func TestMultipleManifestPaths(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	files, _, err := readManifests(Options{Paths: []string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]}})
+	files, _, err := readManifests(Options{
+		ManifestPaths: []string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

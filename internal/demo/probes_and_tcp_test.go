@@ -20,7 +20,7 @@ import (
 
 func testOptions(out *bytes.Buffer) Options {
 	return Options{
-		AnyPort: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
+		UseFreePorts: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
 		AdminSources: func(
 			s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func(),
 		) admin.Sources {
@@ -32,10 +32,13 @@ func testOptions(out *bytes.Buffer) Options {
 // TestOnceReportsUnexpectedResponses verifies that a scenario fails if the
 // status, the body or the response code details differ from the expectation.
 func TestOnceReportsUnexpectedResponses(t *testing.T) {
-	wrong := []scriptedRequest{deniedProbe("GET"), allowedProbe("POST"), versionProbe("v9"), deniedProbe("POST")}
-	wrong[3].wantDetails = "rbac_access_denied_matched_policy[another]"
+	wrong := []scriptedRequest{
+		requestExpectingDenial("GET"), requestExpectingAllow("POST"), requestExpectingVersion("v9"),
+		requestExpectingDenial("POST"),
+	}
+	wrong[3].wantResponseCodeDetails = "rbac_access_denied_matched_policy[another]"
 	var out bytes.Buffer
-	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", probes: wrong}})
+	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", requests: wrong}})
 	if !errors.Is(err, ErrUnexpectedResponse) {
 		t.Errorf("error %v", err)
 	}
@@ -122,7 +125,8 @@ func (s *environment) sendTCPLine(ctx context.Context, t *testing.T, account str
 	}
 	target := netip.AddrPortFrom(mesh.Service("default", "echo").VIP, port)
 	identity := manifests.Account(mesh.Waypoint).Principal()
-	c, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), identity, target.String())
+	c, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.waypointPodIP, 15008), identity,
+		target.String())
 	if err != nil {
 		return "", err
 	}

@@ -23,8 +23,8 @@ import (
 // These request headers select the client, the destination and the JWT claims
 // of a demo request. They are removed before the request is forwarded.
 const (
-	clientHeader  = "X-Demo-As" // service account: name or namespace/name
-	serviceHeader = "X-Demo-To" // name or name.namespace, with optional :port
+	clientSelectionHeader  = "X-Demo-As" // service account: name or namespace/name
+	serviceSelectionHeader = "X-Demo-To" // name or name.namespace, with optional :port
 	// claimsHeader holds JSON claims, which the demo signs and sends as a
 	// bearer token.
 	claimsHeader = "X-Demo-Claims"
@@ -47,9 +47,9 @@ type frontend struct {
 
 // A transportKey identifies the transport for one client pod and HTTP version.
 type transportKey struct {
-	pod     netip.Addr
-	account manifests.Account
-	http2   bool
+	clientPodIP    netip.Addr
+	serviceAccount manifests.Account
+	http2          bool
 }
 
 func newFrontend(s *environment) (*frontend, error) {
@@ -86,12 +86,12 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	mesh := e.env.mesh.Load()
-	clientPod, err := findClientPod(mesh, r.Header.Get(clientHeader))
+	clientPod, err := findClientPod(mesh, r.Header.Get(clientSelectionHeader))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	service, port, err := findDestination(mesh, cmp.Or(r.Header.Get(serviceHeader), meshHost(r.Host)))
+	service, port, err := findDestination(mesh, cmp.Or(r.Header.Get(serviceSelectionHeader), hostIfServiceName(r.Host)))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -99,24 +99,25 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var claims map[string]any
 	if text := r.Header.Get(claimsHeader); text != "" {
 		var token string
-		if token, claims, err = e.env.issuer.signToken(mesh, text); err != nil {
+		if token, claims, err = e.env.tokenIssuer.signToken(mesh, text); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
 		r.Header.Set("Authorization", "Bearer "+token)
 		r.Header.Del(claimsHeader)
 	}
-	r.Header.Del(clientHeader)
-	r.Header.Del(serviceHeader)
+	r.Header.Del(clientSelectionHeader)
+	r.Header.Del(serviceSelectionHeader)
 	if r.Header.Get("X-Request-Id") == "" {
 		r.Header.Set("X-Request-Id", newRequestID())
 	}
 	x := &requestRecord{
-		start: time.Now(), client: clientPod, service: service, port: port, method: r.Method, uri: r.URL.RequestURI(),
+		start: time.Now(), clientPod: clientPod, service: service, port: port, method: r.Method,
+		uri:       r.URL.RequestURI(),
 		header:    r.Header.Clone(),
-		requestID: r.Header.Get("X-Request-Id"), claims: claims, host: fmt.Sprintf("%s:%d", service.Name, port),
+		requestID: r.Header.Get("X-Request-Id"), jwtClaims: claims, host: fmt.Sprintf("%s:%d", service.Name, port),
 	}
-	if h := meshHost(r.Host); h != "" {
+	if h := hostIfServiceName(r.Host); h != "" {
 		x.host = r.Host
 	}
 	proxy := &httputil.ReverseProxy{
@@ -130,7 +131,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p.Out.Host = x.host
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			x.status, x.respondingPod = resp.StatusCode, resp.Header.Get(node.InstanceHeader)
+			x.status, x.respondingPod = resp.StatusCode, resp.Header.Get(node.RespondingPodHeader)
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
@@ -141,7 +142,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, done := trackTunnel(r)
 	defer done()
 	proxy.ServeHTTP(w, r.WithContext(ctx))
-	x.latency, x.mesh = time.Since(x.start), e.env.activeMesh.Load()
+	x.latency, x.activeMesh = time.Since(x.start), e.env.activeMesh.Load()
 	e.env.requestLog.addRequest(x)
 }
 
@@ -150,7 +151,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	t := e.transports[transportKey{clientPod.IP, clientPod.Account, http2}]
+	t := e.transports[transportKey{clientPod.IP, clientPod.ServiceAccount, http2}]
 	if t == nil {
 		s := e.env
 		waypoint := manifests.Account(s.mesh.Load().Waypoint).Principal()
@@ -165,7 +166,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				InsecureSkipVerify: true,
 			}, // the backend is the demo's or the user's
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				conn, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008),
+				conn, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.waypointPodIP, 15008),
 					waypoint, address)
 				if err != nil {
 					return nil, err
@@ -173,7 +174,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				return &clientTunnel{Conn: conn}, nil
 			},
 		}
-		e.transports[transportKey{clientPod.IP, clientPod.Account, http2}] = t
+		e.transports[transportKey{clientPod.IP, clientPod.ServiceAccount, http2}] = t
 	}
 	return t
 }
@@ -193,17 +194,17 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	serves := map[manifests.Account]bool{}
 	for _, s := range m.Services {
 		for _, p := range m.Endpoints(s) {
-			serves[p.Account] = true
+			serves[p.ServiceAccount] = true
 		}
 	}
 	var first *manifests.Pod
 	for _, p := range m.Pods {
 		switch {
-		case name != "" && p.Account.Name == account && (ns == "" || p.Account.Namespace == ns):
+		case name != "" && p.ServiceAccount.Name == account && (ns == "" || p.ServiceAccount.Namespace == ns):
 			return p, nil
-		case name == "" && p.Account.Name == defaultClientAccount:
+		case name == "" && p.ServiceAccount.Name == defaultClientAccount:
 			return p, nil
-		case first == nil && !serves[p.Account]:
+		case first == nil && !serves[p.ServiceAccount]:
 			first = p
 		}
 	}
@@ -219,14 +220,14 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	a := manifests.Account{Namespace: cmp.Or(ns, "default"), Name: account}
 	if !a.IsValid() {
 		return nil, fmt.Errorf("%s: invalid service account %q; expected NAME or NAMESPACE/NAME in lowercase",
-			clientHeader, name)
+			clientSelectionHeader, name)
 	}
 	return manifests.NewClient(a), nil
 }
 
 // meshHost returns host if it could name a Service. It returns "" for localhost
 // and IP addresses, which refer to the demo's own listener.
-func meshHost(host string) string {
+func hostIfServiceName(host string) string {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		name = h
@@ -249,7 +250,7 @@ func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, 
 	if host, text, err := net.SplitHostPort(to); err == nil {
 		n, err := strconv.ParseUint(text, 10, 16)
 		if err != nil {
-			return nil, 0, fmt.Errorf("%s: invalid port %q", serviceHeader, text)
+			return nil, 0, fmt.Errorf("%s: invalid port %q", serviceSelectionHeader, text)
 		}
 		name, port = host, uint16(n)
 	}
@@ -264,7 +265,7 @@ func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, 
 			names = append(names, s.Name+"."+s.Namespace)
 		}
 		return nil, 0,
-			fmt.Errorf("%s: no service %q uses the waypoint; available services: %v", serviceHeader, to, names)
+			fmt.Errorf("%s: no service %q uses the waypoint; available services: %v", serviceSelectionHeader, to, names)
 	}
 	s := m.Services[i]
 	if port == 0 && len(s.Ports) > 0 {

@@ -17,15 +17,15 @@ import (
 // waypoint logged it.
 type requestRecord struct {
 	start         time.Time
-	client        *manifests.Pod
+	clientPod     *manifests.Pod
 	service       *manifests.Service
 	port          uint16
 	method        string
 	host          string
 	uri           string
 	header        map[string][]string
-	claims        map[string]any  // claims of the token that the demo signed
-	mesh          *manifests.Mesh // the configuration that was active
+	jwtClaims     map[string]any  // claims of the token that the demo signed
+	activeMesh    *manifests.Mesh // the configuration that was active
 	requestID     string
 	status        int
 	respondingPod string // the pod that responded, if any
@@ -41,22 +41,22 @@ type accessLogEntry struct {
 	ResponseCodeDetails string `json:"details"`
 	ResponseFlags       string `json:"flags"`
 	Route               string `json:"route"`
-	Failure             string `json:"failure"` // the reason, if the request failed
-	Hint                string `json:"look_at"`
+	FailureReason       string `json:"failure"` // the reason, if the request failed
+	TroubleshootingHint string `json:"look_at"`
 }
 
 // A requestLog joins two views of each demo request: the client's, and the
 // waypoint's access log entry. It matches them by x-request-id and sends the
 // combined records to the channels that its watch method returns.
 type requestLog struct {
-	file *os.File
-	quit chan struct{}
-	done chan struct{}
+	accessLogFile *os.File
+	quit          chan struct{}
+	done          chan struct{}
 
-	mu              sync.Mutex
-	pendingRequests map[string]*requestRecord    // seen by the client, not yet logged
-	pendingEntries  map[string]accessLogEntry    // logged, not yet seen by the client
-	watchers        map[chan *requestRecord]bool // receivers of completed records
+	mu                        sync.Mutex
+	requestsAwaitingLogEntry  map[string]*requestRecord    // seen by the client, not yet logged
+	logEntriesAwaitingRequest map[string]accessLogEntry    // logged, not yet seen by the client
+	watchers                  map[chan *requestRecord]bool // receivers of completed records
 }
 
 // logPollInterval is how often the access log is checked for new entries. The
@@ -68,8 +68,8 @@ func newRequestLog(path string) (*requestLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &requestLog{file: f, quit: make(chan struct{}), done: make(chan struct{}),
-		pendingRequests: map[string]*requestRecord{}, pendingEntries: map[string]accessLogEntry{},
+	l := &requestLog{accessLogFile: f, quit: make(chan struct{}), done: make(chan struct{}),
+		requestsAwaitingLogEntry: map[string]*requestRecord{}, logEntriesAwaitingRequest: map[string]accessLogEntry{},
 		watchers: map[chan *requestRecord]bool{}}
 	go l.tailAccessLog()
 	return l, nil
@@ -78,14 +78,14 @@ func newRequestLog(path string) (*requestLog, error) {
 func (l *requestLog) close() {
 	close(l.quit)
 	<-l.done
-	_ = l.file.Close()
+	_ = l.accessLogFile.Close()
 }
 
 func (l *requestLog) tailAccessLog() {
 	defer close(l.done)
 	var rest []byte
 	for {
-		b, err := io.ReadAll(l.file) // continues where the last read ended
+		b, err := io.ReadAll(l.accessLogFile) // continues where the last read ended
 		if err != nil {
 			return
 		}
@@ -122,16 +122,16 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := requestIDKey(e.RequestID)
-	if x := l.pendingRequests[key]; x != nil {
-		delete(l.pendingRequests, key)
+	if x := l.requestsAwaitingLogEntry[key]; x != nil {
+		delete(l.requestsAwaitingLogEntry, key)
 		x.logEntry = e
 		l.notifyWatchers(x)
 		return
 	}
-	if len(l.pendingEntries) > 1000 { // drop entries that no request claimed
-		clear(l.pendingEntries)
+	if len(l.logEntriesAwaitingRequest) > 1000 { // drop entries that no request claimed
+		clear(l.logEntriesAwaitingRequest)
 	}
-	l.pendingEntries[key] = e
+	l.logEntriesAwaitingRequest[key] = e
 }
 
 // addRequest records a request as the client saw it. The record is sent to the
@@ -141,8 +141,8 @@ func (l *requestLog) addRequest(x *requestRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := requestIDKey(x.requestID)
-	if e, ok := l.pendingEntries[key]; ok {
-		delete(l.pendingEntries, key)
+	if e, ok := l.logEntriesAwaitingRequest[key]; ok {
+		delete(l.logEntriesAwaitingRequest, key)
 		x.logEntry = e
 		l.notifyWatchers(x)
 		return
@@ -151,7 +151,7 @@ func (l *requestLog) addRequest(x *requestRecord) {
 		l.notifyWatchers(x) // it may never have reached the waypoint
 		return
 	}
-	l.pendingRequests[key] = x
+	l.requestsAwaitingLogEntry[key] = x
 }
 
 func (l *requestLog) notifyWatchers(x *requestRecord) {
@@ -178,7 +178,7 @@ func (l *requestLog) watch() chan *requestRecord {
 // explanation.
 func (x *requestRecord) format(explanation string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.client.Account.Name, x.method,
+	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.clientPod.ServiceAccount.Name, x.method,
 		x.service.Name, x.port, x.uri)
 	switch {
 	case x.err != nil:
@@ -199,8 +199,8 @@ func (x *requestRecord) format(explanation string) string {
 		}
 	}
 	fmt.Fprintf(&b, "  %s\n", x.latency.Round(10*time.Microsecond))
-	if x.logEntry.Failure != "" && x.logEntry.Failure != "-" {
-		explanation = x.logEntry.Failure + "\n" + x.logEntry.Hint
+	if x.logEntry.FailureReason != "" && x.logEntry.FailureReason != "-" {
+		explanation = x.logEntry.FailureReason + "\n" + x.logEntry.TroubleshootingHint
 	}
 	for line := range strings.Lines(explanation) {
 		b.WriteString("          " + strings.TrimRight(line, "\n") + "\n")

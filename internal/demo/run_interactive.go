@@ -18,7 +18,7 @@ func Run(ctx context.Context, o Options) error {
 	}
 	defer s.Close()
 	changed := make(chan struct{}, 1)
-	for _, path := range o.Paths {
+	for _, path := range o.ManifestPaths {
 		stop, err := watchManifests(path, changed)
 		if err != nil {
 			return err

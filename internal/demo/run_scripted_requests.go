@@ -20,7 +20,7 @@ var ErrUnexpectedResponse = errors.New("some responses were not as expected")
 
 // A probeResult holds the response to one scripted request of "waypoint demo
 // --once", and how it differs from the expected response.
-type probeResult struct {
+type scriptedRequestResult struct {
 	stepTitle string
 	scriptedRequest
 	status              int
@@ -37,7 +37,7 @@ func RunScenarioOnce(ctx context.Context, o Options) error {
 }
 
 func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error {
-	if len(o.Paths) > 0 {
+	if len(o.ManifestPaths) > 0 {
 		return errors.New("--once runs a built-in scenario and cannot be used with -f")
 	}
 	base, err := embeddedFiles("default")
@@ -52,8 +52,8 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 	defer s.Close()
 	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n",
 		time.Since(began).Round(time.Millisecond))
-	var results []*probeResult
-	byID := map[string]*probeResult{}
+	var results []*scriptedRequestResult
+	byID := map[string]*scriptedRequestResult{}
 	seen := s.requestLog.watch()
 	for _, st := range scenario {
 		files, err := st.manifestFiles(base)
@@ -63,24 +63,24 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 		if err := s.applyManifests(ctx, files); err != nil {
 			return fmt.Errorf("step %q: %w", st.title, err)
 		}
-		for _, p := range st.probes {
-			r := &probeResult{stepTitle: st.title, scriptedRequest: p}
+		for _, p := range st.requests {
+			r := &scriptedRequestResult{stepTitle: st.title, scriptedRequest: p}
 			id := newRequestID()
 			byID[requestIDKey(id)] = r
 			results = append(results, r)
-			if err := s.sendProbe(ctx, r, id); err != nil {
+			if err := s.sendScriptedRequest(ctx, r, id); err != nil {
 				r.mismatch = err.Error()
 			}
 		}
 	}
-	collectLogDetails(ctx, seen, byID)
+	collectResponseCodeDetails(ctx, seen, byID)
 	bad := 0
 	for _, r := range results {
 		if r.compareWithExpected(); r.mismatch != "" {
 			bad++
 		}
 	}
-	printProbeResults(o.Out, results)
+	printScriptedRequestResults(o.Out, results)
 	if err := s.waitForSpans(o.Out); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File
 	for _, f := range base {
-		if f.Name != st.omittedFile {
+		if f.Name != st.omittedManifestFile {
 			out = append(out, f)
 		}
 	}
@@ -106,7 +106,7 @@ func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, 
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range st.extraFiles {
+	for _, name := range st.extraManifestFiles {
 		found := false
 		for _, f := range extra {
 			if f.Name == name {
@@ -122,27 +122,28 @@ func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, 
 
 // probeTimeout is the time limit for one probe. It is generous, because all
 // traffic is local.
-const probeTimeout = 10 * time.Second
+const scriptedRequestTimeout = 10 * time.Second
 
 // sendProbe sends the probe's request to the demo's listener, as curl would,
 // and stores the response in r. If the probe expects a particular backend, it
 // repeats the request until that backend responds.
-func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+func (s *environment) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, scriptedRequestTimeout)
 	defer cancel()
 	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	defer c.CloseIdleConnections()
 	// Load balancing may pick any endpoint, so a probe that expects a
 	// particular version repeats the request until that version responds.
 	for try := 0; ; try++ {
-		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.frontend.addr()+r.path, strings.NewReader(""))
+		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.requestFrontend.addr()+r.path,
+			strings.NewReader(""))
 		if err != nil {
 			return err
 		}
 		req.Header.Set("X-Request-Id", id)
-		req.Header.Set(serviceHeader, "helloworld:5000")
-		if r.client != "" {
-			req.Header.Set(clientHeader, r.client)
+		req.Header.Set(serviceSelectionHeader, "helloworld:5000")
+		if r.clientServiceAccount != "" {
+			req.Header.Set(clientSelectionHeader, r.clientServiceAccount)
 		}
 		for name, v := range r.header {
 			req.Header.Set(name, v)
@@ -160,7 +161,7 @@ func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) 
 		if loc := resp.Header.Get("Location"); loc != "" {
 			r.body = "Location: " + loc
 		}
-		if !r.loadBalanced || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
+		if !r.bodyVariesByBackend || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
 			return nil
 		}
 	}
@@ -168,7 +169,7 @@ func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) 
 
 // collectLogDetails waits for the access log entry of each scripted request,
 // and stores its response code details in the matching result in byID.
-func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*probeResult) {
+func collectResponseCodeDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*scriptedRequestResult) {
 	timeout := time.After(3 * time.Second) // the log is flushed every second
 	missing := len(byID)
 	for missing > 0 {
@@ -188,19 +189,19 @@ func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[s
 
 // compareWithExpected compares r with the probe's expectations and describes
 // any difference in r.mismatch.
-func (r *probeResult) compareWithExpected() {
+func (r *scriptedRequestResult) compareWithExpected() {
 	switch {
 	case r.mismatch != "":
 	case r.status != r.wantStatus:
 		r.mismatch = fmt.Sprintf("got status %d, expected %d", r.status, r.wantStatus)
 	case r.method != http.MethodHead && !strings.Contains(r.body, r.wantBody):
 		r.mismatch = fmt.Sprintf("got body %q, expected %q", r.body, r.wantBody)
-	case r.responseCodeDetails != r.wantDetails:
-		r.mismatch = fmt.Sprintf("got details %q, expected %q", r.responseCodeDetails, r.wantDetails)
+	case r.responseCodeDetails != r.wantResponseCodeDetails:
+		r.mismatch = fmt.Sprintf("got details %q, expected %q", r.responseCodeDetails, r.wantResponseCodeDetails)
 	}
 }
 
-func printProbeResults(out io.Writer, results []*probeResult) {
+func printScriptedRequestResults(out io.Writer, results []*scriptedRequestResult) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "  request\tclient\texpected\tgot\tdecided by\t\n")
 	last := ""
@@ -217,7 +218,7 @@ func printProbeResults(out io.Writer, results []*probeResult) {
 		if r.mismatch != "" {
 			outcome = "UNEXPECTED: " + r.mismatch
 		}
-		clientName := r.client
+		clientName := r.clientServiceAccount
 		if clientName == "" {
 			clientName = defaultClientAccount
 		}
@@ -241,7 +242,7 @@ func shortBody(s string) string {
 // the number of spans to out.
 func (s *environment) waitForSpans(out io.Writer) error {
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if n, name := s.collector.receivedSpans(); n > 0 {
+		if n, name := s.traceCollector.receivedSpans(); n > 0 {
 			fmt.Fprintf(out, "\nthe collector received %d spans; the last one is from %s\n", n, name)
 			return nil
 		}

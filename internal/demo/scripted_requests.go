@@ -4,10 +4,10 @@ package demo
 // the requests to send while they are active. The manifests are the default
 // ones, without omittedFile and with extraFiles.
 type scenarioStep struct {
-	title       string
-	omittedFile string
-	extraFiles  []string
-	probes      []scriptedRequest
+	title               string
+	omittedManifestFile string
+	extraManifestFiles  []string
+	requests            []scriptedRequest
 }
 
 // A scriptedRequest is a request that "waypoint demo --once" sends, with its
@@ -15,16 +15,16 @@ type scenarioStep struct {
 // documentation of AuthorizationPolicy and HTTPRoute, not from the waypoint's
 // behavior.
 type scriptedRequest struct {
-	method, path string
-	client       string // service account; empty means curl
-	header       map[string]string
+	method, path         string
+	clientServiceAccount string // service account; empty means curl
+	header               map[string]string
 
 	wantStatus int
 	wantBody   string
 	// loadBalanced is true if wantBody is only one of several responses that
 	// load balancing can produce.
-	loadBalanced bool
-	wantDetails  string
+	bodyVariesByBackend     bool
+	wantResponseCodeDetails string
 }
 
 const (
@@ -33,86 +33,99 @@ const (
 	viaUpstreamDetails  = "via_upstream"
 )
 
-func versionProbe(version string) scriptedRequest {
+func requestExpectingVersion(version string) scriptedRequest {
 	return scriptedRequest{
-		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version, loadBalanced: true,
-		wantDetails: viaUpstreamDetails,
+		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version,
+		bodyVariesByBackend:     true,
+		wantResponseCodeDetails: viaUpstreamDetails,
 	}
 }
 
-func deniedProbe(method string) scriptedRequest {
+func requestExpectingDenial(method string) scriptedRequest {
 	return scriptedRequest{
-		method: method, path: "/hello", wantStatus: 403, wantBody: deniedBody, wantDetails: noAllowMatchDetails,
+		method: method, path: "/hello", wantStatus: 403, wantBody: deniedBody,
+		wantResponseCodeDetails: noAllowMatchDetails,
 	}
 }
 
-func allowedProbe(method string) scriptedRequest {
+func requestExpectingAllow(method string) scriptedRequest {
 	return scriptedRequest{
-		method: method, path: "/hello", wantStatus: 200, wantBody: "Hello version: v", wantDetails: viaUpstreamDetails,
+		method: method, path: "/hello", wantStatus: 200, wantBody: "Hello version: v",
+		wantResponseCodeDetails: viaUpstreamDetails,
 	}
 }
 
 func withClient(account string, p scriptedRequest) scriptedRequest {
-	p.client = account
+	p.clientServiceAccount = account
 	return p
 }
 
 var scenario = []scenarioStep{
-	{title: "allow GET from all clients (policy.yaml)", probes: []scriptedRequest{
-		versionProbe("v1"), versionProbe("v2"), deniedProbe("POST"), deniedProbe("PUT"), deniedProbe("DELETE"),
-		deniedProbe("PATCH"), deniedProbe("HEAD"),
+	{title: "allow GET from all clients (policy.yaml)", requests: []scriptedRequest{
+		requestExpectingVersion("v1"), requestExpectingVersion("v2"), requestExpectingDenial("POST"),
+		requestExpectingDenial("PUT"), requestExpectingDenial("DELETE"),
+		requestExpectingDenial("PATCH"), requestExpectingDenial("HEAD"),
 	}},
-	{title: "no policy", omittedFile: "policy.yaml", probes: []scriptedRequest{
-		versionProbe("v1"), versionProbe("v2"), allowedProbe("POST"), allowedProbe("PUT"), allowedProbe("DELETE"),
-		allowedProbe("HEAD"),
+	{title: "no policy", omittedManifestFile: "policy.yaml", requests: []scriptedRequest{
+		requestExpectingVersion("v1"), requestExpectingVersion("v2"), requestExpectingAllow("POST"),
+		requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
+		requestExpectingAllow("HEAD"),
 	}},
-	{title: "also allow POST from admin (admin-may-post.yaml)", extraFiles: []string{"admin-may-post.yaml"},
-		probes: []scriptedRequest{
-			versionProbe("v1"), deniedProbe("POST"), withClient("admin", allowedProbe("POST")),
-			withClient("admin", deniedProbe("DELETE")), withClient("admin", allowedProbe("GET")),
+	{title: "also allow POST from admin (admin-may-post.yaml)", extraManifestFiles: []string{"admin-may-post.yaml"},
+		requests: []scriptedRequest{
+			requestExpectingVersion("v1"), requestExpectingDenial("POST"),
+			withClient("admin", requestExpectingAllow("POST")),
+			withClient("admin", requestExpectingDenial("DELETE")), withClient("admin", requestExpectingAllow("GET")),
 		}},
-	{title: "deny /internal except for admin (deny-internal.yaml)", extraFiles: []string{"deny-internal.yaml"},
-		probes: []scriptedRequest{
-			versionProbe("v1"),
+	{title: "deny /internal except for admin (deny-internal.yaml)", extraManifestFiles: []string{"deny-internal.yaml"},
+		requests: []scriptedRequest{
+			requestExpectingVersion("v1"),
 			{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: deniedBody,
-				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
+				wantResponseCodeDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 			{method: "GET", path: "/a/../internal/x", wantStatus: 403, wantBody: deniedBody,
-				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
+				wantResponseCodeDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 			{
-				method: "GET", path: "/internal/x", client: "admin", wantStatus: 200, wantBody: "GET /internal/x",
-				wantDetails: viaUpstreamDetails,
+				method: "GET", path: "/internal/x", clientServiceAccount: "admin", wantStatus: 200,
+				wantBody:                "GET /internal/x",
+				wantResponseCodeDetails: viaUpstreamDetails,
 			},
 		}},
-	{title: "route by header and path (route-by-header.yaml)", extraFiles: []string{"route-by-header.yaml"},
-		probes: []scriptedRequest{
+	{title: "route by header and path (route-by-header.yaml)", extraManifestFiles: []string{"route-by-header.yaml"},
+		requests: []scriptedRequest{
 			{
 				method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: v1",
-				wantDetails: viaUpstreamDetails,
+				wantResponseCodeDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/hello", header: map[string]string{"x-version": "v2"}, wantStatus: 200,
-				wantBody: "Hello version: v2", wantDetails: viaUpstreamDetails,
+				wantBody: "Hello version: v2", wantResponseCodeDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/hello", header: map[string]string{"x-version": "v3"}, wantStatus: 200,
-				wantBody: "Hello version: v1", wantDetails: viaUpstreamDetails,
+				wantBody: "Hello version: v1", wantResponseCodeDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/api/users", wantStatus: 200, wantBody: "GET /users",
-				wantDetails: viaUpstreamDetails,
+				wantResponseCodeDetails: viaUpstreamDetails,
 			},
-			{method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello", wantDetails: "direct_response"},
+			{
+				method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello",
+				wantResponseCodeDetails: "direct_response",
+			},
 			{
 				method: "POST", path: "/old/page", wantStatus: 403, wantBody: deniedBody,
-				wantDetails: noAllowMatchDetails,
+				wantResponseCodeDetails: noAllowMatchDetails,
 			},
 		}},
-	{title: "deny clients outside the pod IP range (deny-strangers.yaml)", extraFiles: []string{"deny-strangers.yaml"},
-		probes: []scriptedRequest{
-			allowedProbe("GET"), deniedProbe("POST"),
+	{title: "deny clients outside the pod IP range (deny-strangers.yaml)",
+		extraManifestFiles: []string{"deny-strangers.yaml"},
+		requests: []scriptedRequest{
+			requestExpectingAllow("GET"), requestExpectingDenial("POST"),
 		}},
 	{
-		title:  "back to the first policy (policy.yaml)",
-		probes: []scriptedRequest{versionProbe("v1"), versionProbe("v2"), deniedProbe("POST")},
+		title: "back to the first policy (policy.yaml)",
+		requests: []scriptedRequest{
+			requestExpectingVersion("v1"), requestExpectingVersion("v2"), requestExpectingDenial("POST"),
+		},
 	},
 }

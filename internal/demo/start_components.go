@@ -36,26 +36,26 @@ var embeddedManifests embed.FS
 type Options struct {
 	// Paths lists manifest files or directories. Their manifests are added to
 	// the embedded ones, unless they describe a complete mesh.
-	Paths []string
+	ManifestPaths []string
 	// GenerateTraffic replaces the embedded manifests with a small shop, and
 	// makes [Run] generate requests.
 	GenerateTraffic bool
 	// Backends maps a Service, as <name> or <name>.<namespace>, to the
 	// host:port of a user's server that replaces the demo's backend.
-	Backends map[string]string
+	BackendAddrByService map[string]string
 	// ListenAddr is the address for test requests. The default is
 	// 127.0.0.1:8080, or a free port if that one is in use.
 	ListenAddr string
 	// AnyPort makes all listeners use free ports instead of the well-known
 	// ones.
-	AnyPort bool
-	Out     io.Writer
+	UseFreePorts bool
+	Out          io.Writer
 	// Log receives the waypoint's process log. If nil, the log goes to a
 	// temporary file whose name is printed at startup.
 	Log *slog.Logger
 	// AccessLog is the file that the waypoint appends its access log to. If
 	// empty, the demo uses a temporary file and removes it on exit.
-	AccessLog string
+	AccessLogPath string
 	// Extensions are the custom filters that are compiled into this binary.
 	Extensions []extend.Extension
 	// Version is the version of this binary, which is passed to the waypoint's
@@ -71,37 +71,39 @@ type Options struct {
 // An environment holds the running components of the demo: the control plane,
 // the CA, the waypoint, and the simulated client and destination nodes.
 type environment struct {
-	opts     Options
-	dir      string // temporary root of the pod's file system
-	log      *slog.Logger
-	logFile  string
-	logLevel slog.LevelVar // level of logFile, set through /logging
+	opts       Options
+	podRootDir string // temporary root of the pod's file system
+	log        *slog.Logger
+	logFile    string
+	logLevel   slog.LevelVar // level of logFile, set through /logging
 
 	ca              *ca.CA
-	issuer          *jwtIssuer
+	tokenIssuer     *jwtIssuer
 	controlPlane    *controlplane.Server
 	network         *node.Network
 	clientNode      *node.Client
 	destinationNode *node.Destination
 	waypointServer  *waypoint.Server
 	admin           *admin.Server
-	collector       *spanCollector
+	traceCollector  *spanCollector
 	requestLog      *requestLog
-	frontend        *frontend
+	requestFrontend *frontend
 
-	mesh         atomic.Pointer[manifests.Mesh]
-	activeMesh   atomic.Pointer[manifests.Mesh] // the mesh that the waypoint has applied
-	xdsResources controlplane.Resources
-	publishTime  time.Time     // when resources were published
-	ready        chan struct{} // closed once the waypoint is configured
-	podIP        netip.Addr    // IP address of the waypoint pod
-	closers      []func()      // in start order
+	mesh           atomic.Pointer[manifests.Mesh]
+	activeMesh     atomic.Pointer[manifests.Mesh] // the mesh that the waypoint has applied
+	xdsResources   controlplane.Resources
+	xdsPublishTime time.Time     // when resources were published
+	ready          chan struct{} // closed once the waypoint is configured
+	waypointPodIP  netip.Addr    // IP address of the waypoint pod
+	closers        []func()      // in start order
 }
 
 // startEnvironment starts all components of the demo and waits until the
 // waypoint is ready. The caller must call Close to stop them.
 func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s *environment, err error) {
-	s = &environment{opts: o, podIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{})}
+	s = &environment{
+		opts: o, waypointPodIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{}),
+	}
 	defer func() {
 		if err != nil {
 			s.Close()
@@ -113,27 +115,27 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	}
 	// Listen before the slow steps, so that early requests wait instead of
 	// failing.
-	if s.frontend, err = newFrontend(s); err != nil {
+	if s.requestFrontend, err = newFrontend(s); err != nil {
 		return s, err
 	}
-	if s.dir, err = os.MkdirTemp("", "waypoint-demo-"); err != nil {
+	if s.podRootDir, err = os.MkdirTemp("", "waypoint-demo-"); err != nil {
 		return s, err
 	}
 	// A leftover temporary directory is harmless.
-	s.closers = append(s.closers, func() { _ = os.RemoveAll(s.dir) })
+	s.closers = append(s.closers, func() { _ = os.RemoveAll(s.podRootDir) })
 	if err := s.openLog(); err != nil {
 		return s, err
 	}
 	if s.ca, err = ca.New(); err != nil {
 		return s, err
 	}
-	if s.issuer, err = newJWTIssuer(); err != nil {
+	if s.tokenIssuer, err = newJWTIssuer(); err != nil {
 		return s, err
 	}
-	if s.collector, err = newSpanCollector(); err != nil {
+	if s.traceCollector, err = newSpanCollector(); err != nil {
 		return s, err
 	}
-	s.closers = append(s.closers, s.collector.close)
+	s.closers = append(s.closers, s.traceCollector.close)
 	if err := s.startControlPlane(ctx); err != nil {
 		return s, err
 	}
@@ -163,8 +165,8 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 // Close stops the listener for test requests, and then all other components in
 // reverse start order.
 func (s *environment) Close() {
-	if s.frontend != nil {
-		s.frontend.close()
+	if s.requestFrontend != nil {
+		s.requestFrontend.close()
 	}
 	for i := len(s.closers) - 1; i >= 0; i-- {
 		s.closers[i]()
@@ -195,10 +197,10 @@ func (s *environment) removeLogFile() {
 }
 
 func (s *environment) accessLogPath() string {
-	if s.opts.AccessLog != "" {
-		return s.opts.AccessLog
+	if s.opts.AccessLogPath != "" {
+		return s.opts.AccessLogPath
 	}
-	return filepath.Join(s.dir, "access.log")
+	return filepath.Join(s.podRootDir, "access.log")
 }
 
 func (s *environment) startControlPlane(ctx context.Context) error {
@@ -225,12 +227,12 @@ func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{
-		AccessLogPath: s.accessLogPath(), TraceCollectorAddr: s.collector.addr(), JWKS: s.issuer.jwks,
+		AccessLogPath: s.accessLogPath(), TraceCollectorAddr: s.traceCollector.addr(), JWKS: s.tokenIssuer.jwks,
 	})
 	if err != nil {
 		return err
 	}
-	backends, err := mesh.BackendsByPodIP(s.opts.Backends)
+	backends, err := mesh.BackendsByPodIP(s.opts.BackendAddrByService)
 	if err != nil {
 		return err
 	}
@@ -238,8 +240,8 @@ func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 		return err
 	}
 	s.mesh.Store(mesh)
-	s.xdsResources, s.publishTime = resources, time.Now()
-	return s.controlPlane.Set(resources)
+	s.xdsResources, s.xdsPublishTime = resources, time.Now()
+	return s.controlPlane.SetResources(resources)
 }
 
 // startWaypoint runs the proxy as it would run in its pod, configured by
@@ -253,7 +255,7 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			"gateway.istio.io/managed=\"istio.io-mesh-controller\"\ngateway.networking.k8s.io/gateway-name=%q\n",
 			w.Name),
 	} {
-		file = filepath.Join(s.dir, file)
+		file = filepath.Join(s.podRootDir, file)
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			return err
 		}
@@ -267,14 +269,14 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			w.Name + "." + w.Namespace,
 		},
 		Env: []string{
-			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + s.podIP.String(),
+			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + s.waypointPodIP.String(),
 			"SERVICE_ACCOUNT=" + w.Name,
 			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + s.controlPlane.Addr(),
 			"ISTIO_META_CLUSTER_ID=Kubernetes", "ECC_SIGNATURE_ALGORITHM=ECDSA",
 			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
 				s.controlPlane.Addr()),
 		},
-		RootDir: s.dir, Version: s.opts.Version, InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
+		RootDir: s.podRootDir, Version: s.opts.Version, InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 	})
 	if err != nil {
 		return err
@@ -293,7 +295,7 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			RootCAs: func() (*x509.CertPool, error) { return s.ca.Pool(), nil },
 			Token:   func() (string, error) { return token, nil },
 		},
-		Listen: s.network.Listen(s.podIP), Dialer: s.network,
+		Listen: s.network.ListenFuncFor(s.waypointPodIP), Dialer: s.network,
 		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.Libraries(),
 		Extensions: s.opts.Extensions,
 	})
@@ -340,7 +342,7 @@ func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error)
 	if userAddr != "" {
 		return net.Listen("tcp", userAddr)
 	}
-	if !s.opts.AnyPort {
+	if !s.opts.UseFreePorts {
 		if l, err := net.Listen("tcp", defaultAddr); err == nil {
 			return l, nil
 		}
@@ -355,7 +357,7 @@ func (s *environment) pickPort(address string) string {
 	if err != nil {
 		return address // listening on it will report the error
 	}
-	if !s.opts.AnyPort {
+	if !s.opts.UseFreePorts {
 		if l, err := net.Listen("tcp", address); err == nil {
 			_ = l.Close()
 			return address
@@ -375,7 +377,7 @@ func (s *environment) waitUntilReady(ctx context.Context) error {
 	for {
 		err := s.waypointServer.Ready()
 		if err == nil {
-			return s.waitUntilActive(ctx)
+			return s.waitUntilConfigActive(ctx)
 		}
 		select {
 		case <-ctx.Done():

@@ -143,7 +143,7 @@ spec:
 				if m[1] == "denied" {
 					want = http.StatusForbidden
 				}
-				method, path, header := parseCurlArgs(m[2], s.frontend.addr())
+				method, path, header := parseCurlArgs(m[2], s.requestFrontend.addr())
 				if got, body := sendRequest(t, s, method, path, header); got != want {
 					t.Errorf("curl %s: %d %s, want %d", m[2], got, body, want)
 				}

@@ -22,7 +22,7 @@ const (
 )
 
 // A generatedCall is a kind of request that --traffic sends.
-type generatedCall struct {
+type generatedRequest struct {
 	client, service, method, path string
 	weight                        int
 }
@@ -30,10 +30,10 @@ type generatedCall struct {
 // trafficPlan returns the calls that --traffic generates: those between the
 // Services of the built-in example shop, and a GET to each HTTP Service in the
 // user's manifests.
-func trafficPlan(m *manifests.Mesh) []generatedCall {
-	var plan []generatedCall
+func generatedRequestMix(m *manifests.Mesh) []generatedRequest {
+	var plan []generatedRequest
 	if m.Service("shop", "storefront") != nil {
-		plan = []generatedCall{
+		plan = []generatedRequest{
 			{"ingress/gateway", "storefront.shop", "GET", "/", 12},
 			{"shop/storefront", "catalog.shop", "GET", "/products", 14},
 			{"shop/storefront", "cart.shop", "GET", "/cart", 6},
@@ -48,7 +48,7 @@ func trafficPlan(m *manifests.Mesh) []generatedCall {
 	for _, s := range m.Services {
 		if !s.BuiltIn && len(s.Ports) > 0 && s.Ports[0].Protocol != manifests.TCP &&
 			s.Ports[0].Protocol != manifests.TLS {
-			plan = append(plan, generatedCall{"", s.Name + "." + s.Namespace, "GET", "/hello", 5})
+			plan = append(plan, generatedRequest{"", s.Name + "." + s.Namespace, "GET", "/hello", 5})
 		}
 	}
 	return plan
@@ -70,8 +70,8 @@ func (s *environment) startTraffic(ctx context.Context) (stop func()) {
 				return
 			case <-ticker.C:
 				mesh := s.mesh.Load()
-				if call, ok := pickCall(trafficPlan(mesh)); ok {
-					wg.Go(func() { s.sendGeneratedCall(ctx, mesh, call) })
+				if call, ok := pickWeightedRequest(generatedRequestMix(mesh)); ok {
+					wg.Go(func() { s.sendGeneratedRequest(ctx, mesh, call) })
 				}
 			}
 		}
@@ -84,7 +84,7 @@ func (s *environment) startTraffic(ctx context.Context) (stop func()) {
 
 // pickCall returns a random call according to the weights. It returns false if
 // plan is empty.
-func pickCall(plan []generatedCall) (picked generatedCall, ok bool) {
+func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok bool) {
 	total := 0
 	for _, call := range plan {
 		if total += call.weight; rand.IntN(total) < call.weight {
@@ -96,7 +96,7 @@ func pickCall(plan []generatedCall) (picked generatedCall, ok bool) {
 
 // sendGeneratedCall sends one request and discards the result, which the
 // waypoint's telemetry shows.
-func (s *environment) sendGeneratedCall(ctx context.Context, mesh *manifests.Mesh, call generatedCall) {
+func (s *environment) sendGeneratedRequest(ctx context.Context, mesh *manifests.Mesh, call generatedRequest) {
 	client, err := findClientPod(mesh, call.client)
 	if err != nil {
 		return
@@ -113,7 +113,7 @@ func (s *environment) sendGeneratedCall(ctx context.Context, mesh *manifests.Mes
 		return
 	}
 	request.Host = service.Name
-	if response, err := s.frontend.transportFor(client, false).RoundTrip(request); err == nil {
+	if response, err := s.requestFrontend.transportFor(client, false).RoundTrip(request); err == nil {
 		_, _ = io.Copy(io.Discard, response.Body)
 		_ = response.Body.Close()
 	}

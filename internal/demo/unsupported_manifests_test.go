@@ -201,7 +201,7 @@ func TestSubdirectoriesKeepTheirPolicies(t *testing.T) {
 				testutil.NoError(t, os.WriteFile(name, []byte(text), 0o600))
 			}
 			for _, paths := range [][]string{{dir}, {filepath.Join(dir, "allow.yaml"), dir}} {
-				files, _, err := readManifests(Options{Paths: paths})
+				files, _, err := readManifests(Options{ManifestPaths: paths})
 				var got []string
 				if err == nil {
 					var mesh *manifests.Mesh
@@ -255,7 +255,7 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 		status, _ := sendRequest(t, s, "GET", path, nil)
 		e := (<-seen).logEntry
 		if status != 503 || strings.Trim(e.Route, "-") != route ||
-			!strings.Contains(e.Failure+e.Hint, "VirtualService v.default") {
+			!strings.Contains(e.FailureReason+e.TroubleshootingHint, "VirtualService v.default") {
 			t.Errorf("%s: status %d, log entry %+v", path, status, e)
 		}
 	}
@@ -263,7 +263,7 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 	r.Header.Set("Content-Type", "application/grpc")
 	r.Header.Set("X-Demo-To", "helloworld")
 	w := httptest.NewRecorder()
-	s.frontend.ServeHTTP(w, r)
+	s.requestFrontend.ServeHTTP(w, r)
 	if got := w.Header().Get("Grpc-Status"); got != "14" {
 		t.Errorf("got status %d and grpc-status %q, want 14", w.Code, got)
 	}
@@ -282,14 +282,14 @@ func TestCanceledRequestResetsTunnel(t *testing.T) {
 	}))
 	t.Cleanup(backend.Close)
 	o := testOptions(&bytes.Buffer{})
-	o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
+	o.BackendAddrByService = map[string]string{"helloworld": backend.Listener.Addr().String()}
 	s, _ := startWithManifests(t, o, nil)
 	// A busy machine can delay a reset, but nothing can shorten the second.
 	for range 5 {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancels <- cancel
 		r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/", http.NoBody)
-		s.frontend.ServeHTTP(httptest.NewRecorder(), r)
+		s.requestFrontend.ServeHTTP(httptest.NewRecorder(), r)
 		if <-waited < time.Second {
 			return
 		}

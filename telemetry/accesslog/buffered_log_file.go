@@ -36,13 +36,13 @@ const closeTimeout = 2 * time.Second
 // per path, which all access loggers with that path share. A file stays open
 // until [Files.Close], even if no configuration uses it any longer.
 type Files struct {
-	opts        FileOptions
-	onLost      func(path string, lines uint64) // see OnLost
-	mu          sync.Mutex
-	byPath      map[string]*File
-	closed      bool
-	dropped     atomic.Uint64
-	writeErrors atomic.Uint64
+	opts             FileOptions
+	onLinesDropped   func(path string, lines uint64) // see OnLost
+	mu               sync.Mutex
+	filesByPath      map[string]*File
+	closed           bool
+	droppedLineCount atomic.Uint64
+	writeErrors      atomic.Uint64
 }
 
 // NewFiles returns an empty set of log files.
@@ -59,7 +59,7 @@ func NewFiles(o FileOptions) *Files {
 	if o.Stderr == nil {
 		o.Stderr = os.Stderr
 	}
-	return &Files{opts: o, byPath: map[string]*File{}}
+	return &Files{opts: o, filesByPath: map[string]*File{}}
 }
 
 // OnLost registers fn to be called when a file accepts writes again after lines
@@ -68,11 +68,11 @@ func NewFiles(o FileOptions) *Files {
 //
 // OnLost must be called before [Files.Open]. Without a callback, drops are not
 // reported, but [Files.Dropped] still counts them.
-func (f *Files) OnLost(fn func(path string, lines uint64)) { f.onLost = fn }
+func (f *Files) OnLost(fn func(path string, lines uint64)) { f.onLinesDropped = fn }
 
 // Dropped returns the number of lines that were dropped because a file's buffer
 // was full or the file was closed.
-func (f *Files) Dropped() uint64 { return f.dropped.Load() }
+func (f *Files) Dropped() uint64 { return f.droppedLineCount.Load() }
 
 // WriteErrors returns the number of failed writes to log files.
 func (f *Files) WriteErrors() uint64 { return f.writeErrors.Load() }
@@ -108,14 +108,14 @@ func (f *Files) Open(path string) (*File, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if first := f.byPath[path]; first != nil || f.closed {
+	if first := f.filesByPath[path]; first != nil || f.closed {
 		go file.closeOSFile() // may block on an unresponsive disk
 		if first != nil {
 			return first, nil
 		}
 		return nil, filesClosedError(path)
 	}
-	f.byPath[path] = file
+	f.filesByPath[path] = file
 	go file.flushLoop()
 	return file, nil
 }
@@ -126,7 +126,7 @@ func (f *Files) lookup(path string) (*File, error) {
 	if f.closed {
 		return nil, filesClosedError(path)
 	}
-	return f.byPath[path], nil
+	return f.filesByPath[path], nil
 }
 
 func filesClosedError(path string) error { return fmt.Errorf("%s: log files are closed", path) }
@@ -164,7 +164,7 @@ func (s stdoutWriter) Write(line []byte) (int, error) {
 // keeps its old descriptor, and its error is included in the result.
 func (f *Files) Reopen() error {
 	f.mu.Lock()
-	files := slices.Collect(maps.Values(f.byPath))
+	files := slices.Collect(maps.Values(f.filesByPath))
 	f.mu.Unlock()
 	var failed []error
 	for _, file := range files {
@@ -181,8 +181,8 @@ func (f *Files) Reopen() error {
 func (f *Files) Close() {
 	f.mu.Lock()
 	f.closed = true
-	files := f.byPath
-	f.byPath = map[string]*File{}
+	files := f.filesByPath
+	f.filesByPath = map[string]*File{}
 	f.mu.Unlock()
 	for _, file := range files {
 		close(file.quit)
@@ -202,10 +202,10 @@ type File struct {
 	owner *Files
 	path  string
 
-	mu        sync.Mutex
-	buf       []byte // lines waiting to be written
-	lostLines uint64 // lines dropped since the last report
-	closed    bool
+	mu                     sync.Mutex
+	buf                    []byte // lines waiting to be written
+	unreportedDroppedLines uint64 // lines dropped since the last report
+	closed                 bool
 
 	outMu  sync.Mutex // held while writing; never held with mu
 	out    io.Writer
@@ -226,9 +226,9 @@ const flushThreshold = 64 << 10
 func (f *File) write(line []byte) {
 	f.mu.Lock()
 	if f.closed || len(f.buf)+len(line) > f.owner.opts.Buffer {
-		f.lostLines++
+		f.unreportedDroppedLines++
 		f.mu.Unlock()
-		f.owner.dropped.Add(1)
+		f.owner.droppedLineCount.Add(1)
 		return
 	}
 	f.buf = append(f.buf, line...)
@@ -286,11 +286,11 @@ func (f *File) closeOSFile() {
 // has space again.
 func (f *File) reportDroppedLines() {
 	f.mu.Lock()
-	lost := f.lostLines
-	f.lostLines = 0
+	lost := f.unreportedDroppedLines
+	f.unreportedDroppedLines = 0
 	f.mu.Unlock()
-	if lost > 0 && f.owner.onLost != nil {
-		f.owner.onLost(f.path, lost)
+	if lost > 0 && f.owner.onLinesDropped != nil {
+		f.owner.onLinesDropped(f.path, lost)
 	}
 }
 
@@ -307,7 +307,7 @@ func (f *File) flush(spare []byte) []byte {
 	f.buf = spare[:0]
 	f.mu.Unlock()
 	if len(full) > 0 {
-		if !f.writeOut(full) {
+		if !f.writeToUnderlyingFile(full) {
 			// The disk may be full. The lines are lost, but the proxy keeps
 			// running.
 			f.owner.writeErrors.Add(1)
@@ -322,7 +322,7 @@ func (f *File) flush(spare []byte) []byte {
 // writeOut writes lines to the underlying file and reports whether it
 // succeeded. It blocks during the write, and also while the file is still being
 // opened.
-func (f *File) writeOut(lines []byte) bool {
+func (f *File) writeToUnderlyingFile(lines []byte) bool {
 	f.outMu.Lock()
 	defer f.outMu.Unlock()
 	if f.out == nil {

@@ -30,8 +30,8 @@ const defaultFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PAT
 // TCP proxy or listener. It is immutable and safe for concurrent use. A nil
 // *Logs logs nothing.
 type Logs struct {
-	loggers         []filteredSink
-	requiredDetails telemetry.Details
+	loggers               []filteredSink
+	requiredRecordDetails telemetry.Details
 }
 
 type filteredSink struct {
@@ -66,7 +66,7 @@ type Outputs struct {
 // but a reported gap in the log is better than an outage.
 func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unsupported []string) {
 	logs = &Logs{}
-	o.Partial, o.Want = true, func(d telemetry.Details) { logs.requiredDetails |= d }
+	o.Partial, o.Want = true, func(d telemetry.Details) { logs.requiredRecordDetails |= d }
 	if o.CEL == nil {
 		o.CEL = cel.NewEnv(nil)
 	}
@@ -232,7 +232,7 @@ func (l *Logs) Wanted() telemetry.Details {
 	if l == nil {
 		return 0
 	}
-	return l.requiredDetails
+	return l.requiredRecordDetails
 }
 
 // Empty reports whether l has no access loggers. If so, the caller does not

@@ -12,7 +12,7 @@ import (
 func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (recordFilter, error) {
 	c := &celv3.ExpressionFilter{}
 	if !f.GetTypedConfig().MessageIs(c) {
-		o.report("filter.extension_filter %s (%s) is not supported; all requests are logged", f.GetName(),
+		o.reportUnsupported("filter.extension_filter %s (%s) is not supported; all requests are logged", f.GetName(),
 			f.GetTypedConfig().GetTypeUrl())
 		return matchAll, nil
 	}
@@ -23,11 +23,12 @@ func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (re
 	if err != nil {
 		// Envoy would reject the listener. Logging too much is better than an
 		// outage.
-		o.report("filter.extension_filter.expression: %v; all requests are logged", err)
+		o.reportUnsupported("filter.extension_filter.expression: %v; all requests are logged", err)
 		return matchAll, nil
 	}
 	for _, name := range program.Unavailable() {
-		o.report("filter.extension_filter.expression: attribute %s is not supported and is always unset", name)
+		o.reportUnsupported("filter.extension_filter.expression: attribute %s is not supported and is always unset",
+			name)
 	}
 	return program.Bool, nil
 }

@@ -27,10 +27,10 @@ import (
 // An alsSink sends entries to a gRPC access log service
 // (envoy.service.accesslog.v3).
 type alsSink struct {
-	queue  *entryQueue
-	config *grpcv3.HttpGrpcAccessLogConfig // for TCP, only common_config is set
-	tags   []customtag.Tag
-	isTCP  bool
+	queue      *entryQueue
+	config     *grpcv3.HttpGrpcAccessLogConfig // for TCP, only common_config is set
+	customTags []customtag.Tag
+	isTCP      bool
 }
 
 func (a *alsSink) log(r *telemetry.Record) {
@@ -48,12 +48,12 @@ func (a *alsSink) log(r *telemetry.Record) {
 // addCustomTags evaluates the custom_tags of common_config for r and adds them
 // to p.
 func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) {
-	for i := range a.tags {
-		if v, ok := a.tags[i].Value(r); ok {
+	for i := range a.customTags {
+		if v, ok := a.customTags[i].Value(r); ok {
 			if p.CustomTags == nil {
 				p.CustomTags = map[string]string{}
 			}
-			p.CustomTags[a.tags[i].Name] = cloneValidUTF8(v)
+			p.CustomTags[a.customTags[i].Name] = cloneValidUTF8(v)
 		}
 	}
 }
@@ -84,30 +84,30 @@ func (s *Services) compileALSSink(
 		stream = &grpcv3.TcpGrpcAccessLogConfig{CommonConfig: common}
 	}
 	queue, err := s.getOrCreateQueue(stream, func() *entryQueue {
-		out := &alsStream{remote: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
+		out := &alsStream{remoteService: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
 		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout,
 			common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &alsSink{queue: queue, config: config, tags: tags, isTCP: tcp}, nil
+	return &alsSink{queue: queue, config: config, customTags: tags, isTCP: tcp}, nil
 }
 
 // An alsStream manages the gRPC stream to one access log service. The protocol
 // has no acknowledgments, so entries that the service had not read when it died
 // are lost but counted as sent, as in Envoy.
 type alsStream struct {
-	remote  *httpservice.Remote
-	node    *corev3.Node
-	logName string
-	isTCP   bool // carries TCP instead of HTTP entries
+	remoteService *httpservice.Remote
+	node          *corev3.Node
+	logName       string
+	isTCP         bool // carries TCP instead of HTTP entries
 
 	conn   *httpservice.GRPC
 	stream alsv3.AccessLogService_StreamAccessLogsClient
 	cancel context.CancelFunc
 	// endStatus receives the gRPC status when the service closes the stream.
-	endStatus <-chan *status.Status
+	closeStatus <-chan *status.Status
 }
 
 func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
@@ -145,7 +145,7 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 	// goroutine is about to deliver the status.
 	if err != nil {
 		select {
-		case st := <-o.endStatus:
+		case st := <-o.closeStatus:
 			err = rejectionError(st)
 		case <-ctx.Done():
 			err = nil
@@ -170,7 +170,7 @@ func (o *alsStream) discardIfClosed() error {
 		return nil
 	}
 	select {
-	case st := <-o.endStatus:
+	case st := <-o.closeStatus:
 		o.abort()
 		return rejectionError(st)
 	default:
@@ -190,11 +190,11 @@ func rejectionError(st *status.Status) error {
 }
 
 func (o *alsStream) open(ctx context.Context) error {
-	conn, err := o.remote.Conn()
+	conn, err := o.remoteService.Conn()
 	if err != nil {
 		return err
 	}
-	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), o.remote.Headers))
+	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), o.remoteService.Headers))
 	stop := context.AfterFunc(ctx, cancel)
 	stream, err := alsv3.NewAccessLogServiceClient(conn).StreamAccessLogs(streamCtx, grpc.WaitForReady(true))
 	if !stop() {
@@ -211,7 +211,7 @@ func (o *alsStream) open(ctx context.Context) error {
 	}
 	o.conn, o.stream, o.cancel = conn, stream, cancel
 	ended := make(chan *status.Status, 1)
-	o.endStatus = ended
+	o.closeStatus = ended
 	// The service sends no response until it closes the stream.
 	go func() {
 		ended <- status.Convert(stream.RecvMsg(&alsv3.StreamAccessLogsResponse{}))
@@ -235,12 +235,12 @@ func (o *alsStream) close() {
 		// stream after it has read them.
 		_ = o.stream.CloseSend()
 		select {
-		case <-o.endStatus:
+		case <-o.closeStatus:
 		case <-time.After(closeStreamTimeout):
 		}
 		o.abort()
 	}
-	o.remote.Close()
+	o.remoteService.Close()
 }
 
 // requestMethodProto returns Envoy's enum value for an HTTP method, or

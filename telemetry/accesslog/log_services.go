@@ -56,8 +56,8 @@ type ServiceOptions struct {
 // service configuration share one connection. Its methods are safe for
 // concurrent use.
 type Services struct {
-	opts   ServiceOptions
-	counts delivery.Counts
+	opts           ServiceOptions
+	deliveryCounts delivery.Counts
 
 	mu     sync.Mutex
 	queues map[string]*entryQueue
@@ -91,7 +91,7 @@ func NewServices(o ServiceOptions) *Services {
 
 // Counts returns the current delivery counters, for export as metrics.
 func (s *Services) Counts() ServiceCounts {
-	c := &s.counts
+	c := &s.deliveryCounts
 	return ServiceCounts{c.Sent.Load(), c.Dropped.Load(), c.Failed.Load(), c.Rejected.Load()}
 }
 
@@ -145,7 +145,7 @@ func (s *Services) clientOptions(o format.Options) httpservice.Options {
 
 const (
 	defaultFlushInterval = time.Second // Envoy's default buffer_flush_interval
-	defaultBatchSize     = 16 << 10    // Envoy's default buffer_size_bytes
+	defaultBatchBytes    = 16 << 10    // Envoy's default buffer_size_bytes
 	// maxMessageBytes limits the size of one message to a log service. It is a
 	// quarter of the default limit of gRPC servers.
 	maxMessageBytes = 1 << 20
@@ -160,7 +160,7 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 	size *wrapperspb.UInt32Value,
 	send func(context.Context, []proto.Message) error, close func(),
 ) *entryQueue {
-	batch := defaultBatchSize
+	batch := defaultBatchBytes
 	if size != nil { // 0 sends each entry immediately
 		batch = int(size.GetValue())
 	}
@@ -170,7 +170,7 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 		Batch:   delivery.Load{Items: math.MaxInt, Bytes: batch},
 		Message: delivery.Load{Items: math.MaxInt, Bytes: maxMessageBytes},
 		Flush:   cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval), Idle: s.opts.Idle, Timeout: timeout,
-		Keep: s.opts.Keep, Counts: &s.counts,
+		Keep: s.opts.Keep, Counts: &s.deliveryCounts,
 		Losses: delivery.LossLogger{
 			Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service",
 		},

@@ -41,22 +41,22 @@ type fakeCollector struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	logspb.UnimplementedLogsServiceServer
 
-	mu                sync.Mutex
-	streamIDs         []*alsv3.StreamAccessLogsMessage_Identifier
-	httpEntries       []*datav3.HTTPAccessLogEntry
-	tcpEntries        []*datav3.TCPAccessLogEntry
-	batchCount        int
-	exports           []*logspb.ExportLogsServiceRequest
-	headers           metadata.MD
-	stall             chan struct{} // if set, blocks reads until closed
-	busyResponsesLeft atomic.Int32  // exports to fail before accepting one
-	rejectsPerExport  int64         // records to reject in each export
+	mu                       sync.Mutex
+	streamIDs                []*alsv3.StreamAccessLogsMessage_Identifier
+	httpEntries              []*datav3.HTTPAccessLogEntry
+	tcpEntries               []*datav3.TCPAccessLogEntry
+	batchCount               int
+	exportRequests           []*logspb.ExportLogsServiceRequest
+	headers                  metadata.MD
+	unblockReads             chan struct{} // if set, blocks reads until closed
+	busyResponsesLeft        atomic.Int32  // exports to fail before accepting one
+	rejectedRecordsPerExport int64         // records to reject in each export
 }
 
 func (c *fakeCollector) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLogsServer) error {
 	for {
-		if c.stall != nil {
-			<-c.stall
+		if c.unblockReads != nil {
+			<-c.unblockReads
 		}
 		m, err := s.Recv()
 		if err != nil {
@@ -81,14 +81,14 @@ func (c *fakeCollector) Export(
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.exports = append(c.exports, r)
+	c.exportRequests = append(c.exportRequests, r)
 	c.headers, _ = metadata.FromIncomingContext(ctx)
-	if c.rejectsPerExport == 0 {
+	if c.rejectedRecordsPerExport == 0 {
 		return &logspb.ExportLogsServiceResponse{}, nil
 	}
 	return &logspb.ExportLogsServiceResponse{
 		PartialSuccess: &logspb.ExportLogsPartialSuccess{
-			RejectedLogRecords: c.rejectsPerExport, ErrorMessage: "too old",
+			RejectedLogRecords: c.rejectedRecordsPerExport, ErrorMessage: "too old",
 		},
 	}, nil
 }
@@ -117,7 +117,7 @@ func (c *fakeCollector) entryCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := len(c.httpEntries) + len(c.tcpEntries)
-	for _, e := range c.exports {
+	for _, e := range c.exportRequests {
 		n += len(e.GetResourceLogs()[0].GetScopeLogs()[0].GetLogRecords())
 	}
 	return n
@@ -337,10 +337,10 @@ func TestOTLPLogsOverGRPC(t *testing.T) {
 	s.Close(t.Context())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.exports) != 1 || len(c.exports[0].GetResourceLogs()) != 1 {
-		t.Fatalf("exports %v, counts %+v", c.exports, s.Counts())
+	if len(c.exportRequests) != 1 || len(c.exportRequests[0].GetResourceLogs()) != 1 {
+		t.Fatalf("exports %v, counts %+v", c.exportRequests, s.Counts())
 	}
-	rl := c.exports[0].GetResourceLogs()[0]
+	rl := c.exportRequests[0].GetResourceLogs()[0]
 	rec := rl.GetScopeLogs()[0].GetLogRecords()[0]
 	attrs := map[string]string{}
 	for _, a := range rec.GetAttributes() {
@@ -430,7 +430,7 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 // does not block Log. Entries that exceed the buffer limit must be dropped and
 // counted.
 func TestStalledServiceDoesNotBlock(t *testing.T) {
-	l, c := listenLoopback(t), &fakeCollector{stall: make(chan struct{})}
+	l, c := listenLoopback(t), &fakeCollector{unblockReads: make(chan struct{})}
 	c.serveGRPC(t, l)
 	s := newTestServices(t, l.Addr().String(),
 		ServiceOptions{Buffer: 64 << 10, Timeout: 100 * time.Millisecond, Keep: time.Second})
@@ -445,7 +445,7 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 	if d := s.Counts().Dropped; d == 0 {
 		t.Errorf("nothing was dropped of %d", n)
 	}
-	close(c.stall)
+	close(c.unblockReads)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	s.Close(ctx)
@@ -560,7 +560,7 @@ func (c *closeNotifyConn) Close() error {
 func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	for name, logger := range map[string]string{"gRPC": otelLoggerJSON, "HTTP": otelHTTPLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
-			l, c, out := listenLoopback(t), &fakeCollector{rejectsPerExport: 3}, &syncBuffer{}
+			l, c, out := listenLoopback(t), &fakeCollector{rejectedRecordsPerExport: 3}, &syncBuffer{}
 			defer c.serveGRPCOrHTTP(t, l, name == "HTTP")()
 			s := newTestServices(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
 			logs, r := mustCompileLoggers(t, s, strings.Replace(logger, `"0.02s"`, `"10s"`, 1)), sampleRecord()
@@ -637,7 +637,7 @@ func TestUnresponsiveServiceIsRedialed(t *testing.T) {
 			arrived := func() int {
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				return len(c.httpEntries) + len(c.exports)
+				return len(c.httpEntries) + len(c.exportRequests)
 			}
 			arrives := func() {
 				before := arrived()

@@ -28,7 +28,7 @@ type otlpSink struct {
 	queue           *entryQueue
 	body            otlpValueFunc // nil if no body is configured
 	attributes      []otlpAttribute
-	tags            []customtag.Tag // sent as additional attributes
+	customTags      []customtag.Tag // sent as additional attributes
 	filterStateKeys []string        // sent as additional attributes
 }
 
@@ -50,9 +50,9 @@ func (o *otlpSink) log(r *telemetry.Record) {
 		rec.Attributes = append(rec.Attributes,
 			&commonpb.KeyValue{Key: o.attributes[i].key, Value: o.attributes[i].value(r)})
 	}
-	for i := range o.tags {
-		if v, ok := o.tags[i].Value(r); ok {
-			rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: o.tags[i].Name, Value: otlpString(v)})
+	for i := range o.customTags {
+		if v, ok := o.customTags[i].Value(r); ok {
+			rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: o.customTags[i].Name, Value: otlpString(v)})
 		}
 	}
 	for _, key := range o.filterStateKeys {
@@ -62,7 +62,7 @@ func (o *otlpSink) log(r *telemetry.Record) {
 			}
 		}
 	}
-	rec.TraceId, rec.SpanId = decodeID(r.TraceID, 16), decodeID(r.SpanID, 8)
+	rec.TraceId, rec.SpanId = decodeTraceOrSpanID(r.TraceID, 16), decodeTraceOrSpanID(r.SpanID, 8)
 	o.queue.Put(rec)
 }
 
@@ -70,7 +70,7 @@ func (o *otlpSink) log(r *telemetry.Record) {
 // returns nil if id is empty, invalid or too long. A shorter ID, such as a
 // 64-bit Zipkin trace ID, is padded with leading zeros, because a collector
 // rejects a whole batch that contains an ID of another length.
-func decodeID(id string, size int) []byte {
+func decodeTraceOrSpanID(id string, size int) []byte {
 	b, err := hex.DecodeString(id)
 	if err != nil || len(b) == 0 || len(b) > size {
 		return nil
@@ -92,7 +92,7 @@ func (s *Services) compileOTLPSink(
 		service = common.GetGrpcService()
 	}
 	for _, d := range c.GetResourceDetectors() {
-		if d.GetName() != environmentDetector {
+		if d.GetName() != envResourceDetectorName {
 			report("resource_detectors %s has no effect", d.GetName())
 		}
 	}
@@ -101,7 +101,7 @@ func (s *Services) compileOTLPSink(
 			c.GetFilterStateObjectsToLog()...),
 	}
 	var err error
-	if out.tags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o,
+	if out.customTags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o,
 		report); err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func (s *Services) compileOTLPSink(
 
 // environmentDetector is the name of the resource detector that adds the
 // attributes in OTEL_RESOURCE_ATTRIBUTES to the OTLP resource.
-const environmentDetector = "envoy.tracers.opentelemetry.resource_detectors.environment"
+const envResourceDetectorName = "envoy.tracers.opentelemetry.resource_detectors.environment"
 
 // otlpResource returns the OTLP resource that identifies this proxy to the
 // collector. Its attributes are:
@@ -179,7 +179,7 @@ func (s *Services) otlpResource(c *otelv3.OpenTelemetryAccessLogConfig, o format
 		}
 	}
 	for _, d := range c.GetResourceDetectors() {
-		if d.GetName() != environmentDetector || o.Env == nil {
+		if d.GetName() != envResourceDetectorName || o.Env == nil {
 			continue
 		}
 		list, _ := o.Env("OTEL_RESOURCE_ATTRIBUTES")

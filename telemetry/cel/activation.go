@@ -58,7 +58,7 @@ func (a *activation) ResolveName(name string) (any, bool) {
 		// stored in the record.
 		return lazyMap{filterStateMap{a.record}}, true
 	case "node":
-		return a.env.nodeValue, true
+		return a.env.xdsNodeValue, true
 	case "downstream_peer", "upstream_peer":
 		if p, _ := a.record.StatePeer(name); p != nil {
 			return lazyMap{peerMap{p}}, true

@@ -260,7 +260,7 @@ func xdsAttribute(a *activation, name string) (ref.Val, bool) {
 	r := a.record
 	switch name {
 	case "node":
-		return a.env.nodeValue, true
+		return a.env.xdsNodeValue, true
 	case "cluster_name":
 		return nonEmptyString(r.UpstreamCluster)
 	case "cluster_metadata":

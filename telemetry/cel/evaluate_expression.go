@@ -12,7 +12,7 @@ import (
 // concurrent use.
 type Program struct {
 	env                   *Env
-	plan                  interpreter.Interpretable
+	interpretable         interpreter.Interpretable
 	unavailableAttributes []string
 }
 
@@ -71,7 +71,7 @@ func (p *Program) eval(r *telemetry.Record) (v ref.Val) {
 			v = nil
 		}
 	}()
-	v = p.plan.Eval(&activation{p.env, r})
+	v = p.interpretable.Eval(&activation{p.env, r})
 	if types.IsUnknownOrError(v) {
 		return nil
 	}

@@ -85,12 +85,12 @@ func (m lazyMap) Value() any            { return m }
 // An attributeMap provides the fields of a CEL variable with a fixed set of
 // attributes, such as request or response. It implements [mapSource].
 type attributeMap struct {
-	activation *activation
-	get        attributeFunc
+	activation   *activation
+	getAttribute attributeFunc
 }
 
 func (g attributeMap) find(key string) ref.Val {
-	v, _ := g.get(g.activation, key)
+	v, _ := g.getAttribute(g.activation, key)
 	return v
 }
 
@@ -98,12 +98,12 @@ func (g attributeMap) keys() []string { return nil }
 
 // A headerMap is the [mapSource] for a block of HTTP headers or trailers.
 type headerMap struct {
-	headers telemetry.Headers
-	get     func(name string) (string, bool)
+	headers   telemetry.Headers
+	getHeader func(name string) (string, bool)
 }
 
 func (h *headerMap) find(key string) ref.Val {
-	v, ok := h.get(strings.ToLower(key))
+	v, ok := h.getHeader(strings.ToLower(key))
 	if !ok {
 		return nil
 	}
@@ -127,7 +127,7 @@ func (h *headerMap) keys() []string {
 func (h *headerMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range h.keys() {
-		v, _ := h.get(name) // name is known to be present
+		v, _ := h.getHeader(name) // name is known to be present
 		s.Fields[name] = structpb.NewStringValue(v)
 	}
 	return s
@@ -142,7 +142,7 @@ type metadataMap struct {
 func (m metadataMap) find(key string) ref.Val {
 	switch key {
 	case "filter_metadata":
-		return lazyMap{namespaceMap(m)}
+		return lazyMap{metadataNamespaceMap(m)}
 	case "typed_filter_metadata":
 		return lazyMap{staticMap{}}
 	}
@@ -153,7 +153,7 @@ func (m metadataMap) keys() []string { return nil }
 
 func (m metadataMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	if all := namespaceMap(m).toStruct(); len(all.GetFields()) > 0 {
+	if all := metadataNamespaceMap(m).toStruct(); len(all.GetFields()) > 0 {
 		s.Fields["filter_metadata"] = structpb.NewStructValue(all)
 	}
 	return s
@@ -161,9 +161,9 @@ func (m metadataMap) toStruct() *structpb.Struct {
 
 // A namespaceMap is the [mapSource] for the filter_metadata field of a
 // Metadata, which maps each namespace to its struct.
-type namespaceMap metadataMap
+type metadataNamespaceMap metadataMap
 
-func (n namespaceMap) find(key string) ref.Val {
+func (n metadataNamespaceMap) find(key string) ref.Val {
 	v := n.record.MetadataValue(n.source, key, nil)
 	if v == nil {
 		return nil
@@ -173,7 +173,7 @@ func (n namespaceMap) find(key string) ref.Val {
 
 // keys returns the namespaces of the request's dynamic metadata. It returns nil
 // for route, cluster and endpoint metadata, which do not support iteration.
-func (n namespaceMap) keys() (all []string) {
+func (n metadataNamespaceMap) keys() (all []string) {
 	if n.source == telemetry.MetadataRequest {
 		for name := range n.record.MetadataNamespaces {
 			all = append(all, name)
@@ -182,7 +182,7 @@ func (n namespaceMap) keys() (all []string) {
 	return all
 }
 
-func (n namespaceMap) toStruct() *structpb.Struct {
+func (n metadataNamespaceMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range n.keys() {
 		s.Fields[name] = n.record.MetadataValue(n.source, name, nil)

@@ -73,21 +73,21 @@ type Queue[T any] struct {
 	sender         Sender
 	flushRequested chan struct{}
 
-	mu              sync.Mutex
-	pending         []queuedItem[T]
-	spareBuffer     []queuedItem[T] // reusable storage for the next pending
-	pendingLoad     Load            // the items in pending
-	totalLoad       Load            // the items pending or being sent
-	unreportedDrops uint64          // drops not yet passed to LossLogger
-	senderRunning   bool
-	closed          bool
-	cancelSend      context.CancelFunc // aborts the send in progress
-	done            chan struct{}      // closed when the goroutine exits
+	mu                     sync.Mutex
+	pendingItems           []queuedItem[T]
+	reusableItemSlice      []queuedItem[T] // reusable storage for the next pending
+	pendingItemsAndBytes   Load            // the items in pending
+	pendingAndInFlightLoad Load            // the items pending or being sent
+	unreportedDrops        uint64          // drops not yet passed to LossLogger
+	senderRunning          bool
+	closed                 bool
+	cancelSend             context.CancelFunc // aborts the send in progress
+	done                   chan struct{}      // closed when the goroutine exits
 }
 
 type queuedItem[T any] struct {
 	item       T
-	size       int
+	sizeBytes  int
 	enqueuedAt time.Time
 }
 
@@ -107,20 +107,21 @@ func (q *Queue[T]) Put(item T) {
 	size := q.opts.Size(item)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || q.totalLoad.Items >= q.opts.Buffer.Items || q.totalLoad.Bytes+size > q.opts.Buffer.Bytes {
+	if q.closed || q.pendingAndInFlightLoad.Items >= q.opts.Buffer.Items ||
+		q.pendingAndInFlightLoad.Bytes+size > q.opts.Buffer.Bytes {
 		q.unreportedDrops++
 		q.opts.Counts.Dropped.Add(1)
 		return
 	}
-	q.pending = append(q.pending, queuedItem[T]{item, size, time.Now()})
-	q.pendingLoad.add(1, size)
-	q.totalLoad.add(1, size)
+	q.pendingItems = append(q.pendingItems, queuedItem[T]{item, size, time.Now()})
+	q.pendingItemsAndBytes.add(1, size)
+	q.pendingAndInFlightLoad.add(1, size)
 	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
 		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
 		go q.sendLoop(ctx, q.done)
 	}
-	if q.pendingLoad.reachesLimit(q.opts.Batch) {
+	if q.pendingItemsAndBytes.reachesLimit(q.opts.Batch) {
 		q.requestFlush()
 	}
 }
@@ -142,7 +143,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 		case <-tick.C:
 		case <-q.flushRequested:
 		}
-		list, closed := q.takePending()
+		list, closed := q.takePendingItems()
 		switch {
 		case len(list) > 0:
 			q.sendAll(ctx, list)
@@ -160,11 +161,11 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 // takePending removes and returns the spans or log entries that are waiting to
 // be sent, and reports whether the queue has been stopped. They still count
 // toward the queue's size limit until releaseBufferSpace is called.
-func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
+func (q *Queue[T]) takePendingItems() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	list = q.pending
-	q.pending, q.spareBuffer, q.pendingLoad = q.spareBuffer[:0], nil, Load{}
+	list = q.pendingItems
+	q.pendingItems, q.reusableItemSlice, q.pendingItemsAndBytes = q.reusableItemSlice[:0], nil, Load{}
 	return list, q.closed
 }
 
@@ -173,7 +174,7 @@ func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.totalLoad.add(-sent.Items, -sent.Bytes)
+	q.pendingAndInFlightLoad.add(-sent.Items, -sent.Bytes)
 	dropped, q.unreportedDrops = q.unreportedDrops, 0
 	return dropped
 }
@@ -184,10 +185,10 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 func (q *Queue[T]) stopIfEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.pending) > 0 {
+	if len(q.pendingItems) > 0 {
 		return false
 	}
-	q.senderRunning, q.pending, q.spareBuffer = false, nil, nil
+	q.senderRunning, q.pendingItems, q.reusableItemSlice = false, nil, nil
 	return true
 }
 
@@ -205,7 +206,7 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 			if load.reachesLimit(q.opts.Message) {
 				break
 			}
-			load.add(1, w.size)
+			load.add(1, w.sizeBytes)
 			batch = append(batch, w.item)
 		}
 		newest := list[len(batch)-1].enqueuedAt
@@ -233,7 +234,7 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 		clear(batch)
 	}
 	q.mu.Lock()
-	q.spareBuffer = all
+	q.reusableItemSlice = all
 	q.mu.Unlock()
 }
 

@@ -24,19 +24,19 @@ type LossLogger struct {
 	// Where names the collector in messages, for example "the trace collector".
 	Where string
 
-	lastRetryLog, lastLossLog, lastWarningLog time.Time // when each kind of message was last logged
-	failing                                   bool      // warning logged, recovery not yet logged
-	lostCount                                 uint64    // items lost since the last warning
-	lastErr                                   error
+	lastRetryLogTime, lastLossLogTime, lastWarningLogTime time.Time // when each kind of message was last logged
+	deliveryFailing                                       bool      // warning logged, recovery not yet logged
+	lostItemCount                                         uint64    // items lost since the last warning
+	lastErr                                               error
 }
 
 // Waits records that sending a batch of spans or log entries failed with err
 // and will be retried. It logs a warning, unless the problem has already been
 // reported or the previous such warning was logged within the [Quiet] interval.
 func (l *LossLogger) Waits(err error) {
-	if now := time.Now(); !l.failing && now.Sub(l.lastRetryLog) >= Quiet {
+	if now := time.Now(); !l.deliveryFailing && now.Sub(l.lastRetryLogTime) >= Quiet {
 		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", err)
-		l.lastRetryLog, l.failing = now, true
+		l.lastRetryLogTime, l.deliveryFailing = now, true
 	}
 }
 
@@ -48,10 +48,10 @@ func (l *LossLogger) Waits(err error) {
 // interval.
 func (l *LossLogger) Add(n uint64, err error) {
 	if n > 0 {
-		l.lostCount, l.lastErr = l.lostCount+n, err
-	} else if now := time.Now(); err != nil && now.Sub(l.lastWarningLog) >= Quiet {
+		l.lostItemCount, l.lastErr = l.lostItemCount+n, err
+	} else if now := time.Now(); err != nil && now.Sub(l.lastWarningLogTime) >= Quiet {
 		l.Log.Warn(l.Where+" accepted "+l.What+" with a warning", "warning", err)
-		l.lastWarningLog = now
+		l.lastWarningLogTime = now
 	}
 }
 
@@ -61,11 +61,11 @@ func (l *LossLogger) Add(n uint64, err error) {
 // that the collector has recovered from a previously logged problem.
 func (l *LossLogger) Tell(accepted bool) {
 	switch {
-	case l.lostCount > 0 && time.Since(l.lastLossLog) >= Quiet:
+	case l.lostItemCount > 0 && time.Since(l.lastLossLogTime) >= Quiet:
 		l.End()
-	case l.failing && accepted && l.lostCount == 0:
+	case l.deliveryFailing && accepted && l.lostItemCount == 0:
 		l.Log.Info(l.Where + " is accepting " + l.What + " again")
-		l.failing = false
+		l.deliveryFailing = false
 	}
 }
 
@@ -73,9 +73,9 @@ func (l *LossLogger) Tell(accepted bool) {
 // message, if any. A [Queue] calls it before its sending goroutine exits. l
 // remains usable afterward.
 func (l *LossLogger) End() {
-	if l.lostCount > 0 {
+	if l.lostItemCount > 0 {
 		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr,
-			"lost", l.lostCount)
-		l.lastLossLog, l.failing, l.lostCount = time.Now(), true, 0
+			"lost", l.lostItemCount)
+		l.lastLossLogTime, l.deliveryFailing, l.lostItemCount = time.Now(), true, 0
 	}
 }

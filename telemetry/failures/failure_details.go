@@ -161,7 +161,7 @@ func (e Endpoint) shortName() string {
 }
 
 // maxCleanBytes is the length in bytes at which [Clean] truncates a string.
-const maxCleanBytes = 300
+const maxSanitizedStringBytes = 300
 
 // Clean sanitizes a string supplied by a client or an endpoint for use in a log
 // line. It joins multiple lines with semicolons, truncates the result to 300
@@ -171,9 +171,9 @@ func Clean(s string) string {
 	if strings.ContainsAny(s, "\r\n\t") {
 		s = joinLines(s)
 	}
-	cut := len(s) > maxCleanBytes
+	cut := len(s) > maxSanitizedStringBytes
 	if cut {
-		s = s[:maxCleanBytes]
+		s = s[:maxSanitizedStringBytes]
 	}
 	s = strings.Map(func(r rune) rune {
 		if !strconv.IsPrint(r) {
@@ -192,7 +192,7 @@ func Clean(s string) string {
 // ends in punctuation.
 func joinLines(s string) string {
 	var b strings.Builder
-	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*maxCleanBytes)], func(r rune) bool {
+	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*maxSanitizedStringBytes)], func(r rune) bool {
 		return r == '\n' || r == '\r'
 	}) {
 		line = strings.TrimSpace(strings.ReplaceAll(line, "\t", " "))

@@ -9,21 +9,21 @@ import (
 
 // Reason returns a sentence that describes the failure.
 func (f *Failure) Reason() string {
-	reason, _ := f.explain()
+	reason, _ := f.reasonAndHint()
 	return reason
 }
 
 // Hint returns a troubleshooting hint: one or more full sentences that name the
 // things to check or change.
 func (f *Failure) Hint() string {
-	_, hint := f.explain()
+	_, hint := f.reasonAndHint()
 	return hint
 }
 
 // explain returns the reason and the troubleshooting hint that appear in the
 // log, in spans and in the admin UI. docs/guides/troubleshooting.md quotes
 // these messages, and a test keeps the two in sync.
-func (f *Failure) explain() (reason, hint string) {
+func (f *Failure) reasonAndHint() (reason, hint string) {
 	if f.Phase != "" {
 		return f.explainTimeoutPhase()
 	}
@@ -41,7 +41,7 @@ func (f *Failure) explain() (reason, hint string) {
 	case stageResponse:
 		return f.explainResponseFailure()
 	}
-	return "the waypoint generated the response: " + f.detailOr("no details"),
+	return "the waypoint generated the response: " + f.errorDetailOrDefault("no details"),
 		"Check the response code details in the access log."
 }
 
@@ -51,13 +51,13 @@ func (f *Failure) explain() (reason, hint string) {
 func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {
-		event = "the request did not complete" + f.timeLimitSuffix() + f.settingSuffix()
+		event = "the request did not complete" + f.timeLimitMessageSuffix() + f.settingMessageSuffix()
 	}
 	switch f.Phase {
 	case PhaseFaultDelay:
 		return fmt.Sprintf("%s; most of that time was a delay injected by %s", event,
-				f.defaultIfEmpty("a route rule", f.ruleName())),
-			fmt.Sprintf("Check fault.delay in %s.", f.defaultIfEmpty("the VirtualService", f.ruleName()))
+				f.defaultIfEmpty("a route rule", f.routeResourceName())),
+			fmt.Sprintf("Check fault.delay in %s.", f.defaultIfEmpty("the VirtualService", f.routeResourceName()))
 	case PhaseUpload:
 		return event + "; for most of that time, the client was still sending the request body",
 			"Check the client's upload speed, the size of the body, and the client's timeout."
@@ -70,17 +70,18 @@ func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 func (f *Failure) explainClientFailure() (reason, hint string) {
 	switch f.Cause {
 	case BadRequest:
-		return "the waypoint rejected the request: " + f.detailOr("it is not valid HTTP"),
+		return "the waypoint rejected the request: " + f.errorDetailOrDefault("it is not valid HTTP"),
 			"Check the client and any proxies between it and the waypoint."
 	case SlowClient:
-		return "the client did not send its complete request" + f.timeLimitSuffix(),
-			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.timeoutSetting())
+		return "the client did not send its complete request" + f.timeLimitMessageSuffix(),
+			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.describeTimeoutSetting())
 	case ServerFirst:
 		return fmt.Sprintf("%s uses a server-first protocol but is treated as HTTP, so the client and the waypoint "+
 				"wait for each other", f.Service),
-			fmt.Sprintf("Set %s to tcp.", f.protocolSetting())
+			fmt.Sprintf("Set %s to tcp.", f.describeProtocolSetting())
 	case UpgradeRefused:
-		return fmt.Sprintf("%s does not allow the requested protocol upgrade: %s", f.Service, f.detailOr("CONNECT")),
+		return fmt.Sprintf("%s does not allow the requested protocol upgrade: %s", f.Service,
+				f.errorDetailOrDefault("CONNECT")),
 			fmt.Sprintf("Check the client. For WebSocket, check that the port of %s is declared as HTTP.",
 				f.Service.nameWithoutPort())
 	}
@@ -92,20 +93,21 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 	authentication := "the RequestAuthentication for " + f.Service.nameWithoutPort()
 	switch f.Cause {
 	case TokenRefused:
-		return "the request's JWT was rejected: " + f.detailOr("it is not valid"),
+		return "the request's JWT was rejected: " + f.errorDetailOrDefault("it is not valid"),
 			fmt.Sprintf("Check that the client sends a valid, unexpired token. Also check the issuer, audiences "+
 				"and keys in %s.", authentication)
 	case TokenKeysMissing:
-		return "the JWT cannot be verified because the issuer's keys are not available: " + f.detailOr("no response"),
+		return "the JWT cannot be verified because the issuer's keys are not available: " +
+				f.errorDetailOrDefault("no response"),
 			fmt.Sprintf("Check that the JWKS endpoint is running and reachable. It is the jwksUri in %s, or the "+
 				"issuer if jwksUri is not set.", authentication)
 	case AuthorizationService:
-		return "the external authorization check failed: " + f.detailOr("no response"),
+		return "the external authorization check failed: " + f.errorDetailOrDefault("no response"),
 			"Check that the authorization service is running. Also check the port and timeout of the CUSTOM " +
 				"policy's provider (extensionProviders in MeshConfig)."
 	case AuthorizationLimit:
 		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service",
-				f.detailOr("number of")),
+				f.errorDetailOrDefault("number of")),
 			"Check includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig). " +
 				"Raise maxRequestBytes, or set allowPartialMessage to send only the start of the body."
 	case RateLimited:
@@ -119,16 +121,16 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 		return "the call to the rate limit service failed",
 			"Check that the rate limit service named in the EnvoyFilter is running."
 	case FilterFailed:
-		return f.detailOr("a filter failed"),
+		return f.errorDetailOrDefault("a filter failed"),
 			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds "+
 				"the filter to %s.", f.Service.nameWithoutPort())
 	}
-	return f.defaultIfEmpty("a route rule", f.ruleName()) + " injected a fault into the request",
-		fmt.Sprintf("Check the fault settings in %s.", f.defaultIfEmpty("the VirtualService", f.ruleName()))
+	return f.defaultIfEmpty("a route rule", f.routeResourceName()) + " injected a fault into the request",
+		fmt.Sprintf("Check the fault settings in %s.", f.defaultIfEmpty("the VirtualService", f.routeResourceName()))
 }
 
 func (f *Failure) explainRouteFailure() (reason, hint string) {
-	service, route := f.Service.nameWithoutPort(), f.defaultIfEmpty("the route", f.ruleName())
+	service, route := f.Service.nameWithoutPort(), f.defaultIfEmpty("the route", f.routeResourceName())
 	switch f.Cause {
 	case NoService:
 		if len(f.Has) > 0 {
@@ -136,12 +138,12 @@ func (f *Failure) explainRouteFailure() (reason, hint string) {
 					formatList(f.Has)),
 				fmt.Sprintf("Check the port that the client uses and the ports in %s.", service)
 		}
-		return "the waypoint has no service at " + f.detailOr("this address"),
+		return "the waypoint has no service at " + f.errorDetailOrDefault("this address"),
 			"Check that the istio.io/use-waypoint label of the Service or its namespace names this waypoint, and " +
 				"that the waypoint's istio.io/waypoint-for label covers this traffic (service, workload or all)."
 	case RefusedConfig:
 		return fmt.Sprintf("the configuration of %s is invalid or unsupported: %s", f.Service,
-				f.detailOr("no details")),
+				f.errorDetailOrDefault("no details")),
 			"Check the resource that sets it, usually an EnvoyFilter, DestinationRule or VirtualService. /census " +
 				"on the waypoint's admin port (15000) lists all unsupported configuration."
 	case NoRoute:
@@ -149,10 +151,10 @@ func (f *Failure) explainRouteFailure() (reason, hint string) {
 			return fmt.Sprintf("no route rule for %s matches the request", f.Service),
 				fmt.Sprintf("Check the VirtualServices and HTTPRoutes for %s.", service)
 		}
-		return fmt.Sprintf("no rule of %s matches the request path; the rules match %s", f.allRuleNames(),
+		return fmt.Sprintf("no rule of %s matches the request path; the rules match %s", f.allRouteResourceNames(),
 				formatList(f.Has)),
 			fmt.Sprintf("Check the request path and the match conditions in %s. To catch all other requests, add a "+
-				"final rule without a match.", f.allRuleNames())
+				"final rule without a match.", f.allRouteResourceNames())
 	case NoMatch:
 		return fmt.Sprintf("a rule of %s matches the request path, but not the method, headers or query parameters",
 				route),
@@ -178,7 +180,7 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 	subset, pool := fmt.Sprintf("subset %s of %s", f.Subset, f.Service.nameWithoutPort()), f.destinationRuleName()
 	switch f.Cause {
 	case NoDestination:
-		rule := f.defaultIfEmpty("the route", f.ruleName())
+		rule := f.defaultIfEmpty("the route", f.routeResourceName())
 		if f.Subset != "" {
 			return fmt.Sprintf("%s sends the request to %s, which no DestinationRule defines", rule, subset),
 				fmt.Sprintf("Check that %s defines subset %s, spelled as in %s.", pool, f.Subset, rule)
@@ -206,7 +208,7 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 			"Find the component that sets drop_overload; istiod does not set it by default."
 	}
 	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.defaultIfEmpty("its limit", f.Setting),
-			f.countLimitSuffix()),
+			f.countLimitMessageSuffix()),
 		fmt.Sprintf("Check the latency of the service. Also check %s in %s.",
 			f.defaultIfEmpty("connectionPool", f.Setting), pool)
 }
@@ -215,7 +217,7 @@ func (f *Failure) explainConnectFailure() (reason, hint string) {
 	service, endpoint, port := f.Service, f.Endpoint, f.Endpoint.Address.Port()
 	switch f.Cause {
 	case NameNotFound:
-		return "failed to resolve the endpoint's DNS name: " + f.detailOr("no response from DNS"),
+		return "failed to resolve the endpoint's DNS name: " + f.errorDetailOrDefault("no response from DNS"),
 			"Check the host in the ServiceEntry and the DNS server of the waypoint's pod."
 	case PortClosed:
 		return fmt.Sprintf("nothing is listening on port %d of %s, the targetPort of %s", port, endpoint, service),
@@ -230,21 +232,22 @@ func (f *Failure) explainConnectFailure() (reason, hint string) {
 		return fmt.Sprintf("%s no longer accepts connections on port %d, the targetPort of %s", endpoint, port,
 			service), f.crashHint()
 	case EndpointUnreachable:
-		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.timeLimitSuffix(),
-			f.detailOr("no response")), f.reachabilityHint()
+		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.timeLimitMessageSuffix(),
+			f.errorDetailOrDefault("no response")), f.reachabilityHint()
 	case EndpointDenied:
 		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", endpoint),
 			"Check the PeerAuthentication and any AuthorizationPolicy whose selector matches the pod. ztunnel " +
 				"enforces those policies and sees the waypoint as the client."
 	case TLSName:
 		return fmt.Sprintf("the certificate of %s does not match the expected name: %s", endpoint,
-				f.detailOr("no details")),
+				f.errorDetailOrDefault("no details")),
 			fmt.Sprintf("Check tls.sni and tls.subjectAltNames in %s.", f.destinationRuleName())
 	case TLSCertificate:
-		return fmt.Sprintf("the certificate of %s was rejected: %s", endpoint, f.detailOr("it is not trusted")),
+		return fmt.Sprintf("the certificate of %s was rejected: %s", endpoint,
+				f.errorDetailOrDefault("it is not trusted")),
 			fmt.Sprintf("Check the certificate, and tls.caCertificates in %s.", f.destinationRuleName())
 	}
-	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.detailOr("no details")),
+	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.errorDetailOrDefault("no details")),
 		fmt.Sprintf("Check that port %d serves TLS. Also check tls.mode and the client certificate in %s.", port,
 			f.destinationRuleName())
 }
@@ -261,20 +264,20 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 		default:
 			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return reason + f.timeLimitSuffix() + f.settingSuffix(),
-			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.timeoutSetting())
+		return reason + f.timeLimitMessageSuffix() + f.settingMessageSuffix(),
+			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.describeTimeoutSetting())
 	case IdleTimeout:
-		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.timeLimitSuffix(),
-				f.settingSuffix()),
-			fmt.Sprintf("Check %s, and %s.", logs, f.timeoutSetting())
+		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.timeLimitMessageSuffix(),
+				f.settingMessageSuffix()),
+			fmt.Sprintf("Check %s, and %s.", logs, f.describeTimeoutSetting())
 	case DurationLimit:
 		if f.Setting == "drainDuration" {
 			return "the request or connection was closed because of a configuration change",
 				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS " +
 					"settings. Clients must reconnect after such a change."
 		}
-		return "the request or connection did not complete" + f.timeLimitSuffix() + f.settingSuffix(),
-			fmt.Sprintf("Check %s.", f.timeoutSetting())
+		return "the request or connection did not complete" + f.timeLimitMessageSuffix() + f.settingMessageSuffix(),
+			fmt.Sprintf("Check %s.", f.describeTimeoutSetting())
 	case NoAnswer:
 		after := formatDuration(f.After)
 		switch {
@@ -303,18 +306,18 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 		hint = f.crashHint()
 		if f.Protocol != "" {
 			hint += fmt.Sprintf(" It has never responded to this waypoint, so also check that it serves %s, as "+
-				"declared by %s.", f.Protocol, f.protocolSetting())
+				"declared by %s.", f.Protocol, f.describeProtocolSetting())
 		}
 		return fmt.Sprintf("%s closed the connection without responding", endpoint), hint
 	case CutOff:
 		return fmt.Sprintf("%s closed the connection before its response was complete", endpoint), f.crashHint()
 	case BadAnswer:
-		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.detailOr("no details")),
+		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.errorDetailOrDefault("no details")),
 			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.",
 				f.Service.nameWithoutPort(), logs)
 	}
 	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.applicationStatus())
-	if rule := f.defaultIfEmpty("the route", f.ruleName()); f.RewrittenPath != "" && f.Status == 404 {
+	if rule := f.defaultIfEmpty("the route", f.routeResourceName()); f.RewrittenPath != "" && f.Status == 404 {
 		return fmt.Sprintf("%s after %s rewrote the path to %s", reason, rule, f.RewrittenPath),
 			fmt.Sprintf("Check the rewrite in %s, and the paths that the application serves.", rule)
 	}
@@ -336,13 +339,13 @@ func (f *Failure) reachabilityHint() string {
 
 // timeoutSetting returns a phrase that names the exceeded time limit and the
 // place where it is configured.
-func (f *Failure) timeoutSetting() string {
+func (f *Failure) describeTimeoutSetting() string {
 	return f.defaultIfEmpty("the timeout", f.Setting) + f.settingLocation()
 }
 
 // protocolSetting returns a phrase that names the setting that declares the
 // application's protocol.
-func (f *Failure) protocolSetting() string {
+func (f *Failure) describeProtocolSetting() string {
 	if f.Service.Port == 0 {
 		return "the name or appProtocol of the port in " + f.Service.nameWithoutPort()
 	}
@@ -353,12 +356,13 @@ func (f *Failure) explainWrongProtocol() (reason, hint string) {
 	switch f.Speaks {
 	case "TLS":
 		hint = fmt.Sprintf("Set %s to https. To keep HTTP routing and policies, add a DestinationRule with "+
-			"tls.mode SIMPLE instead.", f.protocolSetting())
+			"tls.mode SIMPLE instead.", f.describeProtocolSetting())
 	case "HTTP/1.1":
-		hint = fmt.Sprintf("Set %s to http.", f.protocolSetting())
+		hint = fmt.Sprintf("Set %s to http.", f.describeProtocolSetting())
 	default:
 		return fmt.Sprintf("%s does not serve %s, but %s is declared as %[2]s", f.Endpoint, f.Protocol, f.Service),
-			fmt.Sprintf("Set %s to http if the application serves HTTP/1.1, or to tcp otherwise.", f.protocolSetting())
+			fmt.Sprintf("Set %s to http if the application serves HTTP/1.1, or to tcp otherwise.",
+				f.describeProtocolSetting())
 	}
 	return fmt.Sprintf("%s serves %s, but %s is declared as %s", f.Endpoint, f.Speaks, f.Service, f.Protocol), hint
 }
@@ -374,7 +378,7 @@ func (f *Failure) applicationStatus() string {
 
 const kindVirtualService = "VirtualService"
 
-func (f *Failure) ruleName() string {
+func (f *Failure) routeResourceName() string {
 	if f.Rule.Name == "" {
 		return ""
 	}
@@ -384,7 +388,7 @@ func (f *Failure) ruleName() string {
 // allRuleNames returns the names of the routing resources in f.Rule and
 // f.Others, joined by "and". It is used when none of their rules matched the
 // request.
-func (f *Failure) allRuleNames() string {
+func (f *Failure) allRouteResourceNames() string {
 	names := []string{f.Rule.String()}
 	for _, o := range f.Others {
 		names = append(names, o.String())
@@ -399,7 +403,9 @@ func (f *Failure) destinationRuleName() string {
 	return "the DestinationRule for " + f.defaultIfEmpty("its host", f.Service.Host)
 }
 
-func (f *Failure) detailOr(fallback string) string { return f.defaultIfEmpty(fallback, f.Said) }
+func (f *Failure) errorDetailOrDefault(fallback string) string {
+	return f.defaultIfEmpty(fallback, f.Said)
+}
 
 func (f *Failure) defaultIfEmpty(fallback, text string) string {
 	if text == "" {
@@ -408,21 +414,21 @@ func (f *Failure) defaultIfEmpty(fallback, text string) string {
 	return text
 }
 
-func (f *Failure) timeLimitSuffix() string {
+func (f *Failure) timeLimitMessageSuffix() string {
 	if f.Limit == 0 {
 		return ""
 	}
 	return " within " + f.Limit.String()
 }
 
-func (f *Failure) countLimitSuffix() string {
+func (f *Failure) countLimitMessageSuffix() string {
 	if f.Most == 0 {
 		return ""
 	}
 	return " (" + strconv.FormatUint(uint64(f.Most), 10) + ")"
 }
 
-func (f *Failure) settingSuffix() string {
+func (f *Failure) settingMessageSuffix() string {
 	if f.Setting == "" {
 		return ""
 	}
@@ -443,7 +449,7 @@ func (f *Failure) settingLocation() string {
 	case f.Setting == "grpc-timeout":
 		return " in the request headers"
 	case f.Rule.Name != "":
-		return " in " + f.ruleName()
+		return " in " + f.routeResourceName()
 	}
 	return ""
 }

@@ -9,9 +9,9 @@ import (
 type addressForm uint8
 
 const (
-	withPort addressForm = iota
-	withoutPort
-	onlyPort
+	addressWithPort addressForm = iota
+	addressWithoutPort
+	addressPortOnly
 )
 
 func addressOperator(form addressForm, getAddress func(*record) netip.AddrPort) operator {
@@ -20,9 +20,9 @@ func addressOperator(form addressForm, getAddress func(*record) netip.AddrPort) 
 		switch {
 		case !a.IsValid():
 			return dst, kindAbsent
-		case form == withoutPort:
+		case form == addressWithoutPort:
 			return a.Addr().AppendTo(dst), kindString
-		case form == onlyPort:
+		case form == addressPortOnly:
 			return strconv.AppendUint(dst, uint64(a.Port()), 10), kindRawJSON
 		}
 		return a.AppendTo(dst), kindString
@@ -46,7 +46,7 @@ func addressWithoutPortBuilder(
 		if n, err := strconv.ParseInt(strings.TrimSpace(p.arg), 10, 32); err == nil && n >= 0 {
 			bits = int(n)
 		}
-		plain := addressOperator(withoutPort, getAddress)
+		plain := addressOperator(addressWithoutPort, getAddress)
 		return func(dst []byte, r *record) ([]byte, valueKind) {
 			if s := getInternalAddress(r); s != "" {
 				if bits < 0 {
@@ -100,10 +100,10 @@ func upstreamLocalInternalAddr(r *record) string {
 // upstreamPortBuilder returns the function that compiles an access log operator
 // for the port of an upstream address. An Envoy internal address (envoy://...)
 // has no port, so the value is then absent in JSON and empty in text.
-func upstreamPortBuilder(
+func upstreamPortOperatorBuilder(
 	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (compiledCommand, error) {
-	port := addressOperator(onlyPort, getAddress)
+	port := addressOperator(addressPortOnly, getAddress)
 	in := func(k valueKind) operator {
 		return func(dst []byte, r *record) ([]byte, valueKind) {
 			if getInternalAddress(r) != "" {
@@ -112,7 +112,7 @@ func upstreamPortBuilder(
 			return port(dst, r)
 		}
 	}
-	b := compiledCommand{textOp: in(kindString), jsonOp: in(kindAbsent)}
+	b := compiledCommand{textOperator: in(kindString), jsonOperator: in(kindAbsent)}
 	return func(formatToken, Options) (compiledCommand, error) { return b, nil }
 }
 

@@ -25,7 +25,7 @@ func compileCoalesce(p formatToken, o Options) (operator, error) {
 		if err == nil {
 			var op compiledCommand
 			if op, err = compileCommand(inner, o); err == nil {
-				list = append(list, op.textOp)
+				list = append(list, op.textOperator)
 			}
 		}
 		if err != nil {
@@ -49,7 +49,7 @@ func compileCoalesce(p formatToken, o Options) (operator, error) {
 // element is either a command name or an object with the keys command, param
 // and max_length.
 func parseCoalesceOperand(raw json.RawMessage) (formatToken, error) {
-	p := formatToken{maxLen: -1}
+	p := formatToken{maxOutputLength: -1}
 	if json.Unmarshal(raw, &p.command) == nil {
 		p.text = p.command
 		return p, nil
@@ -70,7 +70,7 @@ func parseCoalesceOperand(raw json.RawMessage) (formatToken, error) {
 		p.arg, p.hasArg = *long.Param, true
 	}
 	if long.MaxLength != nil {
-		p.maxLen = max(*long.MaxLength, 0)
+		p.maxOutputLength = max(*long.MaxLength, 0)
 	}
 	return p, nil
 }

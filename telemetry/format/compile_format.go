@@ -62,7 +62,7 @@ type Options struct {
 	OmitEmpty bool
 }
 
-func (o *Options) requestDetails(d telemetry.Details) {
+func (o *Options) requireRecordDetails(d telemetry.Details) {
 	if o.Want != nil {
 		o.Want(d)
 	}
@@ -71,13 +71,13 @@ func (o *Options) requestDetails(d telemetry.Details) {
 // A Format is a compiled format string. It is immutable and safe for concurrent
 // use.
 type Format struct {
-	ops []operator
+	operators []operator
 	// steps is an optimized form of ops in which each operator is paired with
 	// the literal text before it. tail is the literal text after the last
 	// operator.
-	steps          []formatStep
+	optimizedSteps []formatStep
 	trailingText   string
-	jsonOp         operator // JSON form of a single-operator format
+	jsonOperator   operator // JSON form of a single-operator format
 	constantOutput string   // the output if there are no operators
 	isConst        bool
 	omitEmpty      bool
@@ -85,7 +85,7 @@ type Format struct {
 
 // A formatStep is an operator together with the literal text that precedes it.
 type formatStep struct {
-	prefix string
+	literalPrefix string
 	// getString, if non-nil, is used instead of op, which saves one call per
 	// step.
 	getString stringGetter
@@ -106,7 +106,7 @@ func Compile(s string, o Options) (*Format, error) {
 	f := &Format{omitEmpty: o.OmitEmpty}
 	for _, p := range parts {
 		if p.command == "" {
-			f.ops = append(f.ops, constantOperator(p.text))
+			f.operators = append(f.operators, constantOperator(p.text))
 			f.trailingText = p.text // literal tokens are never adjacent
 			continue
 		}
@@ -116,10 +116,11 @@ func Compile(s string, o Options) (*Format, error) {
 				return nil, fmt.Errorf("operator %%%s%%: %w", p.text, err)
 			}
 			o.Report(fmt.Sprintf("operator %%%s%% prints nothing: %v", p.text, err))
-			op = compiledCommand{textOp: appendAbsent, jsonOp: appendAbsent}
+			op = compiledCommand{textOperator: appendAbsent, jsonOperator: appendAbsent}
 		}
-		f.ops, f.jsonOp = append(f.ops, op.textOp), op.jsonOp
-		f.steps, f.trailingText = append(f.steps, formatStep{f.trailingText, op.getString, op.textOp}), ""
+		f.operators, f.jsonOperator = append(f.operators, op.textOperator), op.jsonOperator
+		f.optimizedSteps, f.trailingText = append(f.optimizedSteps,
+			formatStep{f.trailingText, op.getString, op.textOperator}), ""
 	}
 	switch {
 	case len(parts) == 0:
@@ -138,14 +139,14 @@ func (f *Format) Constant() (s string, ok bool) { return f.constantOutput, f.isC
 // resulting text to dst. Absent values are printed as "-", or omitted if
 // [Options.OmitEmpty] was set.
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
-	for i := range f.steps {
-		s := &f.steps[i]
+	for i := range f.optimizedSteps {
+		s := &f.optimizedSteps[i]
 		// The prefix is usually one space. Appending a single byte avoids a
 		// call.
-		if len(s.prefix) == 1 {
-			dst = append(dst, s.prefix[0])
+		if len(s.literalPrefix) == 1 {
+			dst = append(dst, s.literalPrefix[0])
 		} else {
-			dst = append(dst, s.prefix...)
+			dst = append(dst, s.literalPrefix...)
 		}
 		present := false
 		if s.getString != nil {
@@ -195,8 +196,8 @@ func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bo
 	if f.isConst {
 		return append(dst, f.constantOutput...), true
 	}
-	operators := len(f.ops)
-	for _, op := range f.ops {
+	operators := len(f.operators)
+	for _, op := range f.operators {
 		var k valueKind
 		dst, k = op(dst, r)
 		if k != kindAbsent {
@@ -211,11 +212,11 @@ func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bo
 // appendJSON formats r as a JSON value and appends it to dst. It returns false
 // if the value is absent, in which case it has appended null.
 func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
-	if len(f.ops) == 1 && !f.isConst {
+	if len(f.operators) == 1 && !f.isConst {
 		start := len(dst)
 		dst = append(dst, '"')
 		var k valueKind
-		switch dst, k = f.jsonOp(dst, r); k {
+		switch dst, k = f.jsonOperator(dst, r); k {
 		case kindAbsent:
 			return append(dst[:start], "null"...), false
 		case kindRawJSON:
@@ -226,7 +227,7 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 		}
 	}
 	dst = append(dst, '"')
-	for _, op := range f.ops {
+	for _, op := range f.operators {
 		start := len(dst)
 		var k valueKind
 		if dst, k = op(dst, r); k == kindAbsent && !f.omitEmpty {
@@ -248,11 +249,11 @@ func constantOperator(s string) operator {
 type formatToken struct {
 	// text is the literal text, or the source of a command without the
 	// enclosing percent signs.
-	text    string
-	command string
-	arg     string
-	hasArg  bool
-	maxLen  int // the :LENGTH suffix, or -1 if none
+	text            string
+	command         string
+	arg             string
+	hasArg          bool
+	maxOutputLength int // the :LENGTH suffix, or -1 if none
 }
 
 // tokenize splits a format string into tokens according to Envoy's grammar,
@@ -323,7 +324,8 @@ func parseCommand(s string) (formatToken, int) {
 			if length, m := parseLengthSuffix(s[end+1:]); m > 0 {
 				total := end + 1 + m
 				return formatToken{
-						text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length,
+						text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1,
+						maxOutputLength: length,
 					},
 					total
 			}
@@ -334,7 +336,7 @@ func parseCommand(s string) (formatToken, int) {
 	if m == 0 {
 		return formatToken{}, 0
 	}
-	return formatToken{text: s[:n+m-1], command: s[:n], maxLen: length}, n + m
+	return formatToken{text: s[:n+m-1], command: s[:n], maxOutputLength: length}, n + m
 }
 
 // parseLengthSuffix parses the end of a command, "%" or ":123%", at the start

@@ -62,7 +62,7 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 		return appendAbsent, nil
 	}
 	if strings.Contains(p.arg, "POLICY_") {
-		o.requestDetails(telemetry.WantPolicyTime)
+		o.requireRecordDetails(telemetry.WantPolicyTime)
 	}
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }

@@ -23,7 +23,7 @@ func (o *Options) newHeaderLookup(name string) headerLookup {
 
 // headerCommands maps each access log operator that prints a header, such as
 // REQ, to a function that creates the getter for a given header name.
-var headerCommands = map[string]func(name string, f headerLookup) stringGetter{
+var headerGetterBuilders = map[string]func(name string, f headerLookup) stringGetter{
 	"REQ":              requestHeaderGetter,
 	"STREAM_INFO_REQ":  requestHeaderGetter,
 	"REQUEST_HEADER":   requestHeaderGetter,
@@ -75,20 +75,20 @@ func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter
 func requestHeaderGetter(name string, f headerLookup) stringGetter {
 	switch name {
 	case ":method":
-		return func(r *record) (string, bool) { return fieldOrHeader(r.Method, r, f) }
+		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Method, r, f) }
 	case ":path":
-		return func(r *record) (string, bool) { return fieldOrHeader(r.Path, r, f) }
+		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Path, r, f) }
 	case ":authority", "host":
-		return func(r *record) (string, bool) { return fieldOrHeader(r.Authority, r, f) }
+		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Authority, r, f) }
 	case ":scheme":
-		return func(r *record) (string, bool) { return fieldOrHeader(r.Scheme, r, f) }
+		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Scheme, r, f) }
 	case "x-request-id":
-		return func(r *record) (string, bool) { return fieldOrHeader(r.RequestID, r, f) }
+		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.RequestID, r, f) }
 	}
 	return func(r *record) (string, bool) { return f(r.RequestHeaders) }
 }
 
-func fieldOrHeader(v string, r *record, f headerLookup) (string, bool) {
+func recordFieldOrRequestHeader(v string, r *record, f headerLookup) (string, bool) {
 	if v != "" {
 		return v, true
 	}

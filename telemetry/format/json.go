@@ -24,7 +24,7 @@ type JSON struct {
 // CompileJSON compiles a json_format. An error names the key and the operator
 // that are invalid.
 func CompileJSON(s *structpb.Struct, o Options) (*JSON, error) {
-	root, err := compileObject(s, o)
+	root, err := compileJSONObject(s, o)
 	if err != nil {
 		return nil, err
 	}
@@ -53,22 +53,22 @@ type jsonNode interface {
 type objectNode struct{ fields []objectField }
 
 type objectField struct {
-	key   string // quoted and followed by a colon
-	value jsonNode
+	quotedKeyWithColon string // quoted and followed by a colon
+	value              jsonNode
 }
 
 type listNode struct{ values []jsonNode }
 
 type constantNode string
 
-type formatNode struct{ f *Format }
+type formatNode struct{ format *Format }
 
 func (c constantNode) append(dst []byte, _ *telemetry.Record, _ bool) ([]byte, bool) {
 	return append(dst, c...), c != "null"
 }
 
 func (n formatNode) append(dst []byte, r *telemetry.Record, _ bool) ([]byte, bool) {
-	return n.f.appendJSON(dst, r)
+	return n.format.appendJSON(dst, r)
 }
 
 func (o *objectNode) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, bool) {
@@ -79,7 +79,7 @@ func (o *objectNode) append(dst []byte, r *telemetry.Record, omit bool) ([]byte,
 		if !empty {
 			dst = append(dst, ',')
 		}
-		dst = append(dst, o.fields[i].key...)
+		dst = append(dst, o.fields[i].quotedKeyWithColon...)
 		var present bool
 		if dst, present = o.fields[i].value.append(dst, r, omit); omit && !present {
 			dst = dst[:start]
@@ -108,10 +108,10 @@ func (l *listNode) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, b
 	return append(dst, ']'), true
 }
 
-func compileObject(s *structpb.Struct, o Options) (*objectNode, error) {
+func compileJSONObject(s *structpb.Struct, o Options) (*objectNode, error) {
 	out := &objectNode{}
 	for _, key := range slices.Sorted(maps.Keys(s.GetFields())) {
-		v, err := compileValue(s.GetFields()[key], o)
+		v, err := compileJSONValue(s.GetFields()[key], o)
 		if err != nil {
 			return nil, fmt.Errorf("json_format key %q: %w", key, err)
 		}
@@ -121,7 +121,7 @@ func compileObject(s *structpb.Struct, o Options) (*objectNode, error) {
 	return out, nil
 }
 
-func compileValue(v *structpb.Value, o Options) (jsonNode, error) {
+func compileJSONValue(v *structpb.Value, o Options) (jsonNode, error) {
 	switch v := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		if !strings.Contains(v.StringValue, "%") {
@@ -140,11 +140,11 @@ func compileValue(v *structpb.Value, o Options) (jsonNode, error) {
 		}
 		return constantNode("false"), nil
 	case *structpb.Value_StructValue:
-		return compileObject(v.StructValue, o)
+		return compileJSONObject(v.StructValue, o)
 	case *structpb.Value_ListValue:
 		l := &listNode{}
 		for _, e := range v.ListValue.GetValues() {
-			n, err := compileValue(e, o)
+			n, err := compileJSONValue(e, o)
 			if err != nil {
 				return nil, err
 			}
@@ -192,8 +192,8 @@ func escapeJSONInPlace(dst []byte, start int) []byte {
 	valid := utf8.Valid(dst[start:])
 	for i := start; i < end; i++ {
 		switch c := dst[i]; {
-		case valid && shortEscapes[c] != 0:
-			dst = append(dst, '\\', shortEscapes[c])
+		case valid && jsonShortEscapes[c] != 0:
+			dst = append(dst, '\\', jsonShortEscapes[c])
 		case c < 0x20, !valid && (c == '"' || c == '\\' || c >= 0x7f):
 			dst = append(dst, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&15])
 		default:
@@ -206,4 +206,4 @@ func escapeJSONInPlace(dst []byte, start int) []byte {
 
 // shortEscapes maps a byte to the letter of the two-character JSON escape that
 // Envoy writes for it, or to 0 if there is none.
-var shortEscapes = [256]byte{'"': '"', '\\': '\\', '\b': 'b', '\f': 'f', '\n': 'n', '\r': 'r', '\t': 't'}
+var jsonShortEscapes = [256]byte{'"': '"', '\\': '\\', '\b': 'b', '\f': 'f', '\n': 'n', '\r': 'r', '\t': 't'}

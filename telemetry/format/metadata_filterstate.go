@@ -50,7 +50,7 @@ func compileMetadataPath(source telemetry.MetadataSource, arg string, o Options)
 	namespace, path := path[0], path[1:]
 	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace &&
 		(len(path) == 0 || path[0] == "reason") {
-		o.requestDetails(telemetry.WantReasons)
+		o.requireRecordDetails(telemetry.WantReasons)
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		return appendMetadataValue(dst, r.MetadataValue(source, namespace, path))
@@ -122,7 +122,10 @@ func compileFilterState(p formatToken, _ Options) (operator, error) {
 		return nil, fmt.Errorf("invalid argument %q: expected PLAIN, TYPED or FIELD:name", p.arg)
 	}
 	if _, isPeer := (&record{}).StatePeer(key); isPeer {
-		return compilePeerState(func(r *record) *telemetry.Peer { p, _ := r.StatePeer(key); return p }, form, field)
+		return compilePeerFilterState(func(r *record) *telemetry.Peer {
+			p, _ := r.StatePeer(key)
+			return p
+		}, form, field)
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		v, ok := "", false
@@ -170,7 +173,7 @@ func grpcStatsOperator(requests, responses string) operator {
 	}
 }
 
-func compilePeerState(peer func(*record) *telemetry.Peer, form, field string) (operator, error) {
+func compilePeerFilterState(peer func(*record) *telemetry.Peer, form, field string) (operator, error) {
 	switch form {
 	case "FIELD":
 		getField, ok := telemetry.PeerFieldGetter(field)

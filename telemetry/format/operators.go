@@ -21,9 +21,9 @@ type record = telemetry.Record
 type compiledCommand struct {
 	// textOp is used in text formats, and in JSON values that also contain
 	// other text.
-	textOp operator
+	textOperator operator
 	// jsonOp is used when the command is the entire JSON value.
-	jsonOp operator
+	jsonOperator operator
 	// getString is a faster equivalent of textOp for a command that prints a
 	// string unchanged. It is nil for other commands.
 	getString stringGetter
@@ -44,7 +44,8 @@ func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 
 func (v stringGetter) toCommand(maxBytes int) compiledCommand {
 	b := compiledCommand{
-		textOp: truncateOperator(v.appendTo, maxBytes, false), jsonOp: truncateOperator(v.appendTo, maxBytes, true),
+		textOperator: truncateOperator(v.appendTo, maxBytes, false),
+		jsonOperator: truncateOperator(v.appendTo, maxBytes, true),
 	}
 	if maxBytes < 0 {
 		b.getString = v
@@ -56,22 +57,23 @@ func (v stringGetter) toCommand(maxBytes int) compiledCommand {
 // whose output depends on where they are used. They print one form in text and
 // another when they are the entire value of a JSON key. These functions apply
 // the :LENGTH limit themselves.
-var textAndJSONCommands = map[string]func(formatToken, Options) (compiledCommand, error){
-	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
-	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
+var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiledCommand, error){
+	"UPSTREAM_LOCAL_PORT":  upstreamPortOperatorBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
+	"UPSTREAM_REMOTE_PORT": upstreamPortOperatorBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
 	"ENVIRONMENT":          compileEnvironment,
 	"QUERY_PARAM":          compileQueryParam,
 	"FILTER_STATE": func(p formatToken, o Options) (compiledCommand, error) {
 		op, err := compileFilterState(p, o)
 		if err == nil && (p.arg == telemetry.GRPCStatsKey || p.arg == telemetry.GRPCStatsKey+":TYPED") {
 			return compiledCommand{
-				textOp: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"),
-					p.maxLen, false),
-				jsonOp: grpcStatsOperator("request_message_count", "response_message_count"),
+				textOperator: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"),
+					p.maxOutputLength, false),
+				jsonOperator: grpcStatsOperator("request_message_count", "response_message_count"),
 			}, nil
 		}
 		return compiledCommand{
-			textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true),
+			textOperator: truncateOperator(op, p.maxOutputLength, false),
+			jsonOperator: truncateOperator(op, p.maxOutputLength, true),
 		}, err
 	},
 	"TYPED_CEL": func(p formatToken, o Options) (compiledCommand, error) {
@@ -82,7 +84,8 @@ var textAndJSONCommands = map[string]func(formatToken, Options) (compiledCommand
 		o.Report = func(string) {} // do not repeat the same notes
 		typed, err := compileCEL(p, o, true)
 		return compiledCommand{
-			textOp: truncateOperator(plain, p.maxLen, false), jsonOp: truncateOperator(typed, p.maxLen, true),
+			textOperator: truncateOperator(plain, p.maxOutputLength, false),
+			jsonOperator: truncateOperator(typed, p.maxOutputLength, true),
 		}, err
 	},
 }
@@ -91,23 +94,23 @@ var textAndJSONCommands = map[string]func(formatToken, Options) (compiledCommand
 // is unknown or its argument is invalid.
 func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 	var op operator
-	if b := textAndJSONCommands[p.command]; b != nil {
+	if b := textAndJSONCommandBuilders[p.command]; b != nil {
 		return b(p, o)
 	}
-	if headerOf := headerCommands[p.command]; headerOf != nil {
+	if headerOf := headerGetterBuilders[p.command]; headerOf != nil {
 		v, err := compileHeaderGetter(p, func(name string) stringGetter {
 			return headerOf(name, o.newHeaderLookup(name))
 		})
 		if err != nil {
 			return compiledCommand{}, err
 		}
-		return v.toCommand(p.maxLen), nil
+		return v.toCommand(p.maxOutputLength), nil
 	}
-	if v := recordFieldCommands[p.command]; v != nil {
+	if v := stringFieldGetterByCommand[p.command]; v != nil {
 		if p.hasArg {
 			return compiledCommand{}, errors.New("does not accept an argument")
 		}
-		return v.toCommand(p.maxLen), nil
+		return v.toCommand(p.maxOutputLength), nil
 	}
 	if plain, ok := noArgOperators[p.command]; ok {
 		if p.hasArg {
@@ -132,7 +135,10 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 	} else {
 		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
-	return compiledCommand{textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true)},
+	return compiledCommand{
+			textOperator: truncateOperator(op, p.maxOutputLength, false),
+			jsonOperator: truncateOperator(op, p.maxOutputLength, true),
+		},
 		nil
 }
 
@@ -141,7 +147,7 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 func Operators() []string {
 	all := []string{"COALESCE"}
 	for _, names := range []iter.Seq[string]{
-		maps.Keys(textAndJSONCommands), maps.Keys(headerCommands), maps.Keys(recordFieldCommands),
+		maps.Keys(textAndJSONCommandBuilders), maps.Keys(headerGetterBuilders), maps.Keys(stringFieldGetterByCommand),
 		maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands),
 	} {
 		all = slices.AppendSeq(all, names)
@@ -182,7 +188,7 @@ func stringOperator(getValue func(*record) string) operator {
 // underscoredOperator returns an access log operator that prints the string
 // returned by getValue, with whitespace replaced by underscores. The value thus
 // remains a single field in a text log.
-func underscoredOperator(getValue func(*record) string) operator {
+func spaceToUnderscoreOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := getValue(r)
 		if s == "" {
@@ -220,7 +226,7 @@ func appendUint(dst []byte, v uint64) []byte {
 
 // recordFieldCommands holds the commands that have no argument and print a
 // string field of the record. An empty string is treated as absent.
-var recordFieldCommands = map[string]stringGetter{
+var stringFieldGetterByCommand = map[string]stringGetter{
 	"PROTOCOL":          func(r *record) (string, bool) { return presentIfNonEmpty(string(r.Protocol)) },
 	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return presentIfNonEmpty(string(r.UpstreamProtocol)) },
 	"TRACE_ID":          func(r *record) (string, bool) { return presentIfNonEmpty(r.TraceID) },
@@ -283,7 +289,7 @@ var noArgOperators = map[string]operator{
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
 	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod configures none
 
-	"UPSTREAM_TRANSPORT_FAILURE_REASON": underscoredOperator(func(r *record) string {
+	"UPSTREAM_TRANSPORT_FAILURE_REASON": spaceToUnderscoreOperator(func(r *record) string {
 		return r.UpstreamTransportFailureReason
 	}),
 	"RESPONSE_FLAGS": func(dst []byte, r *record) ([]byte, valueKind) {
@@ -317,8 +323,8 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_DECOMPRESSED_HEADER_BYTES_RECEIVED":   numberOperator(upstreamHeaderBytesReceived),
 	"UPSTREAM_DECOMPRESSED_HEADER_BYTES_SENT":       numberOperator(upstreamHeaderBytesSent),
 
-	"DOWNSTREAM_DETECTED_CLOSE_TYPE": closeTypeOperator(func(r *record) bool { return r.Protocol != "" }),
-	"UPSTREAM_DETECTED_CLOSE_TYPE":   closeTypeOperator(func(r *record) bool { return r.UpstreamHost != "" }),
+	"DOWNSTREAM_DETECTED_CLOSE_TYPE": connectionCloseTypeOperator(func(r *record) bool { return r.Protocol != "" }),
+	"UPSTREAM_DETECTED_CLOSE_TYPE":   connectionCloseTypeOperator(func(r *record) bool { return r.UpstreamHost != "" }),
 
 	"UPSTREAM_HOST_NAME_WITHOUT_PORT":            appendHostWithoutPort,
 	"UPSTREAM_HOSTS_ATTEMPTED":                   attemptedHostsOperator(keepPort),
@@ -327,16 +333,16 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_HOST_NAMES_ATTEMPTED_WITHOUT_PORT": attemptedHostsOperator(stripPort),
 	"UPSTREAM_REMOTE_ADDRESS_ENDPOINT_ID":        appendEndpointID,
 
-	"DOWNSTREAM_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocalAddr),
-	"DOWNSTREAM_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocalAddr),
-	"DOWNSTREAM_REMOTE_ADDRESS": addressOperator(withPort, downstreamRemoteAddr),
-	"DOWNSTREAM_REMOTE_PORT":    addressOperator(onlyPort, downstreamRemoteAddr),
+	"DOWNSTREAM_LOCAL_ADDRESS":  addressOperator(addressWithPort, downstreamLocalAddr),
+	"DOWNSTREAM_LOCAL_PORT":     addressOperator(addressPortOnly, downstreamLocalAddr),
+	"DOWNSTREAM_REMOTE_ADDRESS": addressOperator(addressWithPort, downstreamRemoteAddr),
+	"DOWNSTREAM_REMOTE_PORT":    addressOperator(addressPortOnly, downstreamRemoteAddr),
 	// Inside a tunnel, Envoy prints envoy://internal_client_address/ and
 	// envoy://main_internal/ for these operators, which is not useful.
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS": addressOperator(withPort, downstreamDirectRemoteAddr),
-	"DOWNSTREAM_DIRECT_REMOTE_PORT":    addressOperator(onlyPort, downstreamDirectRemoteAddr),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocalAddr),
-	"DOWNSTREAM_DIRECT_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocalAddr),
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS": addressOperator(addressWithPort, downstreamDirectRemoteAddr),
+	"DOWNSTREAM_DIRECT_REMOTE_PORT":    addressOperator(addressPortOnly, downstreamDirectRemoteAddr),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":  addressOperator(addressWithPort, downstreamLocalAddr),
+	"DOWNSTREAM_DIRECT_LOCAL_PORT":     addressOperator(addressPortOnly, downstreamLocalAddr),
 	// Downstream addresses are always IP addresses, which have no endpoint ID.
 	"DOWNSTREAM_LOCAL_ADDRESS_ENDPOINT_ID":        appendEmpty,
 	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_ENDPOINT_ID": appendEmpty,
@@ -388,7 +394,7 @@ var noArgOperators = map[string]operator{
 // the connections are still open. For a TCP session, the proxy itself closes
 // the upstream connection, and it does not know how the client closed its
 // connection.
-func closeTypeOperator(hasValue func(*record) bool) operator {
+func connectionCloseTypeOperator(hasValue func(*record) bool) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !hasValue(r) {
 			return dst, kindAbsent
@@ -420,10 +426,10 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"COMMON_DURATION":                     compileCommonDuration,
 	"QUERY_PARAMS":                        compileQueryParams,
 	"REQUESTED_SERVER_NAME":               compileRequestedServerName,
-	"DOWNSTREAM_PEER_CERT_V_START":        certValidityBuilder(downstreamConnTLS, certNotBefore),
-	"DOWNSTREAM_PEER_CERT_V_END":          certValidityBuilder(downstreamConnTLS, certNotAfter),
-	"UPSTREAM_PEER_CERT_V_START":          certValidityBuilder(upstreamConnTLS, certNotBefore),
-	"UPSTREAM_PEER_CERT_V_END":            certValidityBuilder(upstreamConnTLS, certNotAfter),
+	"DOWNSTREAM_PEER_CERT_V_START":        certValidityOperatorBuilder(downstreamConnTLS, certNotBefore),
+	"DOWNSTREAM_PEER_CERT_V_END":          certValidityOperatorBuilder(downstreamConnTLS, certNotAfter),
+	"UPSTREAM_PEER_CERT_V_START":          certValidityOperatorBuilder(upstreamConnTLS, certNotBefore),
+	"UPSTREAM_PEER_CERT_V_END":            certValidityOperatorBuilder(upstreamConnTLS, certNotAfter),
 	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamRemoteAddr,
 		upstreamRemoteInternalAddr),
@@ -483,10 +489,10 @@ func compileEnvironment(p formatToken, o Options) (compiledCommand, error) {
 		if v, ok := o.Env(p.arg); ok {
 			// The environment is constant for the life of the process, so it is
 			// read only once.
-			op = truncateOperator(constantOperator(v), p.maxLen, false)
+			op = truncateOperator(constantOperator(v), p.maxOutputLength, false)
 		}
 	}
-	return compiledCommand{textOp: op, jsonOp: op}, nil
+	return compiledCommand{textOperator: op, jsonOperator: op}, nil
 }
 
 func appendUpstreamConnID(dst []byte, r *record) ([]byte, valueKind) {
@@ -555,7 +561,7 @@ func compileResponseCodeDetails(p formatToken, _ Options) (operator, error) {
 	if p.arg == "ALLOW_WHITESPACES" {
 		return stringOperator(getValue), nil
 	}
-	return underscoredOperator(getValue), nil
+	return spaceToUnderscoreOperator(getValue), nil
 }
 
 // grpcStatusNames holds the CAMEL_STRING and SNAKE_STRING names that

@@ -37,9 +37,9 @@ func compileQueryParam(p formatToken, _ Options) (compiledCommand, error) {
 				}
 			}
 			return dst, kindAbsent
-		}, p.maxLen, false)
+		}, p.maxOutputLength, false)
 	}
-	return compiledCommand{textOp: value(false), jsonOp: value(true)}, nil
+	return compiledCommand{textOperator: value(false), jsonOperator: value(true)}, nil
 }
 
 // compileQueryParams compiles %QUERY_PARAMS(ORIG)%, which prints the query

@@ -13,7 +13,7 @@ import (
 type timeFormatStep func([]byte, time.Time) []byte
 
 // layoutStep returns a step that formats the time with the Go layout l.
-func layoutStep(l string) timeFormatStep {
+func goTimeLayoutStep(l string) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
@@ -38,15 +38,19 @@ func spacePaddedStep(getNumber func(time.Time) int) timeFormatStep {
 // strftimeConversions maps each conversion character of the C library's
 // strftime to its implementation in the C locale.
 var strftimeConversions = map[byte]timeFormatStep{
-	'a': layoutStep("Mon"), 'A': layoutStep("Monday"), 'b': layoutStep("Jan"), 'h': layoutStep("Jan"),
-	'B': layoutStep("January"),
-	'c': layoutStep("Mon Jan _2 15:04:05 2006"), 'D': layoutStep("01/02/06"), 'F': layoutStep("2006-01-02"),
-	'T': layoutStep("15:04:05"), 'R': layoutStep("15:04"),
-	'r': layoutStep("03:04:05 PM"), 'x': layoutStep("01/02/06"), 'X': layoutStep("15:04:05"),
-	'Y': layoutStep("2006"), 'y': layoutStep("06"), 'm': layoutStep("01"), 'd': layoutStep("02"), 'e': layoutStep("_2"),
-	'j': layoutStep("002"),
-	'H': layoutStep("15"), 'I': layoutStep("03"), 'M': layoutStep("04"), 'S': layoutStep("05"), 'p': layoutStep("PM"),
-	'P': layoutStep("pm"), 'Z': layoutStep("MST"), 'z': layoutStep("-0700"),
+	'a': goTimeLayoutStep("Mon"), 'A': goTimeLayoutStep("Monday"), 'b': goTimeLayoutStep("Jan"),
+	'h': goTimeLayoutStep("Jan"),
+	'B': goTimeLayoutStep("January"),
+	'c': goTimeLayoutStep("Mon Jan _2 15:04:05 2006"), 'D': goTimeLayoutStep("01/02/06"),
+	'F': goTimeLayoutStep("2006-01-02"),
+	'T': goTimeLayoutStep("15:04:05"), 'R': goTimeLayoutStep("15:04"),
+	'r': goTimeLayoutStep("03:04:05 PM"), 'x': goTimeLayoutStep("01/02/06"), 'X': goTimeLayoutStep("15:04:05"),
+	'Y': goTimeLayoutStep("2006"), 'y': goTimeLayoutStep("06"), 'm': goTimeLayoutStep("01"),
+	'd': goTimeLayoutStep("02"), 'e': goTimeLayoutStep("_2"),
+	'j': goTimeLayoutStep("002"),
+	'H': goTimeLayoutStep("15"), 'I': goTimeLayoutStep("03"), 'M': goTimeLayoutStep("04"), 'S': goTimeLayoutStep("05"),
+	'p': goTimeLayoutStep("PM"),
+	'P': goTimeLayoutStep("pm"), 'Z': goTimeLayoutStep("MST"), 'z': goTimeLayoutStep("-0700"),
 	'C': zeroPaddedStep(2, func(t time.Time) int { return t.Year() / 100 }),
 	'G': zeroPaddedStep(1, isoYear), 'g': zeroPaddedStep(2, func(t time.Time) int { return isoYear(t) % 100 }),
 	'V': zeroPaddedStep(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),
@@ -56,7 +60,7 @@ var strftimeConversions = map[byte]timeFormatStep{
 	'U': zeroPaddedStep(2, func(t time.Time) int { return (t.YearDay() + 6 - int(t.Weekday())) / 7 }),
 	'W': zeroPaddedStep(2, func(t time.Time) int { return (t.YearDay() + 6 - (int(t.Weekday())+6)%7) / 7 }),
 	's': func(dst []byte, t time.Time) []byte { return strconv.AppendInt(dst, t.Unix(), 10) },
-	'f': fractionStep(9),
+	'f': fractionalSecondStep(9),
 	't': literalStep("\t"), '%': literalStep("%"),
 }
 
@@ -84,7 +88,7 @@ func compileTimeFormat(format string) ([]timeFormatStep, error) {
 		if !found {
 			break
 		}
-		step, n := parseConversion(rest)
+		step, n := parseStrftimeConversion(rest)
 		switch {
 		case step != nil:
 		case strings.HasPrefix(strings.TrimLeft(rest, "-_0^#123456789EO"), "n"):
@@ -102,7 +106,7 @@ func compileTimeFormat(format string) ([]timeFormatStep, error) {
 // parseConversion parses the strftime conversion at the start of s, which
 // begins just after the percent sign. It returns the step and the number of
 // bytes consumed. The step is nil if those bytes are not a valid conversion.
-func parseConversion(s string) (timeFormatStep, int) {
+func parseStrftimeConversion(s string) (timeFormatStep, int) {
 	if s == "" {
 		return nil, 0
 	}
@@ -115,7 +119,7 @@ func parseConversion(s string) (timeFormatStep, int) {
 	c, next := s[0], s[1]
 	switch {
 	case c >= '1' && c <= '9' && next == 'f':
-		return fractionStep(int(c - '0')), 2
+		return fractionalSecondStep(int(c - '0')), 2
 	case c == 'E':
 		return parseExtendedConversion(s)
 	case c == 'O' && strftimeConversions[next] != nil: // the C locale has no alternative digits
@@ -133,11 +137,11 @@ func parseConversion(s string) (timeFormatStep, int) {
 func parseZoneOffset(s string) (timeFormatStep, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
-		return layoutStep("-07:00"), 2
+		return goTimeLayoutStep("-07:00"), 2
 	case strings.HasPrefix(s, "::z"):
-		return layoutStep("-07:00:00"), 3
+		return goTimeLayoutStep("-07:00:00"), 3
 	case strings.HasPrefix(s, ":::z"):
-		hours, minutes := layoutStep("-07"), layoutStep("-07:00")
+		hours, minutes := goTimeLayoutStep("-07"), goTimeLayoutStep("-07:00")
 		return func(dst []byte, t time.Time) []byte {
 			if _, seconds := t.Zone(); seconds%3600 == 0 {
 				return hours(dst, t)
@@ -194,7 +198,7 @@ func parseExtendedConversion(s string) (timeFormatStep, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction
 		if s[1] != '*' {
-			part = fractionStep(int(s[1] - '0'))
+			part = fractionalSecondStep(int(s[1] - '0'))
 		}
 		if s[2] == 'f' {
 			return part, 3
@@ -211,9 +215,9 @@ func parseExtendedConversion(s string) (timeFormatStep, int) {
 	case strings.HasPrefix(s, "E4Y"):
 		return strftimeConversions['Y'], 3
 	case strings.HasPrefix(s, "E*z"):
-		return layoutStep("-07:00:00"), 3
+		return goTimeLayoutStep("-07:00:00"), 3
 	case s[1] == 'z':
-		return layoutStep("-07:00"), 2
+		return goTimeLayoutStep("-07:00"), 2
 	case s[1] == 'T':
 		return literalStep("T"), 2
 	}
@@ -255,7 +259,7 @@ func applyStrftimeFlag(flag, conversion byte, step timeFormatStep) timeFormatSte
 
 // fractionStep returns a step that prints the first n digits of the fractional
 // second.
-func fractionStep(n int) timeFormatStep {
+func fractionalSecondStep(n int) timeFormatStep {
 	if n == 0 {
 		return literalStep("")
 	}

@@ -51,19 +51,19 @@ func emitTime(*record) (time.Time, bool) { return time.Now(), true }
 // 2006-01-02T15:04:05.000Z. It caches the string for the most recent second,
 // because a busy log has thousands of lines per second. It is safe for
 // concurrent use.
-type timestampCache struct{ last atomic.Pointer[cachedSecond] }
+type timestampCache struct{ latestSecond atomic.Pointer[cachedSecond] }
 
 type cachedSecond struct {
-	unix   int64
-	prefix string // up to and including the decimal point
+	unixSeconds     int64
+	formattedPrefix string // up to and including the decimal point
 }
 
 func (c *timestampCache) appendTime(dst []byte, t time.Time) []byte {
-	s, now := c.last.Load(), t.Unix()
-	if s == nil || s.unix != now {
+	s, now := c.latestSecond.Load(), t.Unix()
+	if s == nil || s.unixSeconds != now {
 		s = &cachedSecond{now, t.UTC().Format("2006-01-02T15:04:05.")}
-		c.last.Store(s)
+		c.latestSecond.Store(s)
 	}
 	ms := t.Nanosecond() / 1e6
-	return append(append(dst, s.prefix...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')
+	return append(append(dst, s.formattedPrefix...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')
 }

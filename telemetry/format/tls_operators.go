@@ -157,7 +157,7 @@ func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 // or end of a peer certificate's validity, such as
 // %DOWNSTREAM_PEER_CERT_V_START%. The operator accepts the same time formats as
 // %START_TIME%.
-func certValidityBuilder(
+func certValidityOperatorBuilder(
 	getTLS func(*record) *telemetry.TLS, getProperty func(*x509.Certificate) time.Time,
 ) func(formatToken, Options) (operator, error) {
 	return timeOperatorBuilder(false, func(r *record) (time.Time, bool) {

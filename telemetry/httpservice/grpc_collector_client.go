@@ -20,7 +20,7 @@ import (
 // After a failure it reconnects with a backoff of at most [LongestRetry].
 type GRPC struct {
 	*grpc.ClientConn
-	lastConn atomic.Pointer[net.Conn]
+	lastDialedConn atomic.Pointer[net.Conn]
 }
 
 // NewGRPC returns a client connection that uses dial to connect and sends
@@ -34,7 +34,7 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			c, err := dial(ctx)
 			if err == nil {
-				g.lastConn.Store(&c)
+				g.lastDialedConn.Store(&c)
 			}
 			return c, err
 		}),
@@ -79,7 +79,7 @@ func NewRemote(s *corev3.GrpcService, o Options) (*Remote, error) {
 		authority: cmp.Or(e.GetAuthority(), Host(e.GetClusterName())), dial: dial,
 	}
 	for _, h := range s.GetInitialMetadata() {
-		if err := addHeader(h, o, func(name, value string) { r.Headers.Append(name, value) }); err != nil {
+		if err := addConfiguredHeader(h, o, func(name, value string) { r.Headers.Append(name, value) }); err != nil {
 			return nil, fmt.Errorf("initial_metadata%w", err)
 		}
 	}
@@ -109,7 +109,7 @@ func (r *Remote) Close() {
 // again and may reach another endpoint. Call it after a timeout, because the
 // collector may never respond on that connection.
 func (g *GRPC) Renew() {
-	if c := g.lastConn.Swap(nil); c != nil {
+	if c := g.lastDialedConn.Swap(nil); c != nil {
 		_ = (*c).Close() // fails only if already closed
 	}
 }

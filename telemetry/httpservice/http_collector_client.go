@@ -69,7 +69,7 @@ type Client struct {
 	Headers http.Header
 	Timeout time.Duration // time limit for one request
 
-	host       string // the Host header
+	hostHeader string // the Host header
 	httpClient http.Client
 }
 
@@ -88,7 +88,7 @@ func New(s *corev3.HttpService, o Options) (*Client, error) {
 		c.Timeout = d
 	}
 	for _, h := range s.GetRequestHeadersToAdd() {
-		if err := addHeader(h.GetHeader(), o, c.Headers.Add); err != nil {
+		if err := addConfiguredHeader(h.GetHeader(), o, c.Headers.Add); err != nil {
 			return nil, fmt.Errorf("request_headers_to_add%w", err)
 		}
 	}
@@ -98,7 +98,7 @@ func New(s *corev3.HttpService, o Options) (*Client, error) {
 // addHeader computes the value of h, a header that is configured for every
 // request to a collector. It passes the header's name and value to the callback
 // add, unless the value is absent.
-func addHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) error {
+func addConfiguredHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) error {
 	f, err := format.Compile(h.GetValue(), o.Format)
 	if err != nil {
 		return fmt.Errorf("[%s]: %w", h.GetKey(), err)
@@ -120,7 +120,7 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 	if o.Dial == nil {
 		return nil, errNoDialer
 	}
-	uriHost, path, err := splitURI(uri, cluster)
+	uriHost, path, err := splitHostAndPath(uri, cluster)
 	if err != nil {
 		return nil, fmt.Errorf("uri: %w", err)
 	}
@@ -132,7 +132,8 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 		return nil, fmt.Errorf("cluster %q: %w", cluster, err)
 	}
 	c := &Client{
-		URL: "http://collector" + path, Headers: http.Header{}, Timeout: cmp.Or(o.Timeout, DefaultTimeout), host: host,
+		URL: "http://collector" + path, Headers: http.Header{}, Timeout: cmp.Or(o.Timeout, DefaultTimeout),
+		hostHeader: host,
 	}
 	c.httpClient = http.Client{
 		Transport: hostHeaderTransport{&http.Transport{
@@ -149,7 +150,7 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 // splitURI splits uri into a host and a path, as Envoy does. The scheme may be
 // missing; istiod's OpenTelemetry provider omits it. If uri is only a path, the
 // host is derived from cluster.
-func splitURI(uri, cluster string) (host, path string, err error) {
+func splitHostAndPath(uri, cluster string) (host, path string, err error) {
 	host = cluster
 	if uri != "" && !strings.HasPrefix(uri, "/") {
 		if !strings.Contains(uri, "://") {

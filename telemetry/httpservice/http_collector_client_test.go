@@ -20,7 +20,7 @@ import (
 )
 
 // optionsDialing returns Options that dial addr for every cluster.
-func optionsDialing(addr string) Options {
+func optionsWithFixedDialAddr(addr string) Options {
 	return Options{
 		Dial: func(string) (Dialer, error) {
 			return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) },
@@ -42,7 +42,7 @@ func newHTTPService(uri string) *corev3.HttpService {
 	}
 }
 
-func postBatch(t *testing.T, c *Client) error {
+func postTestBatch(t *testing.T, c *Client) error {
 	t.Helper()
 	return c.Post(t.Context(), "text/plain", []byte("batch"))
 }
@@ -68,12 +68,13 @@ func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 				n++
 			}))
 			defer s.Close()
-			client, err := New(newHTTPService("http://otel.obs/v1/logs"), optionsDialing(s.Listener.Addr().String()))
+			client, err := New(newHTTPService("http://otel.obs/v1/logs"),
+				optionsWithFixedDialAddr(s.Listener.Addr().String()))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer client.Close()
-			if err := postBatch(t, client); (err != nil) != c.fails {
+			if err := postTestBatch(t, client); (err != nil) != c.fails {
 				t.Error(err)
 			}
 			if n != len(c.statuses) {
@@ -96,17 +97,17 @@ func TestPostStopsRetrying(t *testing.T) {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}))
 		defer s.Close()
-		client, err := New(newHTTPService("/x"), optionsDialing(s.Listener.Addr().String()))
+		client, err := New(newHTTPService("/x"), optionsWithFixedDialAddr(s.Listener.Addr().String()))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := postBatch(t, client); err == nil || n != 1 {
+		if err := postTestBatch(t, client); err == nil || n != 1 {
 			t.Errorf("%d requests, error %v", n, err)
 		}
 	})
 	t.Run("gone", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			o := optionsDialing("")
+			o := optionsWithFixedDialAddr("")
 			o.Dial = func(string) (Dialer, error) {
 				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
 			}
@@ -141,7 +142,7 @@ func TestSplitURI(t *testing.T) {
 		"otel.obs.svc.cluster.local/v1/traces": "otel.obs.svc.cluster.local /v1/traces",
 		"otel.obs":                             "otel.obs /", "/api/v2/spans": "c /api/v2/spans", "": "c /",
 	} {
-		if host, path, err := splitURI(uri, "c"); err != nil || host+" "+path != want {
+		if host, path, err := splitHostAndPath(uri, "c"); err != nil || host+" "+path != want {
 			t.Errorf("%q: %s %s, %v; want %s", uri, host, path, err, want)
 		}
 	}
@@ -156,7 +157,8 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 			},
 		},
 	} {
-		if _, err := New(s, optionsDialing("127.0.0.1:1")); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := New(s, optionsWithFixedDialAddr("127.0.0.1:1")); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q in it", err, want)
 		}
 	}

@@ -27,10 +27,10 @@ import (
 type Decisions struct {
 	now func() time.Time
 
-	mu            sync.Mutex
-	series        map[DecisionLabels]*decisionSeries
-	overflowCount uint64
-	lastSweep     time.Time
+	mu                  sync.Mutex
+	seriesByLabels      map[DecisionLabels]*decisionSeries
+	seriesOverflowCount uint64
+	lastCleanupTime     time.Time
 }
 
 // DecisionLabels holds the labels of one waypoint_authz_decisions_total series.
@@ -40,9 +40,9 @@ type DecisionLabels struct {
 }
 
 type decisionSeries struct {
-	count       Counter
-	refCount    int       // policy sets that use this series
-	unusedSince time.Time // when refCount last dropped to zero
+	decisionCount Counter
+	refCount      int       // policy sets that use this series
+	unusedSince   time.Time // when refCount last dropped to zero
 }
 
 const (
@@ -51,7 +51,7 @@ const (
 	MaxDecisions = 2000
 	// decisionRetention is how long a series is kept after its policy is
 	// removed. It exceeds Prometheus's lookback period of 5 minutes.
-	decisionRetention = 10 * time.Minute
+	unusedDecisionSeriesTTL = 10 * time.Minute
 
 	overflowPolicyLabel = "other"
 )
@@ -59,7 +59,7 @@ const (
 // NewDecisions returns an empty set of authorization decision counters. Its
 // argument is the clock, usually [time.Now].
 func NewDecisions(now func() time.Time) *Decisions {
-	return &Decisions{now: now, series: map[DecisionLabels]*decisionSeries{}}
+	return &Decisions{now: now, seriesByLabels: map[DecisionLabels]*decisionSeries{}}
 }
 
 // Use returns a decision counter for each of the given label sets, and creates
@@ -68,24 +68,24 @@ func NewDecisions(now func() time.Time) *Decisions {
 func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.series) >= MaxDecisions && d.now().Sub(d.lastSweep) >= time.Minute {
+	if len(d.seriesByLabels) >= MaxDecisions && d.now().Sub(d.lastCleanupTime) >= time.Minute {
 		// Sweep at most once per minute, because it scans every series.
 		d.removeUnusedSeries()
 	}
 	used := make([]*decisionSeries, 0, len(labels))
 	for _, l := range labels {
-		s := d.series[l]
-		if s == nil && len(d.series) >= MaxDecisions {
-			d.overflowCount++
+		s := d.seriesByLabels[l]
+		if s == nil && len(d.seriesByLabels) >= MaxDecisions {
+			d.seriesOverflowCount++
 			l.Policy = overflowPolicyLabel
-			s = d.series[l]
+			s = d.seriesByLabels[l]
 		}
 		if s == nil {
 			s = &decisionSeries{}
-			d.series[l] = s
+			d.seriesByLabels[l] = s
 		}
 		s.refCount++
-		used, counters = append(used, s), append(counters, &s.count)
+		used, counters = append(used, s), append(counters, &s.decisionCount)
 	}
 	return counters, func() {
 		d.mu.Lock()
@@ -102,10 +102,10 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 // decisionRetention. The caller must hold d.mu.
 func (d *Decisions) removeUnusedSeries() {
 	now := d.now()
-	d.lastSweep = now
-	for l, s := range d.series {
-		if s.refCount == 0 && now.Sub(s.unusedSince) >= decisionRetention {
-			delete(d.series, l)
+	d.lastCleanupTime = now
+	for l, s := range d.seriesByLabels {
+		if s.refCount == 0 && now.Sub(s.unusedSince) >= unusedDecisionSeriesTTL {
+			delete(d.seriesByLabels, l)
 		}
 	}
 }
@@ -119,9 +119,9 @@ func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 		labels DecisionLabels
 		count  uint64
 	}
-	all := make([]entry, 0, len(d.series))
-	for l, s := range d.series {
-		all = append(all, entry{l, s.count.Value()})
+	all := make([]entry, 0, len(d.seriesByLabels))
+	for l, s := range d.seriesByLabels {
+		all = append(all, entry{l, s.decisionCount.Value()})
 	}
 	d.mu.Unlock()
 	slices.SortFunc(all, func(a, b entry) int {
@@ -166,7 +166,7 @@ func (d *Decisions) WritePrometheus(w io.Writer) error {
 		e.writeValueLine(n)
 	}
 	d.mu.Lock()
-	overflow := d.overflowCount
+	overflow := d.seriesOverflowCount
 	d.mu.Unlock()
 	e.writeStrings("# TYPE waypoint_authz_policies_overflow_total counter\nwaypoint_authz_policies_overflow_total ")
 	e.writeValueLine(overflow)

@@ -38,13 +38,13 @@ waypoint_authz_policies_overflow_total 0
 	// The series of a removed policy is exported until Prometheus has had time
 	// to scrape it, and is then removed.
 	release()
-	now = now.Add(decisionRetention)
+	now = now.Add(unusedDecisionSeriesTTL)
 	if got := renderDecisions(t, d); strings.Contains(got, "none") ||
 		!strings.Contains(got, `enforcement="enforced"} 4`) {
 		t.Errorf("got\n%s", got)
 	}
 	releaseAgain()
-	now = now.Add(decisionRetention - time.Second)
+	now = now.Add(unusedDecisionSeriesTTL - time.Second)
 	if got := renderDecisions(t, d); !strings.Contains(got, "no-admin") {
 		t.Errorf("got\n%s", got)
 	}

@@ -11,7 +11,7 @@ import (
 // maxCallers is the maximum number of client and Service pairs that [Routes]
 // counts separately. Further pairs are counted under the client and Service
 // name "other".
-const maxCallers = 5000
+const maxCallerServicePairs = 5000
 
 // A CallerKey identifies the traffic from one caller to one Service.
 type CallerKey struct {
@@ -34,46 +34,46 @@ type CallerCounts struct {
 }
 
 type callerCounters struct {
-	requests, errors, denied atomic.Uint64
-	verdict                  atomic.Pointer[telemetry.Verdict]
+	requests, failedRequests, deniedRequests atomic.Uint64
+	lastAuthzDecision                        atomic.Pointer[telemetry.Verdict]
 }
 
-func (t *Routes) observeCaller(r *telemetry.Record, service string) {
+func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 	key := CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), service}
 	t.mu.RLock()
-	c := t.callers[key]
+	c := t.countersByCaller[key]
 	t.mu.RUnlock()
 	if c == nil {
-		if c = t.addCaller(key); c == nil {
+		if c = t.getOrCreateCallerCounters(key); c == nil {
 			return
 		}
 	}
 	c.requests.Add(1)
 	if r.Denied() {
-		c.denied.Add(1)
+		c.deniedRequests.Add(1)
 	} else if r.Failed() {
-		c.errors.Add(1)
+		c.failedRequests.Add(1)
 	}
-	if v := r.Authz.Verdict; v != c.verdict.Load() {
-		c.verdict.Store(v)
+	if v := r.Authz.Verdict; v != c.lastAuthzDecision.Load() {
+		c.lastAuthzDecision.Store(v)
 	}
 }
 
 // addCaller returns the request counters for the client and Service in key, and
 // creates them if necessary. It returns nil if counting has stopped.
-func (t *Routes) addCaller(key CallerKey) *callerCounters {
+func (t *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.callers == nil {
+	if t.countersByCaller == nil {
 		return nil
 	}
-	if len(t.callers) >= maxCallers && t.callers[key] == nil {
+	if len(t.countersByCaller) >= maxCallerServicePairs && t.countersByCaller[key] == nil {
 		key = CallerKey{"other", "other"}
 	}
-	if t.callers[key] == nil {
-		t.callers[key] = &callerCounters{}
+	if t.countersByCaller[key] == nil {
+		t.countersByCaller[key] = &callerCounters{}
 	}
-	return t.callers[key]
+	return t.countersByCaller[key]
 }
 
 // Callers returns the request counts for each pair of client identity and
@@ -85,11 +85,11 @@ func (t *Routes) Callers() []CallerCounts {
 		return nil
 	}
 	t.mu.RLock()
-	all := make([]CallerCounts, 0, len(t.callers))
-	for key, c := range t.callers {
-		counts := CallerCounts{CallerKey: key, Errors: c.errors.Load(), Denied: c.denied.Load()}
+	all := make([]CallerCounts, 0, len(t.countersByCaller))
+	for key, c := range t.countersByCaller {
+		counts := CallerCounts{CallerKey: key, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load()}
 		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
-		if v := c.verdict.Load(); v != nil {
+		if v := c.lastAuthzDecision.Load(); v != nil {
 			counts.Policy = v.Policy
 		}
 		all = append(all, counts)

@@ -39,13 +39,14 @@ type LabelValues struct {
 func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Lock()
 	c := Cardinality{
-		LabelSets: len(m.seriesByLabels), Max: m.opts.MaxSeries, Refused: m.overflowCount.Load(), Idle: m.opts.Idle,
-		IdleWhenMany: min(m.opts.Idle, shortIdleTimeout),
+		LabelSets: len(m.seriesByLabels), Max: m.opts.MaxSeries, Refused: m.seriesOverflowCount.Load(),
+		Idle:         m.opts.Idle,
+		IdleWhenMany: min(m.opts.Idle, highCardinalityIdleTimeout),
 	}
 	var texts []string
 	for id := range m.seriesByLabels {
-		for i, text := range id.labels[:len(metricsByKind[id.kind])] {
-			if text != droppedLabels && (i == 0 || text != id.labels[i-1]) {
+		for i, text := range id.labelsPerMetric[:len(metricsByKind[id.kind])] {
+			if text != droppedMetricMarker && (i == 0 || text != id.labelsPerMetric[i-1]) {
 				texts = append(texts, text)
 			}
 		}

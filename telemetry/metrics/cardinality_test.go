@@ -32,7 +32,7 @@ func clientServiceRecords(clients, services int) []telemetry.Record {
 			Version: "v1", Cluster: "Kubernetes",
 		}
 		for _, from := range peers {
-			r := httpRecord()
+			r := sampleHTTPTelemetryRecord()
 			r.Source, r.Destination, r.Service, r.UpstreamCluster = from, to, service, ""
 			r.PeerPrincipal = "spiffe://cluster.local/ns/default/sa/" + from.Workload
 			out = append(out, r)
@@ -71,7 +71,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	m := NewMesh(MeshOptions{
 		MaxSeries: 1000, Now: fixedClock(testStartTime), Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	all := clientServiceRecords(100, 100)
 	var wg sync.WaitGroup
 	for range 2 {
@@ -83,13 +83,13 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 	wg.Wait()
 	var counted uint64
-	for _, cell := range m.metricCells {
-		if cell.id.metric == requestsTotal {
+	for _, cell := range m.metricValuesByID {
+		if cell.id.metricIndex == metricRequestsTotal {
 			counted += cell.sum.Load()
 		}
 	}
 	keys := 0
-	m.forEachShard(func(s *seriesCacheShard) { keys += len(s.entries) })
+	m.forEachCacheShard(func(s *seriesCacheShard) { keys += len(s.entries) })
 	if counted != 20_000 || len(m.seriesByLabels) != 1000 || keys > 10_000 {
 		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted,
 			len(m.seriesByLabels), keys)
@@ -104,7 +104,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 // none overflows.
 func TestManyPairsInFewLabelSets(t *testing.T) {
 	m := NewMesh(MeshOptions{MaxSeries: 200, Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
+	c := mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{
 		TagsToRemove: []string{"source_workload", "source_canonical_service", "source_app", "source_principal"},
 	}))
 	all := clientServiceRecords(100, 100)

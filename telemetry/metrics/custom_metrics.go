@@ -21,12 +21,12 @@ import (
 // the end of each request and TCP session, and it has only the labels that the
 // configuration specifies.
 type customMetric struct {
-	name         string // exported name, including "istio_"
-	kind         stats.MetricType
-	valueSource  string
-	valueProgram *cel.Program
-	expressions  expressionList // the expressions used by rules
-	rules        []overrideRule
+	name                string // exported name, including "istio_"
+	metricType          stats.MetricType
+	valueExpression     string
+	compiledValueExpr   *cel.Program
+	overrideExpressions celExpressionList // the expressions used by rules
+	overrideRules       []metricOverrideRule
 }
 
 // compileCustomMetrics compiles the metric definitions in c, with the labels
@@ -50,7 +50,9 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 		for _, attribute := range program.Unavailable() {
 			report("%s.value: attribute %s is not supported and is always unset", where, attribute)
 		}
-		out := &customMetric{name: name, kind: d.GetType(), valueSource: d.GetValue(), valueProgram: program}
+		out := &customMetric{
+			name: name, metricType: d.GetType(), valueExpression: d.GetValue(), compiledValueExpr: program,
+		}
 		for _, m := range c.GetMetrics() {
 			if m.GetName() != "" && m.GetName() != d.GetName() {
 				continue
@@ -69,8 +71,8 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 				// compileMetricConfig.
 				reportRule = func(string, ...any) {}
 			}
-			if r, ok := compileOverrideRule(m, &out.expressions, env, reportRule); ok {
-				out.rules = append(out.rules, r)
+			if r, ok := compileOverrideRule(m, &out.overrideExpressions, env, reportRule); ok {
+				out.overrideRules = append(out.overrideRules, r)
 			}
 		}
 		p.customMetrics = append(p.customMetrics, out)
@@ -80,13 +82,14 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 // String returns a canonical description of d, which is used to compare
 // definitions.
 func (d *customMetric) String() string {
-	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.kind, d.valueSource, d.rules, d.expressions.sources())
+	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.metricType, d.valueExpression, d.overrideRules,
+		d.overrideExpressions.sourceStrings())
 }
 
 // evalValue evaluates the metric's value expression for r. It returns 0 if the
 // result is not a non-negative integer.
 func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
-	text, _ := d.valueProgram.Text(r)
+	text, _ := d.compiledValueExpr.Text(r)
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil {
 		return 0
@@ -100,10 +103,10 @@ type customSeriesSet struct {
 	series map[customSeriesID]*customSeries
 }
 
-type customSeriesID struct{ name, labels string }
+type customSeriesID struct{ metricName, labels string }
 
 type customSeries struct {
-	kind        stats.MetricType
+	metricType  stats.MetricType
 	value       atomic.Uint64
 	hist        *histogram // nil unless the metric is a histogram
 	lastUsed    time.Time
@@ -114,12 +117,14 @@ type customSeries struct {
 // configuration defines.
 func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
-		id := customSeriesID{d.name, applyLabelOverrides(d.rules, nil, splitValues(d.expressions.evaluate(r)))}
-		s, amount := c.mesh.getOrCreateCustomSeries(id, d, c.config.idleTimeout), d.evalValue(r)
+		id := customSeriesID{
+			d.name, applyLabelOverrides(d.overrideRules, nil, splitCELResults(d.overrideExpressions.evaluate(r))),
+		}
+		s, amount := c.meshMetrics.getOrCreateCustomSeries(id, d, c.config.seriesIdleTimeout), d.evalValue(r)
 		switch {
 		case s.hist != nil:
 			s.hist.observe(amount)
-		case s.kind == stats.MetricType_GAUGE:
+		case s.metricType == stats.MetricType_GAUGE:
 			s.value.Store(amount)
 		default:
 			s.value.Add(amount)
@@ -136,17 +141,17 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 	}
 	s := m.customSeries.series[id]
 	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
-		m.customSeries.removeIdleSeries(now, shortIdleTimeout)
+		m.customSeries.removeIdleSeries(now, highCardinalityIdleTimeout)
 	}
 	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
-		m.overflowCount.Add(1)
+		m.seriesOverflowCount.Add(1)
 		// Count overflow in one series without labels.
 		id.labels = ""
 		s = m.customSeries.series[id]
 	}
 	if s == nil {
-		s = &customSeries{kind: d.kind, idleTimeout: cmp.Or(idle, m.opts.Idle)}
-		if d.kind == stats.MetricType_HISTOGRAM {
+		s = &customSeries{metricType: d.metricType, idleTimeout: cmp.Or(idle, m.opts.Idle)}
+		if d.metricType == stats.MetricType_HISTOGRAM {
 			h := newHistogram(bucketBoundsFor(d.name, m.opts.Buckets))
 			s.hist = &h
 		}
@@ -169,7 +174,7 @@ func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration)
 
 // write removes expired series and writes the remaining ones to e in the
 // Prometheus text format.
-func (c *customSeriesSet) write(e *promWriter, now time.Time) {
+func (c *customSeriesSet) writePrometheus(e *promWriter, now time.Time) {
 	c.mu.Lock()
 	c.removeIdleSeries(now, noIdleLimit)
 	all := make([]customSeriesID, 0, len(c.series))
@@ -179,23 +184,23 @@ func (c *customSeriesSet) write(e *promWriter, now time.Time) {
 	}
 	c.mu.Unlock()
 	slices.SortFunc(all, func(a, b customSeriesID) int {
-		return cmp.Or(strings.Compare(a.name, b.name), strings.Compare(a.labels, b.labels))
+		return cmp.Or(strings.Compare(a.metricName, b.metricName), strings.Compare(a.labels, b.labels))
 	})
 	var kind stats.MetricType
 	for i, id := range all {
 		s := series[id]
-		if i == 0 || all[i-1].name != id.name {
-			kind = s.kind
-			e.writeStrings("# TYPE ", id.name, " ", strings.ToLower(kind.String()), "\n")
+		if i == 0 || all[i-1].metricName != id.metricName {
+			kind = s.metricType
+			e.writeStrings("# TYPE ", id.metricName, " ", strings.ToLower(kind.String()), "\n")
 		}
 		switch {
-		case s.kind != kind:
+		case s.metricType != kind:
 			// Two configurations define this name with different types.
 			// Prometheus accepts only one type, so skip the series.
 		case s.hist != nil:
-			e.writeHistogram(id.name, id.labels, s.hist, nil)
+			e.writeHistogram(id.metricName, id.labels, s.hist, nil)
 		default:
-			e.writeStrings(id.name, "{", id.labels, "} ")
+			e.writeStrings(id.metricName, "{", id.labels, "} ")
 			e.writeValueLine(s.value.Load())
 		}
 	}

@@ -27,9 +27,9 @@ import (
 // values return the same stat. A method panics if the number of values does not
 // match the template, or if the stat already exists with a different type.
 type Stats struct {
-	mu      sync.RWMutex
-	byKey   map[string]*envoyStat
-	sources []Source
+	mu            sync.RWMutex
+	statsByKey    map[string]*envoyStat
+	statCallbacks []Source
 }
 
 // A Source is a callback that reports Envoy-style stats whose values are
@@ -43,46 +43,46 @@ type Source func(add func(value uint64, monotonic bool, template string, values 
 func (s *Stats) Source(f Source) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sources = append(s.sources, f)
+	s.statCallbacks = append(s.statCallbacks, f)
 }
 
 // NewStats returns an empty set of stats.
-func NewStats() *Stats { return &Stats{byKey: map[string]*envoyStat{}} }
+func NewStats() *Stats { return &Stats{statsByKey: map[string]*envoyStat{}} }
 
 // A Counter is a value that only increases. It is safe for concurrent use.
-type Counter struct{ v atomic.Uint64 }
+type Counter struct{ count atomic.Uint64 }
 
 // Add increases the counter by n.
-func (c *Counter) Add(n uint64) { c.v.Add(n) }
+func (c *Counter) Add(n uint64) { c.count.Add(n) }
 
 // Inc increases the counter by one.
-func (c *Counter) Inc() { c.v.Add(1) }
+func (c *Counter) Inc() { c.count.Add(1) }
 
 // Value returns the current count.
-func (c *Counter) Value() uint64 { return c.v.Load() }
+func (c *Counter) Value() uint64 { return c.count.Load() }
 
 // A Gauge is a value that can increase and decrease. A negative value is
 // reported as zero. It is safe for concurrent use.
-type Gauge struct{ v atomic.Int64 }
+type Gauge struct{ value atomic.Int64 }
 
 // Set sets the gauge to n.
-func (g *Gauge) Set(n uint64) { g.v.Store(int64(n)) }
+func (g *Gauge) Set(n uint64) { g.value.Store(int64(n)) }
 
 // Add adds n, which may be negative, to the gauge.
-func (g *Gauge) Add(n int64) { g.v.Add(n) }
+func (g *Gauge) Add(n int64) { g.value.Add(n) }
 
 // Value returns the gauge's current value, or zero if it is negative.
-func (g *Gauge) Value() uint64 { return uint64(max(g.v.Load(), 0)) }
+func (g *Gauge) Value() uint64 { return uint64(max(g.value.Load(), 0)) }
 
 type envoyStat struct {
-	name       string // cluster.xds-grpc.upstream_cx_active
-	promFamily string // envoy_cluster_upstream_cx_active
-	labels     string // tags, as rendered by renderLabels
-	tags       []labelPair
-	counter    *Counter
-	gauge      *Gauge
-	valueFunc  atomic.Pointer[func() uint64]
-	monotonic  bool // valueFunc is a counter, not a gauge
+	name               string // cluster.xds-grpc.upstream_cx_active
+	promFamily         string // envoy_cluster_upstream_cx_active
+	renderedLabels     string // tags, as rendered by renderLabels
+	tags               []labelPair
+	counter            *Counter
+	gauge              *Gauge
+	valueFunc          atomic.Pointer[func() uint64]
+	valueFuncIsCounter bool // valueFunc is a counter, not a gauge
 }
 
 func (s *envoyStat) value() uint64 {
@@ -98,7 +98,7 @@ func (s *envoyStat) value() uint64 {
 // Counter returns the counter with the given name template and tag values, and
 // creates it on the first call.
 func (s *Stats) Counter(template string, values ...string) *Counter {
-	c := s.getOrCreate(template, values, func(st *envoyStat) { st.counter = &Counter{} }).counter
+	c := s.getOrCreateStat(template, values, func(st *envoyStat) { st.counter = &Counter{} }).counter
 	if c == nil {
 		panic(fmt.Sprintf("metrics: stat %q is not a counter", template))
 	}
@@ -108,7 +108,7 @@ func (s *Stats) Counter(template string, values ...string) *Counter {
 // Gauge returns the gauge with the given name template and tag values, and
 // creates it on the first call.
 func (s *Stats) Gauge(template string, values ...string) *Gauge {
-	g := s.getOrCreate(template, values, func(st *envoyStat) { st.gauge = &Gauge{} }).gauge
+	g := s.getOrCreateStat(template, values, func(st *envoyStat) { st.gauge = &Gauge{} }).gauge
 	if g == nil {
 		panic(fmt.Sprintf("metrics: stat %q is not a gauge", template))
 	}
@@ -119,19 +119,22 @@ func (s *Stats) Gauge(template string, values ...string) *Gauge {
 // the stats are read. f must be safe for concurrent use. Registering the same
 // name again replaces the function.
 func (s *Stats) GaugeFunc(f func() uint64, template string, values ...string) {
-	s.registerFunc(f, false, template, values)
+	s.registerValueFunc(f, false, template, values)
 }
 
 // CounterFunc registers a counter whose value is obtained by calling f each
 // time the stats are read. The value must never decrease. In other respects it
 // behaves like [Stats.GaugeFunc].
 func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) {
-	s.registerFunc(f, true, template, values)
+	s.registerValueFunc(f, true, template, values)
 }
 
-func (s *Stats) registerFunc(f func() uint64, monotonic bool, template string, values []string) {
-	st := s.getOrCreate(template, values, func(st *envoyStat) { st.monotonic = monotonic; st.valueFunc.Store(&f) })
-	if st.valueFunc.Swap(&f) == nil || st.monotonic != monotonic {
+func (s *Stats) registerValueFunc(f func() uint64, monotonic bool, template string, values []string) {
+	st := s.getOrCreateStat(template, values, func(st *envoyStat) {
+		st.valueFuncIsCounter = monotonic
+		st.valueFunc.Store(&f)
+	})
+	if st.valueFunc.Swap(&f) == nil || st.valueFuncIsCounter != monotonic {
 		panic(fmt.Sprintf("metrics: stat %q is already registered with another type", template))
 	}
 }
@@ -142,27 +145,27 @@ func (s *Stats) registerFunc(f func() uint64, monotonic bool, template string, v
 func (s *Stats) Remove(tag, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for k, st := range s.byKey {
+	for k, st := range s.statsByKey {
 		if slices.Contains(st.tags, labelPair{tag, value}) {
-			delete(s.byKey, k)
+			delete(s.statsByKey, k)
 		}
 	}
 }
 
-func (s *Stats) getOrCreate(template string, values []string, fill func(*envoyStat)) *envoyStat {
+func (s *Stats) getOrCreateStat(template string, values []string, fill func(*envoyStat)) *envoyStat {
 	k := template + "\x00" + strings.Join(values, "\x00")
 	s.mu.RLock()
-	st := s.byKey[k]
+	st := s.statsByKey[k]
 	s.mu.RUnlock()
 	if st != nil {
 		return st
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if st = s.byKey[k]; st == nil {
+	if st = s.statsByKey[k]; st == nil {
 		st = newStat(template, values)
 		fill(st)
-		s.byKey[k] = st
+		s.statsByKey[k] = st
 	}
 	return st
 }
@@ -202,7 +205,7 @@ func newStat(template string, values []string) *envoyStat {
 	}
 	st.name = name.String()
 	st.promFamily = promFamilyName(family.String())
-	st.labels = renderLabels(st.tags)
+	st.renderedLabels = renderLabels(st.tags)
 	return st
 }
 
@@ -232,19 +235,19 @@ func sanitizePromName(s string) string {
 // accepts are returned.
 func (s *Stats) sortedStats(keep func(name string) bool) []*envoyStat {
 	s.mu.RLock()
-	all := make([]*envoyStat, 0, len(s.byKey))
-	for _, st := range s.byKey {
+	all := make([]*envoyStat, 0, len(s.statsByKey))
+	for _, st := range s.statsByKey {
 		if keep == nil || keep(st.name) {
 			all = append(all, st)
 		}
 	}
-	sources := s.sources
+	sources := s.statCallbacks
 	s.mu.RUnlock()
 	for _, source := range sources {
 		source(func(value uint64, monotonic bool, template string, values ...string) {
 			st := newStat(template, values)
 			f := func() uint64 { return value }
-			st.monotonic = monotonic
+			st.valueFuncIsCounter = monotonic
 			st.valueFunc.Store(&f)
 			if keep == nil || keep(st.name) {
 				all = append(all, st)
@@ -260,7 +263,7 @@ func (s *Stats) sortedStats(keep func(name string) bool) []*envoyStat {
 func (s *Stats) Names(f func(name string)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, st := range s.byKey {
+	for _, st := range s.statsByKey {
 		f(st.name)
 	}
 }
@@ -312,7 +315,7 @@ func (s *Stats) WritePrometheus(w io.Writer) error {
 		if c := strings.Compare(a.promFamily, b.promFamily); c != 0 {
 			return c
 		}
-		return strings.Compare(a.labels, b.labels)
+		return strings.Compare(a.renderedLabels, b.renderedLabels)
 	})
 	b := bufio.NewWriter(w)
 	e := promWriter{w: b}
@@ -320,13 +323,13 @@ func (s *Stats) WritePrometheus(w io.Writer) error {
 	for _, st := range all {
 		if st.promFamily != last {
 			kind := " gauge\n"
-			if st.counter != nil || st.monotonic {
+			if st.counter != nil || st.valueFuncIsCounter {
 				kind = " counter\n"
 			}
 			e.writeStrings("# TYPE ", st.promFamily, kind)
 			last = st.promFamily
 		}
-		e.writeStrings(st.promFamily, "{", st.labels, "} ")
+		e.writeStrings(st.promFamily, "{", st.renderedLabels, "} ")
 		e.writeStrings(strconv.FormatUint(st.value(), 10), "\n")
 	}
 	return b.Flush()

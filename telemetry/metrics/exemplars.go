@@ -13,7 +13,7 @@ import (
 type exemplar struct {
 	traceID        string
 	durationMillis uint64
-	timestamp      int64 // Unix time in milliseconds
+	unixMillis     int64 // Unix time in milliseconds
 }
 
 // bucketExemplars holds the most recent exemplar for each bucket of a duration
@@ -31,13 +31,13 @@ const maxExemplars = 10_000
 // is stored only if the request's span is exported, so that every exemplar
 // refers to a trace that exists. For other requests the call costs one
 // comparison.
-func (m *Mesh) recordExemplar(c *metricCell, r *telemetry.Record, d time.Duration) {
+func (m *Mesh) recordExemplar(c *labeledMetricValue, r *telemetry.Record, d time.Duration) {
 	if !r.Sampled || r.TraceID == "" {
 		return
 	}
 	list := c.exemplars.Load()
 	if list == nil {
-		made := make(bucketExemplars, len(c.counts))
+		made := make(bucketExemplars, len(c.bucketCounts))
 		c.exemplars.CompareAndSwap(nil, &made)
 		list = c.exemplars.Load()
 	}
@@ -57,7 +57,7 @@ func (m *Mesh) recordExemplar(c *metricCell, r *telemetry.Record, d time.Duratio
 
 // releaseExemplars discards the exemplars of the histogram c, which is being
 // deleted, so that they no longer count toward maxExemplars.
-func (m *Mesh) releaseExemplars(c *metricCell) {
+func (m *Mesh) releaseExemplars(c *labeledMetricValue) {
 	list := c.exemplars.Load()
 	if list == nil {
 		return
@@ -80,5 +80,5 @@ func (e *promWriter) writeExemplar(bucket int, list *bucketExemplars) {
 		return
 	}
 	e.writeStrings(` # {trace_id="`, x.traceID, `"} `, strconv.FormatUint(x.durationMillis, 10), " ",
-		strconv.FormatFloat(float64(x.timestamp)/1000, 'f', 3, 64))
+		strconv.FormatFloat(float64(x.unixMillis)/1000, 'f', 3, 64))
 }

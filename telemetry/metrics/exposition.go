@@ -14,17 +14,17 @@ const buildInfoMetric = "istio_build"
 // WritePrometheus writes Istio's metrics to w in the Prometheus text format. As
 // in Envoy's output, each family has a "# TYPE" line but no "# HELP" line.
 // Series are sorted by their labels.
-func (m *Mesh) WritePrometheus(w io.Writer) error { return m.write(w, false) }
+func (m *Mesh) WritePrometheus(w io.Writer) error { return m.writeIstioMetrics(w, false) }
 
 // write removes expired series and writes Istio's metrics to w in the
 // Prometheus text format. If exemplars is true, the output includes exemplars
 // and must be converted to OpenMetrics.
-func (m *Mesh) write(w io.Writer, exemplars bool) error {
+func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 	m.sweepIdleSeries(m.opts.Now())
-	var families [numMetrics][]*metricCell
+	var families [numStandardMetrics][]*labeledMetricValue
 	m.mu.Lock()
-	for id, c := range m.metricCells {
-		families[id.metric] = append(families[id.metric], c)
+	for id, c := range m.metricValuesByID {
+		families[id.metricIndex] = append(families[id.metricIndex], c)
 	}
 	count := len(m.seriesByLabels)
 	m.mu.Unlock()
@@ -37,29 +37,31 @@ func (m *Mesh) write(w io.Writer, exemplars bool) error {
 			// hundreds of megabytes.
 			return err
 		}
-		writeFamily(&promWriter{w: b, withExemplars: exemplars}, metric, family)
+		writeMetricFamily(&promWriter{w: b, withExemplars: exemplars}, metric, family)
 	}
 	e := &promWriter{w: b}
-	m.customSeries.write(e, m.opts.Now())
+	m.customSeries.writePrometheus(e, m.opts.Now())
 	e.writeStrings("# TYPE ", buildInfoMetric, " gauge\n", buildInfoMetric, "{",
 		renderLabels([]labelPair{{"component", "proxy"}, {"tag", m.opts.Version}}), "} 1\n")
 	e.writeStrings("# TYPE waypoint_telemetry_series gauge\nwaypoint_telemetry_series ")
 	e.writeValueLine(uint64(count))
 	e.writeStrings("# TYPE waypoint_telemetry_series_overflow_total counter\nwaypoint_telemetry_series_overflow_total ")
-	e.writeValueLine(m.overflowCount.Load())
+	e.writeValueLine(m.seriesOverflowCount.Load())
 	return b.Flush() // also returns the first write error
 }
 
-func writeFamily(e *promWriter, metric int, family []*metricCell) {
+func writeMetricFamily(e *promWriter, metric int, family []*labeledMetricValue) {
 	if len(family) == 0 {
 		return
 	}
-	slices.SortFunc(family, func(x, y *metricCell) int { return cmp.Compare(x.id.labels, y.id.labels) })
+	slices.SortFunc(family, func(x, y *labeledMetricValue) int {
+		return cmp.Compare(x.id.renderedLabels, y.id.renderedLabels)
+	})
 	name := metricNames[metric]
 	if !isHistogram(metric) {
 		e.writeStrings("# TYPE ", name, " counter\n")
 		for _, c := range family {
-			e.writeStrings(name, "{", c.id.labels, "} ")
+			e.writeStrings(name, "{", c.id.renderedLabels, "} ")
 			e.writeValueLine(c.sum.Load())
 		}
 		return
@@ -70,7 +72,7 @@ func writeFamily(e *promWriter, metric int, family []*metricCell) {
 		if e.withExemplars {
 			list = c.exemplars.Load()
 		}
-		e.writeHistogram(name, c.id.labels, &c.histogram, list)
+		e.writeHistogram(name, c.id.renderedLabels, &c.histogram, list)
 	}
 }
 
@@ -101,11 +103,11 @@ func (e *promWriter) writeValueLine(v uint64) {
 // list is non-nil, each bucket is followed by its exemplar.
 func (e *promWriter) writeHistogram(name, labels string, h *histogram, list *bucketExemplars) {
 	var cumulative uint64
-	for i := range len(h.bounds) + 1 {
-		cumulative += h.counts[i].Load()
+	for i := range len(h.bucketBounds) + 1 {
+		cumulative += h.bucketCounts[i].Load()
 		le := "+Inf"
-		if i < len(h.bounds) {
-			le = string(strconv.AppendFloat(e.scratch[:0], h.bounds[i], 'f', -1, 64))
+		if i < len(h.bucketBounds) {
+			le = string(strconv.AppendFloat(e.scratch[:0], h.bucketBounds[i], 'f', -1, 64))
 		}
 		comma := ","
 		if labels == "" {

@@ -58,26 +58,26 @@ var defaultBucketBounds = []float64{
 // numShards is the number of separately locked parts of the time series cache.
 // It exceeds the number of CPU cores, so that requests rarely contend for a
 // lock.
-const numShards = 64
+const numSeriesCacheShards = 64
 
 // Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
 type Mesh struct {
-	opts          MeshOptions
-	bucketBounds  [numMetrics][]float64
-	overflowCount atomic.Uint64
-	exemplarCount atomic.Int64 // across all series
-	customSeries  customSeriesSet
+	opts                MeshOptions
+	bucketBounds        [numStandardMetrics][]float64
+	seriesOverflowCount atomic.Uint64
+	exemplarCount       atomic.Int64 // across all series
+	customSeries        customSeriesSet
 
-	shards [numShards]seriesCacheShard
+	seriesCacheShards [numSeriesCacheShards]seriesCacheShard
 
 	// mu guards the fields below. It must be acquired before a shard's lock,
 	// never while holding one.
-	mu             sync.RWMutex
-	seriesByLabels map[seriesID]*series
-	metricCells    map[cellID]*metricCell // the cells of all enabled metrics
-	statsConfigs   map[string]*statsConfig
-	overflowSeries [numSeriesKinds]*series
-	lastSweep      time.Time
+	mu                sync.RWMutex
+	seriesByLabels    map[seriesID]*series
+	metricValuesByID  map[metricValueID]*labeledMetricValue // the cells of all enabled metrics
+	statsConfigs      map[string]*statsConfig
+	overflowSeries    [numSeriesKinds]*series
+	lastIdleSweepTime time.Time
 }
 
 type seriesCacheShard struct {
@@ -119,18 +119,18 @@ func NewMesh(o MeshOptions) *Mesh {
 		o.CEL = cel.NewEnv(nil)
 	}
 	if o.Version == "" {
-		o.Version = unknownValue
+		o.Version = unknownLabelValue
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Mesh{
-		opts: o, seriesByLabels: map[seriesID]*series{}, metricCells: map[cellID]*metricCell{},
-		statsConfigs: map[string]*statsConfig{},
-		lastSweep:    o.Now(),
+		opts: o, seriesByLabels: map[seriesID]*series{}, metricValuesByID: map[metricValueID]*labeledMetricValue{},
+		statsConfigs:      map[string]*statsConfig{},
+		lastIdleSweepTime: o.Now(),
 	}
-	for i := range m.shards {
-		m.shards[i].entries = map[seriesKey]*seriesCacheEntry{}
+	for i := range m.seriesCacheShards {
+		m.seriesCacheShards[i].entries = map[seriesKey]*seriesCacheEntry{}
 	}
 	for i, name := range metricNames {
 		m.bucketBounds[i] = bucketBoundsFor(name, o.Buckets)
@@ -156,9 +156,9 @@ func bucketBoundsFor(metric string, buckets map[string][]float64) []float64 {
 // the filter chains that use one istio.stats configuration. It stores the
 // values in a [Mesh].
 type Chain struct {
-	mesh     *Mesh
-	config   *statsConfig
-	interval time.Duration
+	meshMetrics       *Mesh
+	config            *statsConfig
+	reportingInterval time.Duration
 }
 
 // Chain compiles the configuration of an istio.stats filter. unsupported
@@ -168,30 +168,30 @@ func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string)
 	p, interval, unsupported := compileStatsConfig(c, m.opts.CEL)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if known := m.statsConfigs[p.id]; known != nil {
+	if known := m.statsConfigs[p.canonicalKey]; known != nil {
 		p = known
 	} else {
-		m.statsConfigs[p.id] = p
+		m.statsConfigs[p.canonicalKey] = p
 	}
-	return &Chain{mesh: m, config: p, interval: interval}, unsupported
+	return &Chain{meshMetrics: m, config: p, reportingInterval: interval}, unsupported
 }
 
 // ReportingInterval returns how often the caller should report the bytes of
 // open TCP connections and the messages of open gRPC streams. Zero means that
 // they are reported only when they end.
-func (c *Chain) ReportingInterval() time.Duration { return c.interval }
+func (c *Chain) ReportingInterval() time.Duration { return c.reportingInterval }
 
 // ObserveHTTP records one completed HTTP or gRPC request.
 func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	d, done := r.Duration.Get()
-	s := c.findSeries(r, c.Values(r), kindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
-	s.cells[0].sum.Add(1)
+	s := c.findSeries(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
+	s.metricValues[0].sum.Add(1)
 	if done {
-		s.cells[1].observe(uint64(d.Milliseconds()))
-		c.mesh.recordExemplar(s.cells[1], r, d)
+		s.metricValues[1].observe(uint64(d.Milliseconds()))
+		c.meshMetrics.recordExemplar(s.metricValues[1], r, d)
 	}
-	s.cells[2].observe(r.WireBytesReceived)
-	s.cells[3].observe(r.WireBytesSent)
+	s.metricValues[2].observe(r.WireBytesReceived)
+	s.metricValues[3].observe(r.WireBytesSent)
 	c.observeCustomMetrics(r)
 }
 
@@ -201,9 +201,9 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 // of [Chain.Values] for the stream.
 func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
 	d, _ := r.Duration.Get()
-	s := c.findSeries(r, v, kindGRPCMessages, 0, 0, 0, d)
-	s.cells[0].sum.Add(requests)
-	s.cells[1].sum.Add(responses)
+	s := c.findSeries(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
+	s.metricValues[0].sum.Add(requests)
+	s.metricValues[1].sum.Add(responses)
 }
 
 // Values holds the results of the CEL expressions in an istio.stats
@@ -238,10 +238,10 @@ type Connection struct {
 // soon as both peers are known, or when the connection ends if that happens
 // first.
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
-	s := c.findSeries(r, c.Values(r), kindTCP, 0, 0, r.Flags, 0)
+	s := c.findSeries(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
-	s.markUsed(c.mesh.opts.Now().Unix())
-	s.cells[0].sum.Add(1)
+	s.markUsed(c.meshMetrics.opts.Now().Unix())
+	s.metricValues[0].sum.Add(1)
 	return Connection{series: s, chain: c}
 }
 
@@ -251,8 +251,8 @@ func (t *Connection) Report(r *telemetry.Record) {
 	if t.series == nil {
 		return
 	}
-	t.series.cells[2].sum.Add(r.WireBytesSent - t.reportedBytesSent)
-	t.series.cells[3].sum.Add(r.WireBytesReceived - t.reportedBytesReceived)
+	t.series.metricValues[2].sum.Add(r.WireBytesSent - t.reportedBytesSent)
+	t.series.metricValues[3].sum.Add(r.WireBytesReceived - t.reportedBytesReceived)
 	t.reportedBytesSent, t.reportedBytesReceived = r.WireBytesSent, r.WireBytesReceived
 }
 
@@ -263,8 +263,8 @@ func (t *Connection) Close(r *telemetry.Record) {
 		return
 	}
 	t.Report(r)
-	t.series.cells[1].sum.Add(1)
-	t.series.markUsed(t.chain.mesh.opts.Now().Unix())
+	t.series.metricValues[1].sum.Add(1)
+	t.series.markUsed(t.chain.meshMetrics.opts.Now().Unix())
 	t.series.openConns.Add(-1)
 	t.series = nil
 	t.chain.observeCustomMetrics(r)
@@ -279,17 +279,18 @@ func (c *Chain) findSeries(
 	d time.Duration,
 ) *series {
 	k := seriesKey{
-		config: c.config, source: r.Source, destination: r.Destination, service: r.Service, principal: r.PeerPrincipal,
-		exprValues: string(v), responseFlags: flags, responseCode: code, kind: sh, mtls: r.LocalPrincipal != "",
+		config: c.config, sourcePeer: r.Source, destinationPeer: r.Destination, service: r.Service,
+		principal:  r.PeerPrincipal,
+		celResults: string(v), responseFlags: flags, responseCode: code, kind: sh, isMTLS: r.LocalPrincipal != "",
 	}
-	if sh == kindHTTP && r.GRPC {
+	if sh == seriesKindHTTP && r.GRPC {
 		k.grpcStatus, k.isGRPC = grpc, true
 	}
-	if r.Service == nil || c.config.hostFallback || isSpecialCluster(r.UpstreamCluster) {
-		_, k.destinationName, _ = destinationService(r, c.config.hostFallback)
+	if r.Service == nil || c.config.useHostHeaderFallback || isBlackHoleOrPassthroughCluster(r.UpstreamCluster) {
+		_, k.destinationName, _ = destinationServiceLabels(r, c.config.useHostHeaderFallback)
 	}
 	now := r.Start.Unix() + int64(d/time.Second)
-	sd := &c.mesh.shards[k.shardIndex()]
+	sd := &c.meshMetrics.seriesCacheShards[k.shardIndex()]
 	if last := sd.lastHit.Load(); last != nil && last.key == k {
 		if last.markUsed(now); !last.deleted.Load() { // the order matters; see sweepLocked
 			return last.series
@@ -304,7 +305,7 @@ func (c *Chain) findSeries(
 	}
 	sd.mu.RUnlock()
 	if e == nil {
-		return c.mesh.findOrCreateSeries(k, r, now)
+		return c.meshMetrics.findOrCreateSeries(k, r, now)
 	}
 	if !e.isOverflow {
 		sd.lastHit.Store(e)
@@ -315,7 +316,7 @@ func (c *Chain) findSeries(
 // shardIndex returns the index of the shard that caches k. It hashes the fields
 // that vary most between concurrent requests.
 func (k *seriesKey) shardIndex() uint64 {
-	h := uint64(uintptr(unsafe.Pointer(k.source))) ^ uint64(uintptr(unsafe.Pointer(k.destination)))<<1 ^
+	h := uint64(uintptr(unsafe.Pointer(k.sourcePeer))) ^ uint64(uintptr(unsafe.Pointer(k.destinationPeer)))<<1 ^
 		uint64(uintptr(unsafe.Pointer(k.service)))<<2 ^ uint64(k.responseCode)<<4 ^ uint64(k.responseFlags)<<5
 	return (h * 0x9e3779b97f4a7c15) >> 58 // Fibonacci hashing; keep the top six bits
 }
@@ -345,14 +346,14 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	wall := m.opts.Now()
-	if wall.Sub(m.lastSweep) >= 10*sweepInterval { // no scrape has triggered a sweep
-		m.sweepLocked(wall, noIdleLimit)
+	if wall.Sub(m.lastIdleSweepTime) >= 10*idleSeriesSweepInterval { // no scrape has triggered a sweep
+		m.removeIdleSeriesLocked(wall, noIdleLimit)
 	}
 	s = m.seriesByLabels[id]
 	if s == nil {
-		if len(m.seriesByLabels) >= m.opts.MaxSeries && wall.Sub(m.lastSweep) >= sweepIntervalWhenFull {
+		if len(m.seriesByLabels) >= m.opts.MaxSeries && wall.Sub(m.lastIdleSweepTime) >= sweepIntervalAtSeriesLimit {
 			// Do not sweep on every miss, because a sweep scans all series.
-			m.sweepLocked(wall, shortIdleTimeout)
+			m.removeIdleSeriesLocked(wall, highCardinalityIdleTimeout)
 		}
 		if len(m.seriesByLabels) >= m.opts.MaxSeries {
 			s = m.overflowSeriesLocked(k)
@@ -361,15 +362,15 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 			m.seriesByLabels[id] = s
 		}
 	}
-	s.idleTimeoutSeconds = k.idleSeconds(m)
+	s.idleTimeoutSeconds = k.idleTimeoutSeconds(m)
 	m.cacheSeries(k, s, now)
 	return s
 }
 
 // idleSeconds returns how long the series for k is kept without being used, in
 // seconds.
-func (k *seriesKey) idleSeconds(m *Mesh) int64 {
-	return int64(cmp.Or(k.config.idleTimeout, m.opts.Idle) / time.Second)
+func (k *seriesKey) idleTimeoutSeconds(m *Mesh) int64 {
+	return int64(cmp.Or(k.config.seriesIdleTimeout, m.opts.Idle) / time.Second)
 }
 
 // existingSeriesLocked looks up the time series with the labels id without
@@ -378,14 +379,14 @@ func (k *seriesKey) idleSeconds(m *Mesh) int64 {
 // create a series, change its idle timeout or remove idle series. The caller
 // must hold m.mu for reading.
 func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
-	since := m.opts.Now().Sub(m.lastSweep)
+	since := m.opts.Now().Sub(m.lastIdleSweepTime)
 	s := m.seriesByLabels[id]
-	if s == nil && len(m.seriesByLabels) >= m.opts.MaxSeries && since < sweepIntervalWhenFull {
+	if s == nil && len(m.seriesByLabels) >= m.opts.MaxSeries && since < sweepIntervalAtSeriesLimit {
 		if s = m.overflowSeries[k.kind]; s != nil {
-			m.overflowCount.Add(1)
+			m.seriesOverflowCount.Add(1)
 		}
 	}
-	if s == nil || s.idleTimeoutSeconds != k.idleSeconds(m) || since >= 10*sweepInterval {
+	if s == nil || s.idleTimeoutSeconds != k.idleTimeoutSeconds(m) || since >= 10*idleSeriesSweepInterval {
 		return nil
 	}
 	return s
@@ -402,11 +403,11 @@ func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
 	e := &seriesCacheEntry{key: k, series: s}
 	e.recentlyUsed.Store(true)
-	sd := &m.shards[k.shardIndex()]
+	sd := &m.seriesCacheShards[k.shardIndex()]
 	sd.mu.Lock()
 	defer sd.mu.Unlock()
 	if _, cached := sd.entries[k]; !cached &&
-		len(sd.entries) >= max(cachedKeysPerSeries*m.opts.MaxSeries/numShards, 1) {
+		len(sd.entries) >= max(maxCacheKeysPerSeries*m.opts.MaxSeries/numSeriesCacheShards, 1) {
 		for old := range sd.entries { // evict an arbitrary key
 			delete(sd.entries, old)
 			break
@@ -419,23 +420,23 @@ func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 // the request or connection r. It renders the labels of each metric that k.kind
 // includes, with the overrides of k.config applied.
 func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
-	labels := peerLabels(r, k.config.hostFallback)
+	labels := peerLabels(r, k.config.useHostHeaderFallback)
 	switch k.kind {
-	case kindHTTP:
+	case seriesKindHTTP:
 		labels = append(labels, httpLabels(r)...)
-	case kindTCP:
+	case seriesKindTCP:
 		labels = append(labels, tcpLabels(r)...)
 	}
-	id, values := seriesID{kind: k.kind}, splitValues(k.exprValues)
+	id, values := seriesID{kind: k.kind}, splitCELResults(k.celResults)
 	for i, metric := range metricsByKind[k.kind] {
-		if same := k.config.sameLabelsAs[metric]; same != metric {
-			id.labels[i] = id.labels[slices.Index(metricsByKind[k.kind], same)]
+		if same := k.config.firstMetricWithSameLabels[metric]; same != metric {
+			id.labelsPerMetric[i] = id.labelsPerMetric[slices.Index(metricsByKind[k.kind], same)]
 			continue
 		}
 		if rules := k.config.overrideRules[metric]; isMetricDropped(rules, values) {
-			id.labels[i] = droppedLabels
+			id.labelsPerMetric[i] = droppedMetricMarker
 		} else {
-			id.labels[i] = applyLabelOverrides(rules, labels, values)
+			id.labelsPerMetric[i] = applyLabelOverrides(rules, labels, values)
 		}
 	}
 	return id
@@ -444,22 +445,22 @@ func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 func (m *Mesh) newSeries(id seriesID) *series {
 	s := &series{}
 	for i, metric := range metricsByKind[id.kind] {
-		s.cells[i] = m.getOrCreateCellLocked(cellID{metric, id.labels[i]})
-		s.cells[i].refCount++
+		s.metricValues[i] = m.getOrCreateMetricValueLocked(metricValueID{metric, id.labelsPerMetric[i]})
+		s.metricValues[i].refCount++
 	}
 	return s
 }
 
-func (m *Mesh) getOrCreateCellLocked(id cellID) *metricCell {
-	if c := m.metricCells[id]; c != nil {
+func (m *Mesh) getOrCreateMetricValueLocked(id metricValueID) *labeledMetricValue {
+	if c := m.metricValuesByID[id]; c != nil {
 		return c
 	}
-	c := &metricCell{id: id}
-	if isHistogram(id.metric) {
-		c.histogram = newHistogram(m.bucketBounds[id.metric])
+	c := &labeledMetricValue{id: id}
+	if isHistogram(id.metricIndex) {
+		c.histogram = newHistogram(m.bucketBounds[id.metricIndex])
 	}
-	if id.labels != droppedLabels {
-		m.metricCells[id] = c
+	if id.renderedLabels != droppedMetricMarker {
+		m.metricValuesByID[id] = c
 	}
 	return c
 }
@@ -469,7 +470,7 @@ func (m *Mesh) getOrCreateCellLocked(id cellID) *metricCell {
 // peers, but it keeps the totals correct. The caller must hold m.mu for
 // writing.
 func (m *Mesh) overflowSeriesLocked(k seriesKey) *series {
-	if m.overflowCount.Add(1) == 1 {
+	if m.seriesOverflowCount.Add(1) == 1 {
 		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
 			"series with the label value unknown. "+
 			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a "+
@@ -486,33 +487,33 @@ func (m *Mesh) overflowSeriesLocked(k seriesKey) *series {
 	return s
 }
 
-func (m *Mesh) forEachShard(f func(*seriesCacheShard)) {
-	for i := range m.shards {
-		m.shards[i].mu.Lock()
-		f(&m.shards[i])
-		m.shards[i].mu.Unlock()
+func (m *Mesh) forEachCacheShard(f func(*seriesCacheShard)) {
+	for i := range m.seriesCacheShards {
+		m.seriesCacheShards[i].mu.Lock()
+		f(&m.seriesCacheShards[i])
+		m.seriesCacheShards[i].mu.Unlock()
 	}
 }
 
 // cachedKeysPerSeries limits the size of the time series cache to this many
 // keys per allowed series. With the default MaxSeries this permits 100,000
 // keys, which use 30 MB.
-const cachedKeysPerSeries = 10
+const maxCacheKeysPerSeries = 10
 
 // sweepIntervalWhenFull is the minimum interval between scans for idle time
 // series while the MaxSeries limit is reached.
-const sweepIntervalWhenFull = sweepInterval / 6
+const sweepIntervalAtSeriesLimit = idleSeriesSweepInterval / 6
 
 // sweepInterval is the minimum interval between the scans for idle time series
 // that Prometheus scrapes trigger. It is short enough to enforce the idle
 // timeout to within a tenth.
-const sweepInterval = time.Minute
+const idleSeriesSweepInterval = time.Minute
 
 // shortIdleTimeout is how long an unused series is kept while there are many
 // series, which makes scrapes large. It is twice Prometheus's lookback period
 // of 5 minutes, so that queries over a recent window do not lose their last
 // samples.
-const shortIdleTimeout = 10 * time.Minute
+const highCardinalityIdleTimeout = 10 * time.Minute
 
 // noIdleLimit is passed to sweepLocked as maxIdle to remove only the time
 // series that have exceeded their configured idle timeout.
@@ -522,11 +523,11 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case now.Sub(m.lastSweep) < sweepInterval:
+	case now.Sub(m.lastIdleSweepTime) < idleSeriesSweepInterval:
 	case len(m.seriesByLabels) > m.opts.MaxSeries/2:
-		m.sweepLocked(now, shortIdleTimeout)
+		m.removeIdleSeriesLocked(now, highCardinalityIdleTimeout)
 	default:
-		m.sweepLocked(now, noIdleLimit)
+		m.removeIdleSeriesLocked(now, noIdleLimit)
 	}
 }
 
@@ -547,10 +548,10 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 //
 // Keys are removed sooner than series, as soon as they go unused for one sweep,
 // because they keep the configuration that they were built from in memory.
-func (m *Mesh) sweepLocked(now time.Time, maxIdle time.Duration) {
-	m.lastSweep = now
+func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
+	m.lastIdleSweepTime = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
-	m.forEachShard(func(sh *seriesCacheShard) {
+	m.forEachCacheShard(func(sh *seriesCacheShard) {
 		if last := sh.lastHit.Load(); last != nil &&
 			(!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
 			sh.lastHit.Store(nil) // let the entry be garbage collected
@@ -572,10 +573,10 @@ func (m *Mesh) sweepLocked(now time.Time, maxIdle time.Duration) {
 			continue
 		}
 		delete(m.seriesByLabels, id)
-		for _, c := range s.cells[:len(metricsByKind[id.kind])] {
+		for _, c := range s.metricValues[:len(metricsByKind[id.kind])] {
 			if c.refCount--; c.refCount == 0 {
 				m.releaseExemplars(c)
-				delete(m.metricCells, c.id)
+				delete(m.metricValuesByID, c.id)
 			}
 		}
 	}

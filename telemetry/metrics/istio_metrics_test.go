@@ -36,7 +36,7 @@ var (
 	waypointStatsConfig = &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY}
 )
 
-func httpRecord() telemetry.Record {
+func sampleHTTPTelemetryRecord() telemetry.Record {
 	return telemetry.Record{
 		Start: testStartTime, Duration: telemetry.MillisOf(12 * time.Millisecond), Protocol: telemetry.HTTP11,
 		ResponseCode:      200,
@@ -50,7 +50,7 @@ func httpRecord() telemetry.Record {
 
 func fixedClock(t time.Time) func() time.Time { return func() time.Time { return t } }
 
-func mustNewChain(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain {
+func mustCompileStatsFilter(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain {
 	t.Helper()
 	ch, unsupported := m.Chain(c)
 	if len(unsupported) > 0 {
@@ -73,21 +73,21 @@ func renderMetrics(t *testing.T, m *Mesh) string {
 // lightly: renaming a metric or label breaks every user's dashboards.
 func TestMetricsMatchGoldenFile(t *testing.T) {
 	m := NewMesh(MeshOptions{Version: "1.31.4", Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
 
-	r = httpRecord() // denied; nothing was sent upstream
+	r = sampleHTTPTelemetryRecord() // denied; nothing was sent upstream
 	r.ResponseCode, r.Destination, r.Duration = 403, nil, telemetry.MillisOf(0)
 	c.ObserveHTTP(&r)
 
-	r = httpRecord() // upstream connection failure
+	r = sampleHTTPTelemetryRecord() // upstream connection failure
 	r.ResponseCode, r.Flags = 503,
 		telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
 
-	r = httpRecord() // gRPC, with messages
+	r = sampleHTTPTelemetryRecord() // gRPC, with messages
 	r.GRPC, r.GRPCStatus = true, telemetry.GRPC(0)
 	c.ObserveMessages(&r, "", 2, 5)
 	c.ObserveHTTP(&r)
@@ -95,7 +95,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	r = telemetry.Record{Start: testStartTime} // plaintext client, no route, no response
 	c.ObserveHTTP(&r)
 
-	r = httpRecord()
+	r = sampleHTTPTelemetryRecord()
 	r.WireBytesReceived, r.WireBytesSent = 0, 0
 	conn := c.OpenTCP(&r)
 	r.WireBytesReceived, r.WireBytesSent = 10, 20
@@ -170,7 +170,7 @@ func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
 func BenchmarkObserveHTTP(b *testing.B) {
 	m := NewMesh(MeshOptions{})
 	c, _ := m.Chain(waypointStatsConfig)
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	b.ReportAllocs()
 	for b.Loop() {
 		c.ObserveHTTP(&r)
@@ -182,7 +182,7 @@ func BenchmarkObserveHTTPParallel(b *testing.B) {
 	c, _ := m.Chain(waypointStatsConfig)
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		for pb.Next() {
 			c.ObserveHTTP(&r)
 		}
@@ -190,8 +190,8 @@ func BenchmarkObserveHTTPParallel(b *testing.B) {
 }
 
 func TestSteadyStateDoesNotAllocate(t *testing.T) {
-	c := mustNewChain(t, NewMesh(MeshOptions{}), waypointStatsConfig)
-	r := httpRecord()
+	c := mustCompileStatsFilter(t, NewMesh(MeshOptions{}), waypointStatsConfig)
+	r := sampleHTTPTelemetryRecord()
 	r.Flags = telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
 	if n := testing.AllocsPerRun(200, func() { c.ObserveHTTP(&r) }); n != 0 {
@@ -209,9 +209,9 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 // values is counted in the existing series.
 func TestEqualPeersShareASeries(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	for range 3 {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		again := *productpagePeer
 		r.Source = &again
 		c.ObserveHTTP(&r)
@@ -227,12 +227,12 @@ func TestEqualPeersShareASeries(t *testing.T) {
 func TestIdleSeriesExpire(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
-	c := mustNewChain(t, m, waypointStatsConfig)
-	gone, kept := httpRecord(), httpRecord()
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
+	gone, kept := sampleHTTPTelemetryRecord(), sampleHTTPTelemetryRecord()
 	gone.ResponseCode = 404
 	c.ObserveHTTP(&gone)
 	c.ObserveHTTP(&kept)
-	open := httpRecord()
+	open := sampleHTTPTelemetryRecord()
 	conn := c.OpenTCP(&open)
 	for range 11 {
 		now = now.Add(time.Minute)
@@ -271,9 +271,9 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	m := NewMesh(MeshOptions{
 		Now: fixedClock(testStartTime), MaxSeries: 3, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	for i := range 10 {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.PeerPrincipal = fmt.Sprintf("spiffe://cluster.local/ns/x/sa/%d", i)
 		c.ObserveHTTP(&r)
 		c.ObserveHTTP(&r)
@@ -316,7 +316,7 @@ func TestMetricOverrides(t *testing.T) {
 			{Name: "no_such", Drop: true},
 		},
 	})
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
 	r.Source = &telemetry.Peer{
 		Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1",
@@ -354,9 +354,9 @@ func TestMetricOverrides(t *testing.T) {
 // separate series even if their naive string forms are equal.
 func TestSimilarConfigsAreNotMerged(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	for _, labels := range []map[string]string{{"x": "'1 -1} {y 2'"}, {"x": "'1'", "y": "'2'"}} {
-		mustNewChain(t, m, &stats.PluginConfig{
+		mustCompileStatsFilter(t, m, &stats.PluginConfig{
 			Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{{Dimensions: labels}},
 		}).ObserveHTTP(&r)
 	}
@@ -379,7 +379,7 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 		{telemetry.Record{RouteName: "allow_any"}, false, "", "PassthroughCluster"},
 		{telemetry.Record{Service: &telemetry.Service{Host: "x.y.svc"}}, false, "x.y.svc", "x"},
 	} {
-		host, name, _ := destinationService(&c.r, c.fallback)
+		host, name, _ := destinationServiceLabels(&c.r, c.fallback)
 		if host != c.host || name != c.nam {
 			t.Errorf("%+v: %q %q, want %q %q", c.r.UpstreamCluster, host, name, c.host, c.nam)
 		}
@@ -391,16 +391,16 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 // must be counted in a series that is exported.
 func TestStaleLastHitIsIgnored(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, waypointStatsConfig)
-	r := httpRecord()
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
+	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r) // creates the series
 	c.ObserveHTTP(&r) // finds it and sets lastHit
 	i := 0
-	for m.shards[i].lastHit.Load() == nil {
+	for m.seriesCacheShards[i].lastHit.Load() == nil {
 		i++
 	}
-	in, found := &m.shards[i], m.shards[i].lastHit.Load()
-	m.sweepLocked(testStartTime.Add(time.Hour), shortIdleTimeout)
+	in, found := &m.seriesCacheShards[i], m.seriesCacheShards[i].lastHit.Load()
+	m.removeIdleSeriesLocked(testStartTime.Add(time.Hour), highCardinalityIdleTimeout)
 	if in.lastHit.Load() != nil || len(m.seriesByLabels) != 0 {
 		t.Fatal("an idle series is kept")
 	}
@@ -415,12 +415,12 @@ func TestStaleLastHitIsIgnored(t *testing.T) {
 // requests, scrapes and the removal of idle time series run concurrently.
 func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	m := NewMesh(MeshOptions{})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	const workers, each = 8, 2000
 	var wg sync.WaitGroup
 	for w := range workers {
 		wg.Go(func() {
-			r := httpRecord()
+			r := sampleHTTPTelemetryRecord()
 			r.Start = time.Now()
 			for i := range each {
 				r.ResponseCode = 200 + (w+i)%5
@@ -431,13 +431,13 @@ func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	for range 20 {
 		_ = renderMetrics(t, m)
 		m.mu.Lock()
-		m.sweepLocked(time.Now(), shortIdleTimeout)
+		m.removeIdleSeriesLocked(time.Now(), highCardinalityIdleTimeout)
 		m.mu.Unlock()
 	}
 	wg.Wait()
 	var sum uint64
 	for _, s := range m.seriesByLabels {
-		sum += s.cells[0].sum.Load()
+		sum += s.metricValues[0].sum.Load()
 	}
 	if sum != workers*each {
 		t.Errorf("counted %d of %d", sum, workers*each)
@@ -488,7 +488,7 @@ func TestLaterOverrideWins(t *testing.T) {
 		!strings.Contains(unsupported[0]+unsupported[1], "[le]") {
 		t.Errorf("reported %q", unsupported)
 	}
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
 	parser := expfmt.NewTextParser(model.LegacyValidation)
@@ -511,8 +511,8 @@ func TestCustomHistogramBuckets(t *testing.T) {
 		"istiocustom.istio_request_duration": {20, 10}, "istiocustom.istio_res": {1},
 		"istiocustom.istio_response_bytes": {2}, "istio_request_bytes": {3},
 	}})
-	c := mustNewChain(t, m, waypointStatsConfig)
-	r := httpRecord()
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
+	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
 	for _, want := range []string{`le="10"} 0`, `le="20"} 1`, `le="+Inf"} 1`, `le="1"} 0`} {

@@ -10,19 +10,19 @@ import (
 // A statsExpression is a CEL expression from the stats configuration. It
 // computes either a label value or the condition of a rule.
 type statsExpression struct {
-	source      string
-	isCondition bool
-	program     *cel.Program
+	celSource        string
+	isMatchCondition bool
+	program          *cel.Program
 }
 
 // An expressionList holds the CEL expressions of one istio.stats configuration.
 // Each is evaluated once per request or connection, and the results help select
 // the time series to update.
-type expressionList []statsExpression
+type celExpressionList []statsExpression
 
 // conditionTrue is the string that [expressionList.evaluate] produces for a
 // match condition that is true.
-const conditionTrue = "true"
+const matchConditionTrueValue = "true"
 
 // maxLabelValueBytes limits the length of an expression's value, so that a
 // client cannot exhaust memory with label values of 60 KiB. Envoy has no such
@@ -33,9 +33,11 @@ const maxLabelValueBytes = 256
 // list already contains it. It returns the expression's index. For a newly
 // added expression, it also returns the attributes in it that the proxy never
 // provides.
-func (e *expressionList) add(source string, condition bool, env *cel.Env) (index int, unavailable []string, err error) {
+func (e *celExpressionList) add(
+	source string, condition bool, env *cel.Env,
+) (index int, unavailable []string, err error) {
 	for i, known := range *e {
-		if known.source == source && known.isCondition == condition {
+		if known.celSource == source && known.isMatchCondition == condition {
 			return i, nil, nil
 		}
 	}
@@ -47,9 +49,9 @@ func (e *expressionList) add(source string, condition bool, env *cel.Env) (index
 	return len(*e) - 1, program.Unavailable(), nil
 }
 
-func (e expressionList) sources() (out []string) {
+func (e celExpressionList) sourceStrings() (out []string) {
 	for i := range e {
-		out = append(out, e[i].source)
+		out = append(out, e[i].celSource)
 	}
 	return out
 }
@@ -57,27 +59,27 @@ func (e expressionList) sources() (out []string) {
 // evaluate evaluates all expressions for r and returns their values joined by
 // valueSeparator. A label expression that fails has the value "unknown", as in
 // Istio.
-func (e expressionList) evaluate(r *telemetry.Record) string {
+func (e celExpressionList) evaluate(r *telemetry.Record) string {
 	var stack [256]byte
 	out := stack[:0]
 	for i := range e {
 		if i > 0 {
-			out = append(out, valueSeparator)
+			out = append(out, celResultSeparator)
 		}
-		if e[i].isCondition {
+		if e[i].isMatchCondition {
 			if e[i].program.Bool(r) {
-				out = append(out, conditionTrue...)
+				out = append(out, matchConditionTrueValue...)
 			}
 			continue
 		}
 		start := len(out)
 		var ok bool
 		if out, ok = e[i].program.Append(out, r); !ok {
-			out = append(out, unknownValue...)
+			out = append(out, unknownLabelValue...)
 		}
 		out = out[:start+min(len(out)-start, maxLabelValueBytes)]
 		for j := start; j < len(out); j++ {
-			if out[j] == valueSeparator {
+			if out[j] == celResultSeparator {
 				out[j] = '?'
 			}
 		}
@@ -87,8 +89,8 @@ func (e expressionList) evaluate(r *telemetry.Record) string {
 
 // valueSeparator separates the values that evaluate returns. It is a byte that
 // cannot occur in a header or a path.
-const valueSeparator = 0
+const celResultSeparator = 0
 
-func splitValues(values string) []string {
-	return strings.Split(values, string(rune(valueSeparator)))
+func splitCELResults(values string) []string {
+	return strings.Split(values, string(rune(celResultSeparator)))
 }

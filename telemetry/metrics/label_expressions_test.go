@@ -16,16 +16,17 @@ import (
 // value becomes "unknown".
 func TestLabelsFromCELExpressions(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), CEL: cel.NewEnv(&corev3.Node{Id: "waypoint~1"})})
-	c := mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-		{Name: "requests_total", Dimensions: map[string]string{
-			"request_host": "request.host", "app": "downstream_peer.labels['app'].value",
-			"peer": "filter_state.upstream_peer.workload",
-			"node": "node.id", "source_version": "request.headers['x-version']",
-			"class": "response.code >= 500 ? 'bad' : 'good'",
-		}},
-	}})
+	c := mustCompileStatsFilter(t, m,
+		&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
+			{Name: "requests_total", Dimensions: map[string]string{
+				"request_host": "request.host", "app": "downstream_peer.labels['app'].value",
+				"peer": "filter_state.upstream_peer.workload",
+				"node": "node.id", "source_version": "request.headers['x-version']",
+				"class": "response.code >= 500 ? 'bad' : 'good'",
+			}},
+		}})
 	for i, host := range []string{"a", "a", "b", ""} {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.Authority, r.ResponseCode = host, 200+100*i
 		c.ObserveHTTP(&r)
 	}
@@ -91,9 +92,10 @@ func TestMatchRestrictsOverride(t *testing.T) {
 // and that a value that contains the separator is not split in two.
 func TestExpressionValuesAreSanitized(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-		{Dimensions: map[string]string{"a": "request.path", "b": "request.method"}},
-	}})
+	c := mustCompileStatsFilter(t, m,
+		&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
+			{Dimensions: map[string]string{"a": "request.path", "b": "request.method"}},
+		}})
 	r := telemetry.Record{Start: testStartTime, Path: "/\x00x", Method: strings.Repeat("é", 1000)}
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
@@ -107,7 +109,7 @@ func BenchmarkObserveWithExpressions(b *testing.B) {
 	c, _ := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
 		{Name: "requests_total", Dimensions: map[string]string{"host": "request.host", "method": "request.method"}},
 	}})
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	r.Authority, r.Method = "reviews", "GET"
 	b.ReportAllocs()
 	for b.Loop() {

@@ -33,11 +33,11 @@ func wantsOpenMetrics(h http.Header) bool {
 // A counter keeps _total in its family name if the name would otherwise collide
 // with a gauge, as go_memstats_alloc_bytes_total would.
 type openMetricsWriter struct {
-	w            io.Writer
-	seenFamilies map[string]bool // family names already written
-	partialLine  []byte          // input after the last newline
-	pendingHelp  []byte          // HELP line waiting for its TYPE line
-	out          []byte
+	w               io.Writer
+	seenFamilies    map[string]bool // family names already written
+	partialLine     []byte          // input after the last newline
+	pendingHelpLine []byte          // HELP line waiting for its TYPE line
+	outputBuf       []byte
 }
 
 // Write converts the complete lines of the text format in b and writes them to
@@ -58,8 +58,8 @@ func (o *openMetricsWriter) Write(b []byte) (int, error) {
 		text = text[i+1:]
 	}
 	o.partialLine = append(o.partialLine[:0], text...)
-	_, err := o.w.Write(o.out)
-	o.out = o.out[:0]
+	_, err := o.w.Write(o.outputBuf)
+	o.outputBuf = o.outputBuf[:0]
 	if err != nil {
 		return 0, err
 	}
@@ -74,11 +74,11 @@ func (o *openMetricsWriter) writeEOF() {
 func (o *openMetricsWriter) convertLine(line []byte) {
 	switch {
 	case bytes.HasPrefix(line, []byte("# HELP ")):
-		o.pendingHelp = append(o.pendingHelp[:0], line...)
+		o.pendingHelpLine = append(o.pendingHelpLine[:0], line...)
 	case bytes.HasPrefix(line, []byte("# TYPE ")):
 		o.writeFamilyHeader(bytes.TrimSpace(line[len("# TYPE "):]))
 	case len(line) > 1 && line[0] != '#':
-		o.out = append(o.out, line...)
+		o.outputBuf = append(o.outputBuf, line...)
 	}
 }
 
@@ -97,11 +97,11 @@ func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 		kind = []byte("unknown")
 	}
 	o.seenFamilies[string(written)] = true
-	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelp, []byte("\n")),
+	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelpLine, []byte("\n")),
 		append(append([]byte("# HELP "), name...), ' ')); ok {
-		o.out = append(append(append(o.out, "# HELP "...), written...), ' ')
-		o.out = append(append(o.out, bytes.ReplaceAll(help, []byte(`"`), []byte(`\"`))...), '\n')
+		o.outputBuf = append(append(append(o.outputBuf, "# HELP "...), written...), ' ')
+		o.outputBuf = append(append(o.outputBuf, bytes.ReplaceAll(help, []byte(`"`), []byte(`\"`))...), '\n')
 	}
-	o.pendingHelp = o.pendingHelp[:0]
-	o.out = append(append(append(append(append(o.out, "# TYPE "...), written...), ' '), kind...), '\n')
+	o.pendingHelpLine = o.pendingHelpLine[:0]
+	o.outputBuf = append(append(append(append(append(o.outputBuf, "# TYPE "...), written...), ' '), kind...), '\n')
 }

@@ -31,9 +31,9 @@ func scrapeWithAccept(t *testing.T, h http.Handler, accept string) (contentType,
 // format produce no exemplars.
 func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	r := NewRegistry(MeshOptions{Now: fixedClock(testStartTime)}, nil)
-	c := mustNewChain(t, r.Mesh, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, r.Mesh, waypointStatsConfig)
 	observe := func(d time.Duration, trace string, sampled bool) {
-		x := httpRecord()
+		x := sampleHTTPTelemetryRecord()
 		x.Duration, x.TraceID, x.Sampled = telemetry.MillisOf(d), trace, sampled
 		c.ObserveHTTP(&x)
 	}
@@ -137,10 +137,10 @@ func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
 func TestExemplarsAreBounded(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	for i := range 600 {
 		for _, d := range defaultBucketBounds {
-			x := httpRecord()
+			x := sampleHTTPTelemetryRecord()
 			x.ResponseCode, x.TraceID, x.Sampled, x.Duration = i, "aaaa", true,
 				telemetry.MillisOf(time.Duration(d*float64(time.Millisecond)))
 			c.ObserveHTTP(&x)

@@ -37,10 +37,10 @@ type Registry struct {
 	// the prefix istio_agent_, on port 15020 only.
 	Agent prometheus.Registerer
 
-	proxy, agent   *prometheus.Registry
-	scrapeFailures *prometheus.CounterVec
-	scrapeCount    prometheus.Counter
-	log            *slog.Logger
+	proxyRegistry, agentRegistry *prometheus.Registry
+	scrapeFailures               *prometheus.CounterVec
+	scrapeCount                  prometheus.Counter
+	log                          *slog.Logger
 }
 
 // NewRegistry returns a registry in which the agent's process and Go runtime
@@ -54,7 +54,7 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 	}
 	r := &Registry{
 		Mesh: NewMesh(o), Stats: NewStats(), Decisions: NewDecisions(time.Now), Routes: &Routes{},
-		proxy: prometheus.NewRegistry(), agent: prometheus.NewRegistry(), log: log,
+		proxyRegistry: prometheus.NewRegistry(), agentRegistry: prometheus.NewRegistry(), log: log,
 		scrapeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source.",
 		}, []string{"type"}),
@@ -62,7 +62,7 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 			Name: "scrapes_total", Help: "Scrapes of the merged metrics endpoint.",
 		}),
 	}
-	r.Proxy, r.Agent = r.proxy, prometheus.WrapRegistererWithPrefix(AgentPrefix, r.agent)
+	r.Proxy, r.Agent = r.proxyRegistry, prometheus.WrapRegistererWithPrefix(AgentPrefix, r.agentRegistry)
 	r.Agent.MustRegister(r.scrapeFailures, r.scrapeCount,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
@@ -71,10 +71,10 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 // WriteProxy writes the proxy's metrics to w in the Prometheus text format:
 // those of r.Mesh, r.Stats and r.Decisions, followed by the collectors
 // registered with r.Proxy.
-func (r *Registry) WriteProxy(w io.Writer) error { return r.writeProxy(w, false) }
+func (r *Registry) WriteProxy(w io.Writer) error { return r.writeProxyMetrics(w, false) }
 
-func (r *Registry) writeProxy(w io.Writer, exemplars bool) error {
-	if err := r.Mesh.write(w, exemplars); err != nil {
+func (r *Registry) writeProxyMetrics(w io.Writer, exemplars bool) error {
+	if err := r.Mesh.writeIstioMetrics(w, exemplars); err != nil {
 		return err
 	}
 	if err := r.Stats.WritePrometheus(w); err != nil {
@@ -83,14 +83,14 @@ func (r *Registry) writeProxy(w io.Writer, exemplars bool) error {
 	if err := r.Decisions.WritePrometheus(w); err != nil {
 		return err
 	}
-	return writeGathered(w, r.proxy)
+	return writeGatheredMetrics(w, r.proxyRegistry)
 }
 
 // WriteAgent writes the agent's metrics to w in the Prometheus text format,
 // with [AgentPrefix] before each name.
-func (r *Registry) WriteAgent(w io.Writer) error { return writeGathered(w, r.agent) }
+func (r *Registry) WriteAgent(w io.Writer) error { return writeGatheredMetrics(w, r.agentRegistry) }
 
-func writeGathered(w io.Writer, g prometheus.Gatherer) error {
+func writeGatheredMetrics(w io.Writer, g prometheus.Gatherer) error {
 	// Gather returns partial results with an error. Write them before returning
 	// the error.
 	families, err := g.Gather()
@@ -106,7 +106,7 @@ func writeGathered(w io.Writer, g prometheus.Gatherer) error {
 // serves the proxy's metrics.
 func (r *Registry) ProxyHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		serveScrape(w, req, r.writeProxySection)
+		serveScrape(w, req, r.writeProxyScrapeSection)
 	})
 }
 
@@ -118,17 +118,17 @@ func (r *Registry) MergedHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r.scrapeCount.Inc()
 		serveScrape(w, req, func(out io.Writer, exemplars bool) {
-			r.writeSection(out, "agent", r.WriteAgent)
-			r.writeProxySection(out, exemplars)
+			r.writeScrapeSection(out, "agent", r.WriteAgent)
+			r.writeProxyScrapeSection(out, exemplars)
 		})
 	})
 }
 
-func (r *Registry) writeProxySection(w io.Writer, exemplars bool) {
-	r.writeSection(w, "envoy", func(w io.Writer) error { return r.writeProxy(w, exemplars) })
+func (r *Registry) writeProxyScrapeSection(w io.Writer, exemplars bool) {
+	r.writeScrapeSection(w, "envoy", func(w io.Writer) error { return r.writeProxyMetrics(w, exemplars) })
 }
 
-func (r *Registry) writeSection(w io.Writer, name string, f func(io.Writer) error) {
+func (r *Registry) writeScrapeSection(w io.Writer, name string, f func(io.Writer) error) {
 	if err := f(w); err != nil {
 		r.scrapeFailures.WithLabelValues(name).Inc()
 		r.log.Warn("metrics scrape failed", "type", name, "error", err)

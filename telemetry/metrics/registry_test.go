@@ -116,8 +116,8 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
 	r.Agent.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "istiod_connection_failures", Help: "x"}))
 	r.Proxy.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: "waypoint_config_age_seconds", Help: "x"}))
-	rec := httpRecord()
-	mustNewChain(t, r.Mesh, waypointStatsConfig).ObserveHTTP(&rec)
+	rec := sampleHTTPTelemetryRecord()
+	mustCompileStatsFilter(t, r.Mesh, waypointStatsConfig).ObserveHTTP(&rec)
 
 	proxy := scrape(t, r.ProxyHandler(), "identity")
 	for _, want := range []string{

@@ -20,13 +20,13 @@ import (
 // stops 30 seconds after the last one. All methods are safe for concurrent use.
 // [Routes.On] and [Routes.Snapshot] may be called on a nil *Routes.
 type Routes struct {
-	enabled atomic.Bool
+	countingEnabled atomic.Bool
 
-	mu        sync.RWMutex
-	byRoute   map[RouteKey]*routeCounters
-	callers   map[CallerKey]*callerCounters
-	stopTimer *time.Timer
-	startedAt time.Time
+	mu                sync.RWMutex
+	countersByRoute   map[RouteKey]*routeCounters
+	countersByCaller  map[CallerKey]*callerCounters
+	stopCountingTimer *time.Timer
+	countingStartedAt time.Time
 }
 
 // A RouteKey identifies a route of a Service. Service and Port are those that
@@ -61,35 +61,35 @@ type DurationCount struct {
 }
 
 type routeCounters struct {
-	requests, errors, denied atomic.Uint64
-	durations                [numDurationBuckets]atomic.Uint64
+	requests, failedRequests, deniedRequests atomic.Uint64
+	latencyBuckets                           [numDurationBuckets]atomic.Uint64
 }
 
 const (
 	// routeWatchTimeout is how long counting continues after a call to
 	// [Routes.Snapshot].
-	routeWatchTimeout = 30 * time.Second
+	routeCountingIdleTimeout = 30 * time.Second
 	// maxRoutes limits the number of routes that are counted separately.
 	// Further routes are counted together as "other".
-	maxRoutes = 2000
+	maxCountedRoutes = 2000
 
 	// bucketsPerOctave is the number of duration buckets per power of two. With
 	// eight, a quantile is accurate to within one eighth.
-	bucketsPerOctave   = 8
-	numDurationBuckets = 40 * bucketsPerOctave // covers durations of up to two weeks
+	latencyBucketsPerDoubling = 8
+	numDurationBuckets        = 40 * latencyBucketsPerDoubling // covers durations of up to two weeks
 )
 
 // On reports whether per-route request counting is active, which it is for 30
 // seconds after each call to [Routes.Snapshot].
-func (t *Routes) On() bool { return t != nil && t.enabled.Load() }
+func (t *Routes) On() bool { return t != nil && t.countingEnabled.Load() }
 
 // Observe counts one completed request or TCP session. Call it only if
 // [Routes.On] returns true.
 func (t *Routes) Observe(r *telemetry.Record) {
 	k := routeKeyFor(r)
-	t.observeCaller(r, k.Service)
+	t.countCallerRequest(r, k.Service)
 	t.mu.RLock()
-	c := t.byRoute[k]
+	c := t.countersByRoute[k]
 	t.mu.RUnlock()
 	if c == nil {
 		if c = t.getOrCreateCounters(k); c == nil {
@@ -99,28 +99,28 @@ func (t *Routes) Observe(r *telemetry.Record) {
 	c.requests.Add(1)
 	switch {
 	case r.Denied():
-		c.denied.Add(1)
+		c.deniedRequests.Add(1)
 		return
 	case r.Failed():
-		c.errors.Add(1)
+		c.failedRequests.Add(1)
 	}
 	d, _ := r.Duration.Get()
-	c.durations[durationBucket(uint64(d.Microseconds()))].Add(1)
+	c.latencyBuckets[durationBucketIndex(uint64(d.Microseconds()))].Add(1)
 }
 
 func (t *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.byRoute == nil {
+	if t.countersByRoute == nil {
 		return nil // counting has just stopped
 	}
-	if len(t.byRoute) >= maxRoutes && t.byRoute[k] == nil {
+	if len(t.countersByRoute) >= maxCountedRoutes && t.countersByRoute[k] == nil {
 		k = RouteKey{Route: "other"}
 	}
-	if t.byRoute[k] == nil {
-		t.byRoute[k] = &routeCounters{}
+	if t.countersByRoute[k] == nil {
+		t.countersByRoute[k] = &routeCounters{}
 	}
-	return t.byRoute[k]
+	return t.countersByRoute[k]
 }
 
 func routeKeyFor(r *telemetry.Record) RouteKey {
@@ -137,22 +137,23 @@ func routeKeyFor(r *telemetry.Record) RouteKey {
 // durationBucket returns the bucket index for a duration of us microseconds.
 // Each duration below eight microseconds has its own bucket, and above that
 // there are eight buckets per power of two.
-func durationBucket(us uint64) int {
-	if us < bucketsPerOctave {
+func durationBucketIndex(us uint64) int {
+	if us < latencyBucketsPerDoubling {
 		return int(us)
 	}
 	octave := bits.Len64(us) - 4 // 8 to 15 is octave 0
-	return min(bucketsPerOctave+octave*bucketsPerOctave+int(us>>octave)-bucketsPerOctave, numDurationBuckets-1)
+	return min(latencyBucketsPerDoubling+octave*latencyBucketsPerDoubling+int(us>>octave)-latencyBucketsPerDoubling,
+		numDurationBuckets-1)
 }
 
 // bucketUpperBound returns the longest duration, in microseconds, that falls
 // into bucket i.
 func bucketUpperBound(i int) uint64 {
-	if i < bucketsPerOctave {
+	if i < latencyBucketsPerDoubling {
 		return uint64(i)
 	}
-	octave, part := (i-bucketsPerOctave)/bucketsPerOctave, uint64(i%bucketsPerOctave)
-	return (bucketsPerOctave+part+1)<<octave - 1
+	octave, part := (i-latencyBucketsPerDoubling)/latencyBucketsPerDoubling, uint64(i%latencyBucketsPerDoubling)
+	return (latencyBucketsPerDoubling+part+1)<<octave - 1
 }
 
 // Snapshot returns the counts for all routes, busiest first, and the time at
@@ -163,24 +164,26 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 		return nil, time.Time{}
 	}
 	t.mu.Lock()
-	if t.byRoute == nil {
-		t.byRoute, t.startedAt = map[RouteKey]*routeCounters{}, time.Now()
-		t.callers = map[CallerKey]*callerCounters{}
-		t.stopTimer = time.AfterFunc(routeWatchTimeout, t.stopCounting)
-		t.enabled.Store(true)
+	if t.countersByRoute == nil {
+		t.countersByRoute, t.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
+		t.countersByCaller = map[CallerKey]*callerCounters{}
+		t.stopCountingTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
+		t.countingEnabled.Store(true)
 	} else {
-		t.stopTimer.Reset(routeWatchTimeout)
+		t.stopCountingTimer.Reset(routeCountingIdleTimeout)
 	}
-	all := maps.Clone(t.byRoute)
-	since = t.startedAt
+	all := maps.Clone(t.countersByRoute)
+	since = t.countingStartedAt
 	t.mu.Unlock()
 	for k, c := range all {
-		r := RouteCounts{RouteKey: k, Errors: c.errors.Load(), Denied: c.denied.Load(), Durations: []DurationCount{}}
+		r := RouteCounts{
+			RouteKey: k, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load(), Durations: []DurationCount{},
+		}
 		// Load requests last. Observe increments it first, so a snapshot never
 		// has more errors than requests.
 		r.Requests = c.requests.Load()
-		for i := range c.durations {
-			if n := c.durations[i].Load(); n > 0 {
+		for i := range c.latencyBuckets {
+			if n := c.latencyBuckets[i].Load(); n > 0 {
 				r.Durations = append(r.Durations, DurationCount{bucketUpperBound(i), n})
 			}
 		}
@@ -197,6 +200,6 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 func (t *Routes) stopCounting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.enabled.Store(false)
-	t.byRoute, t.callers = nil, nil
+	t.countingEnabled.Store(false)
+	t.countersByRoute, t.countersByCaller = nil, nil
 }

@@ -14,14 +14,14 @@ import (
 func TestDurationBuckets(t *testing.T) {
 	last := -1
 	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {
-		i := durationBucket(us)
+		i := durationBucketIndex(us)
 		bound := bucketUpperBound(i)
 		if bound < us || bound > us+us/8+1 || i < last {
 			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d)", us, i, bound, last)
 		}
 		last = i
 	}
-	if i := durationBucket(1 << 60); i != numDurationBuckets-1 {
+	if i := durationBucketIndex(1 << 60); i != numDurationBuckets-1 {
 		t.Errorf("a very long one is in bucket %d", i)
 	}
 }
@@ -72,10 +72,11 @@ func TestRoutesCountOnlyWhileWatched(t *testing.T) {
 	if got, _ := r.Snapshot(); got != nil {
 		t.Errorf("what was before is still there: %v", got)
 	}
-	for i := range 2 * maxRoutes {
+	for i := range 2 * maxCountedRoutes {
 		request(200, 1, func(x *telemetry.Record) { x.RouteName = fmt.Sprint(i) })
 	}
-	if got, _ := r.Snapshot(); len(got) != maxRoutes+1 || got[0].Route != "other" || got[0].Requests != maxRoutes {
+	if got, _ := r.Snapshot(); len(got) != maxCountedRoutes+1 || got[0].Route != "other" ||
+		got[0].Requests != maxCountedRoutes {
 		t.Errorf("%d routes, first %v", len(got), got[0])
 	}
 }

@@ -37,11 +37,11 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 		principals[i] = p.Identity
 	}
 	m := NewMesh(MeshOptions{Now: time.Now})
-	c := mustNewChain(t, m, waypointStatsConfig)
+	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	debug.FreeOSMemory()
 	before := anonymousRSS(t)
 	for i := range combinations {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.Start = time.Now()
 		r.Source, r.PeerPrincipal, r.ResponseCode = peers[i%len(peers)], principals[i%len(peers)], 200+i/len(peers)
 		r.Destination = peers[(i+i/7)%len(peers)]
@@ -56,8 +56,8 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	scraped := anonymousRSS(t)
 	runtime.GC()
 	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before),
-		megabytes(text.n), megabytes(scraped-before))
-	if n := strings.Count(scrapePrefix(t, m), "\n"); n == 0 || len(m.seriesByLabels) != combinations {
+		megabytes(text.bytesWritten), megabytes(scraped-before))
+	if n := strings.Count(scrapeFirst4KiB(t, m), "\n"); n == 0 || len(m.seriesByLabels) != combinations {
 		t.Fatalf("%d label sets are there", len(m.seriesByLabels))
 	}
 	if scraped-before > limit {
@@ -67,7 +67,7 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 }
 
 // scrapePrefix returns the first 4 KiB of a scrape of m.
-func scrapePrefix(t *testing.T, m *Mesh) string {
+func scrapeFirst4KiB(t *testing.T, m *Mesh) string {
 	t.Helper()
 	r, w := io.Pipe()
 	written := make(chan struct{})
@@ -88,11 +88,11 @@ func scrapePrefix(t *testing.T, m *Mesh) string {
 }
 
 type countingWriter struct {
-	w io.Writer
-	n int
+	w            io.Writer
+	bytesWritten int
 }
 
-func (c *countingWriter) Write(b []byte) (int, error) { c.n += len(b); return c.w.Write(b) }
+func (c *countingWriter) Write(b []byte) (int, error) { c.bytesWritten += len(b); return c.w.Write(b) }
 
 func megabytes(n int) float64 { return float64(n) / 1e6 }
 

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	unknownValue   = "unknown"
-	latestRevision = "latest"
+	unknownLabelValue        = "unknown"
+	defaultCanonicalRevision = "latest"
 )
 
 // peerLabels returns the source and destination labels that every standard
@@ -24,34 +24,34 @@ func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 	if dst == nil {
 		dst = &none
 	}
-	host, name, namespace := destinationService(r, hostFallback)
+	host, name, namespace := destinationServiceLabels(r, hostFallback)
 	return []labelPair{
 		{"reporter", "waypoint"},
-		{"source_workload", orDefault(src.Workload, unknownValue)},
-		{"source_canonical_service", orDefault(src.CanonicalService, unknownValue)},
-		{"source_canonical_revision", orDefault(src.CanonicalRevision, latestRevision)},
+		{"source_workload", orDefault(src.Workload, unknownLabelValue)},
+		{"source_canonical_service", orDefault(src.CanonicalService, unknownLabelValue)},
+		{"source_canonical_revision", orDefault(src.CanonicalRevision, defaultCanonicalRevision)},
 		// Prefer the namespace in the certificate, which is authenticated. The
 		// one from workload discovery is only looked up by address.
 		{
 			"source_workload_namespace",
-			orDefault(orDefault(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknownValue),
+			orDefault(orDefault(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknownLabelValue),
 		},
-		{"source_principal", orDefault(r.PeerPrincipal, unknownValue)},
-		{"source_app", orDefault(src.App, unknownValue)},
-		{"source_version", orDefault(src.Version, unknownValue)},
-		{"source_cluster", orDefault(src.Cluster, unknownValue)},
-		{"destination_workload", orDefault(dst.Workload, unknownValue)},
-		{"destination_workload_namespace", orDefault(dst.Namespace, unknownValue)},
-		{"destination_principal", orDefault(dst.Identity, unknownValue)},
-		{"destination_app", orDefault(dst.App, unknownValue)},
-		{"destination_version", orDefault(dst.Version, unknownValue)},
-		{"destination_service", orDefault(host, unknownValue)},
-		{"destination_canonical_service", orDefault(dst.CanonicalService, unknownValue)},
+		{"source_principal", orDefault(r.PeerPrincipal, unknownLabelValue)},
+		{"source_app", orDefault(src.App, unknownLabelValue)},
+		{"source_version", orDefault(src.Version, unknownLabelValue)},
+		{"source_cluster", orDefault(src.Cluster, unknownLabelValue)},
+		{"destination_workload", orDefault(dst.Workload, unknownLabelValue)},
+		{"destination_workload_namespace", orDefault(dst.Namespace, unknownLabelValue)},
+		{"destination_principal", orDefault(dst.Identity, unknownLabelValue)},
+		{"destination_app", orDefault(dst.App, unknownLabelValue)},
+		{"destination_version", orDefault(dst.Version, unknownLabelValue)},
+		{"destination_service", orDefault(host, unknownLabelValue)},
+		{"destination_canonical_service", orDefault(dst.CanonicalService, unknownLabelValue)},
 		// Istio does not default to "latest" here.
-		{"destination_canonical_revision", orDefault(dst.CanonicalRevision, unknownValue)},
-		{"destination_service_name", orDefault(name, unknownValue)},
-		{"destination_service_namespace", orDefault(namespace, unknownValue)},
-		{"destination_cluster", orDefault(dst.Cluster, unknownValue)},
+		{"destination_canonical_revision", orDefault(dst.CanonicalRevision, unknownLabelValue)},
+		{"destination_service_name", orDefault(name, unknownLabelValue)},
+		{"destination_service_namespace", orDefault(namespace, unknownLabelValue)},
+		{"destination_cluster", orDefault(dst.Cluster, unknownLabelValue)},
 	}
 }
 
@@ -123,12 +123,12 @@ func securityPolicyLabel(r *telemetry.Record) string {
 // taken from the service in the cluster's metadata, or from the name of a
 // special cluster such as PassthroughCluster. If hostFallback is true, the Host
 // header provides the default host and name.
-func destinationService(r *telemetry.Record, hostFallback bool) (host, name, namespace string) {
+func destinationServiceLabels(r *telemetry.Record, hostFallback bool) (host, name, namespace string) {
 	if hostFallback && r.Authority != "" {
 		host, name = r.Authority, r.Authority
 	}
 	switch {
-	case isSpecialCluster(r.UpstreamCluster):
+	case isBlackHoleOrPassthroughCluster(r.UpstreamCluster):
 		name = r.UpstreamCluster
 	case r.RouteName == "block_all":
 		name = "BlackHoleCluster"
@@ -146,7 +146,7 @@ func destinationService(r *telemetry.Record, hostFallback bool) (host, name, nam
 	return host, name, namespace
 }
 
-func isSpecialCluster(name string) bool {
+func isBlackHoleOrPassthroughCluster(name string) bool {
 	switch name {
 	case "BlackHoleCluster", "PassthroughCluster", "InboundPassthroughCluster", "InboundPassthroughClusterIpv4",
 		"InboundPassthroughClusterIpv6":

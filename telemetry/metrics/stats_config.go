@@ -16,20 +16,20 @@ import (
 // The indexes of Istio's standard metrics, in the order in which the metrics
 // are written.
 const (
-	requestsTotal = iota
-	requestDuration
-	requestBytes
-	responseBytes
-	requestMessages
-	responseMessages
-	tcpOpened
-	tcpClosed
-	tcpSent
-	tcpReceived
-	numMetrics
+	metricRequestsTotal = iota
+	metricRequestDuration
+	metricRequestBytes
+	metricResponseBytes
+	metricRequestMessages
+	metricResponseMessages
+	metricTCPConnsOpened
+	metricTCPConnsClosed
+	metricTCPSentBytes
+	metricTCPReceivedBytes
+	numStandardMetrics
 )
 
-var metricNames = [numMetrics]string{
+var metricNames = [numStandardMetrics]string{
 	"istio_requests_total",
 	"istio_request_duration_milliseconds",
 	"istio_request_bytes",
@@ -43,7 +43,7 @@ var metricNames = [numMetrics]string{
 }
 
 func isHistogram(metric int) bool {
-	return metric == requestDuration || metric == requestBytes || metric == responseBytes
+	return metric == metricRequestDuration || metric == metricRequestBytes || metric == metricResponseBytes
 }
 
 // defaultReportingInterval is how often the bytes of open TCP connections and
@@ -56,32 +56,32 @@ const defaultReportingInterval = 5 * time.Second
 // configurations share one statsConfig, because its pointer is part of the key
 // under which time series are cached.
 type statsConfig struct {
-	id string // canonical form, to find equal configs
+	canonicalKey string // canonical form, to find equal configs
 	// overrideRules[i] holds the overrides for standard metric i, in
 	// configuration order.
-	overrideRules [numMetrics][]overrideRule
+	overrideRules [numStandardMetrics][]metricOverrideRule
 	// sameLabelsAs[i] is the first metric that has the same default labels and
 	// the same rules as metric i. Most metrics have no rules.
-	sameLabelsAs [numMetrics]int
+	firstMetricWithSameLabels [numStandardMetrics]int
 	// expressions holds the CEL expressions that are evaluated for each record.
-	expressions   expressionList
+	expressions   celExpressionList
 	customMetrics []*customMetric
 	// hostFallback enables the use of the Host header for destination_service
 	// if the control plane names no service.
-	hostFallback bool
-	idleTimeout  time.Duration // 0 means MeshOptions.Idle
+	useHostHeaderFallback bool
+	seriesIdleTimeout     time.Duration // 0 means MeshOptions.Idle
 }
 
 // An overrideRule is the compiled form of one MetricConfig, which drops a
 // metric or changes its labels.
-type overrideRule struct {
-	conditionIndex int // expression index, or noCondition
-	drop           bool
+type metricOverrideRule struct {
+	matchExprIndex int // expression index, or noCondition
+	dropsMetric    bool
 	removeLabels   []string
 	setLabels      []labelOverride // labels to replace or add
 }
 
-const noCondition = -1
+const noMatchExprIndex = -1
 
 // A labelOverride sets a label to a constant or to the value of a CEL
 // expression.
@@ -92,12 +92,12 @@ type labelOverride struct {
 	exprIndex int
 }
 
-const noExpression = -1
+const noLabelExprIndex = -1
 
 // bucketLabel is the label that identifies a histogram's buckets. Configuration
 // must not add it, because a duplicate label makes Prometheus reject the whole
 // scrape.
-const bucketLabel = "le"
+const histogramBucketLabel = "le"
 
 type labelPair struct{ name, value string }
 
@@ -107,7 +107,7 @@ type labelPair struct{ name, value string }
 func compileStatsConfig(
 	c *stats.PluginConfig, env *cel.Env,
 ) (p *statsConfig, interval time.Duration, unsupported []string) {
-	p = &statsConfig{hostFallback: !c.GetDisableHostHeaderFallback()}
+	p = &statsConfig{useHostHeaderFallback: !c.GetDisableHostHeaderFallback()}
 	report := func(f string, args ...any) { unsupported = append(unsupported, fmt.Sprintf(f, args...)) }
 
 	interval = defaultReportingInterval
@@ -123,7 +123,7 @@ func compileStatsConfig(
 		if graceful <= 0 {
 			graceful = 5 * time.Minute // Envoy's default
 		}
-		p.idleTimeout = d + graceful
+		p.seriesIdleTimeout = d + graceful
 	}
 	if r := c.GetReporter(); r != stats.Reporter_SERVER_GATEWAY {
 		report("reporter: %v is ignored; a waypoint always reports as SERVER_GATEWAY", r)
@@ -136,8 +136,8 @@ func compileStatsConfig(
 		compileMetricConfig(p, m, env, report)
 	}
 	p.groupEquivalentMetrics()
-	p.id = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sources(), p.customMetrics,
-		p.hostFallback, p.idleTimeout)
+	p.canonicalKey = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sourceStrings(), p.customMetrics,
+		p.useHostHeaderFallback, p.seriesIdleTimeout)
 	return p, interval, unsupported
 }
 
@@ -156,13 +156,13 @@ func (p *statsConfig) groupEquivalentMetrics() {
 			i := slices.IndexFunc(metrics, func(other int) bool {
 				return reflect.DeepEqual(p.overrideRules[other], p.overrideRules[metric])
 			})
-			p.sameLabelsAs[metric] = metrics[i]
+			p.firstMetricWithSameLabels[metric] = metrics[i]
 		}
 	}
 }
 
 func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, report func(string, ...any)) {
-	first, last := 0, numMetrics-1
+	first, last := 0, numStandardMetrics-1
 	if name := m.GetName(); name != "" {
 		i := slices.Index(metricNames[:], "istio_"+strings.TrimPrefix(name, "istio_"))
 		if i < 0 {
@@ -188,8 +188,8 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 // the given expression list. ok is false if the rule must be skipped because
 // its condition is invalid.
 func compileOverrideRule(
-	m *stats.MetricConfig, all *expressionList, env *cel.Env, report func(string, ...any),
-) (r overrideRule, ok bool) {
+	m *stats.MetricConfig, all *celExpressionList, env *cel.Env, report func(string, ...any),
+) (r metricOverrideRule, ok bool) {
 	where := "metrics[" + m.GetName() + "]"
 	add := func(field, source string, condition bool) (int, bool) {
 		i, unavailable, err := all.add(source, condition, env)
@@ -202,7 +202,7 @@ func compileOverrideRule(
 		}
 		return i, true
 	}
-	r = overrideRule{conditionIndex: noCondition, drop: m.GetDrop()}
+	r = metricOverrideRule{matchExprIndex: noMatchExprIndex, dropsMetric: m.GetDrop()}
 	for _, name := range m.GetTagsToRemove() {
 		r.removeLabels = append(r.removeLabels, sanitizeLabelName(name))
 	}
@@ -211,14 +211,14 @@ func compileOverrideRule(
 		// the documentation and applies the override only to records for which
 		// match is true. If match is invalid, the override is skipped, because
 		// without its condition it would drop or relabel more than intended.
-		if r.conditionIndex, ok = add("match", m.GetMatch(), true); !ok {
+		if r.matchExprIndex, ok = add("match", m.GetMatch(), true); !ok {
 			return r, false
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.GetDimensions())) {
 		source := m.GetDimensions()[name]
-		a := labelOverride{name: sanitizeLabelName(name), exprIndex: noExpression}
-		if a.name == "" || a.name == bucketLabel || strings.HasPrefix(a.name, "__") {
+		a := labelOverride{name: sanitizeLabelName(name), exprIndex: noLabelExprIndex}
+		if a.name == "" || a.name == histogramBucketLabel || strings.HasPrefix(a.name, "__") {
 			report("%s.dimensions[%s]: the label name is invalid or reserved in Prometheus", where, name)
 			continue
 		}
@@ -226,7 +226,7 @@ func compileOverrideRule(
 		if a.value, ok = parseCELStringLiteral(source); !ok {
 			if a.exprIndex, ok = add("dimensions["+name+"]", source, false); !ok {
 				// Istio's value for a failed expression.
-				a.value, a.exprIndex = unknownValue, noExpression
+				a.value, a.exprIndex = unknownLabelValue, noLabelExprIndex
 			}
 		}
 		r.setLabels = append(r.setLabels, a)
@@ -253,22 +253,24 @@ func parseCELStringLiteral(expr string) (string, bool) {
 // conditionMatches reports whether the rule's match condition is true for a
 // request or connection. The argument values holds the results of the stats
 // configuration's CEL expressions for that request or connection.
-func (r *overrideRule) conditionMatches(values []string) bool {
-	return r.conditionIndex == noCondition ||
-		r.conditionIndex < len(values) && values[r.conditionIndex] == conditionTrue
+func (r *metricOverrideRule) conditionMatches(values []string) bool {
+	return r.matchExprIndex == noMatchExprIndex ||
+		r.matchExprIndex < len(values) && values[r.matchExprIndex] == matchConditionTrueValue
 }
 
 // isMetricDropped reports whether one of a metric's override rules drops the
 // metric for a request or connection. The argument values holds the results of
 // the stats configuration's CEL expressions for it.
-func isMetricDropped(rules []overrideRule, values []string) bool {
-	return slices.ContainsFunc(rules, func(r overrideRule) bool { return r.drop && r.conditionMatches(values) })
+func isMetricDropped(rules []metricOverrideRule, values []string) bool {
+	return slices.ContainsFunc(rules, func(r metricOverrideRule) bool {
+		return r.dropsMetric && r.conditionMatches(values)
+	})
 }
 
 // applyLabelOverrides applies the rules of one metric to its default labels and
 // returns the rendered result. Rules are applied in order, so a later rule's
 // change to a label replaces an earlier one.
-func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []string) string {
+func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values []string) string {
 	if len(rules) == 0 {
 		return renderLabels(labels)
 	}
@@ -285,11 +287,11 @@ func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []stri
 			continue
 		}
 		for _, name := range rules[i].removeLabels {
-			addChange(labelChange{labelPair: labelPair{name: name}, remove: true})
+			addChange(labelChange{labelPair: labelPair{name: name}, isRemoved: true})
 		}
 		for _, a := range rules[i].setLabels {
 			v := a.value
-			if a.exprIndex != noExpression && a.exprIndex < len(values) {
+			if a.exprIndex != noLabelExprIndex && a.exprIndex < len(values) {
 				v = values[a.exprIndex]
 			}
 			addChange(labelChange{labelPair: labelPair{a.name, v}})
@@ -301,7 +303,7 @@ func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []stri
 		switch {
 		case i < 0:
 			out = append(out, l)
-		case !changes[i].remove:
+		case !changes[i].isRemoved:
 			out = append(out, changes[i].labelPair)
 		}
 	}
@@ -311,7 +313,7 @@ func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []stri
 		// As in Istio, an override of a standard label applies only to the
 		// metrics that have that label. For example, TCP metrics do not gain a
 		// response_code.
-		if !c.remove && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
+		if !c.isRemoved && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
 			out = append(out, c.labelPair)
 		}
 	}
@@ -324,7 +326,7 @@ func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []stri
 // A labelChange is the combined effect of a metric's rules on one label.
 type labelChange struct {
 	labelPair
-	remove bool
+	isRemoved bool
 }
 
 // sanitizeLabelName converts name to a valid Prometheus label name. It replaces

@@ -33,14 +33,15 @@ func (s *Stats) EnvoyCounter(name string) *Counter {
 	k := "\x00" + name
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := s.byKey[k]
+	st := s.statsByKey[k]
 	if st == nil {
 		family, tags := extractTags(name)
 		st = &envoyStat{
-			name: strings.ReplaceAll(name, ":", "_"), promFamily: family, tags: tags, labels: renderLabels(tags),
-			counter: &Counter{},
+			name: strings.ReplaceAll(name, ":", "_"), promFamily: family, tags: tags,
+			renderedLabels: renderLabels(tags),
+			counter:        &Counter{},
 		}
-		s.byKey[k] = st
+		s.statsByKey[k] = st
 	}
 	return st.counter
 }

@@ -11,20 +11,20 @@ import (
 type seriesKind uint8
 
 const (
-	kindHTTP seriesKind = iota // requests_total and the three histograms
+	seriesKindHTTP seriesKind = iota // requests_total and the three histograms
 	// kindGRPCMessages has only the peer labels, because messages are counted
 	// before the response is known.
-	kindGRPCMessages
-	kindTCP // the four TCP counters
+	seriesKindGRPCMessages
+	seriesKindTCP // the four TCP counters
 	numSeriesKinds
 )
 
 // metricsByKind lists the metrics of each series kind, with counters before
 // histograms.
 var metricsByKind = [numSeriesKinds][]int{
-	kindHTTP:         {requestsTotal, requestDuration, requestBytes, responseBytes},
-	kindGRPCMessages: {requestMessages, responseMessages},
-	kindTCP:          {tcpOpened, tcpClosed, tcpSent, tcpReceived},
+	seriesKindHTTP:         {metricRequestsTotal, metricRequestDuration, metricRequestBytes, metricResponseBytes},
+	seriesKindGRPCMessages: {metricRequestMessages, metricResponseMessages},
+	seriesKindTCP:          {metricTCPConnsOpened, metricTCPConnsClosed, metricTCPSentBytes, metricTCPReceivedBytes},
 }
 
 // A seriesKey is the comparable key under which a series is cached. It holds
@@ -32,19 +32,19 @@ var metricsByKind = [numSeriesKinds][]int{
 // Peers, services and configurations are immutable, so a pointer identifies
 // their contents.
 type seriesKey struct {
-	config              *statsConfig
-	source, destination *telemetry.Peer
-	service             *telemetry.Service
-	principal           string
+	config                      *statsConfig
+	sourcePeer, destinationPeer *telemetry.Peer
+	service                     *telemetry.Service
+	principal                   string
 	// destinationName is set if the destination's name is not the service's
 	// name, but that of a special cluster or the Host header.
 	destinationName string
-	exprValues      string // results of the config's expressions
+	celResults      string // results of the config's expressions
 	responseFlags   telemetry.Flags
 	responseCode    int32
 	grpcStatus      telemetry.GRPCStatus
 	kind            seriesKind
-	isGRPC, mtls    bool
+	isGRPC, isMTLS  bool
 }
 
 // A seriesID identifies a series by the exported labels of each of its metrics.
@@ -52,32 +52,32 @@ type seriesKey struct {
 // metrics therefore share a series. A configuration change that does not affect
 // the labels continues the existing series.
 type seriesID struct {
-	kind   seriesKind
-	labels [4]string // droppedLabels for a dropped metric
+	kind            seriesKind
+	labelsPerMetric [4]string // droppedLabels for a dropped metric
 }
 
 // droppedLabels is used in place of the rendered labels of a metric that the
 // configuration drops. renderLabels never produces this string.
-const droppedLabels = "dropped"
+const droppedMetricMarker = "dropped"
 
 // A series holds the values of a group of metrics, such as the HTTP request
 // metrics, for all requests or connections that have the same labels. It is
 // removed after it has been unused for its idle timeout.
 type series struct {
-	cells      [4]*metricCell
-	isOverflow bool        // counts requests beyond MaxSeries
-	deleted    atomic.Bool // expired and removed by a sweep
+	metricValues [4]*labeledMetricValue
+	isOverflow   bool        // counts requests beyond MaxSeries
+	deleted      atomic.Bool // expired and removed by a sweep
 
-	lastUsed           atomic.Int64 // Unix time in seconds
-	openConns          atomic.Int64 // open TCP connections prevent expiry
-	idleTimeoutSeconds int64        // idle timeout; guarded by Mesh.mu
+	lastUsedUnixSeconds atomic.Int64 // Unix time in seconds
+	openConns           atomic.Int64 // open TCP connections prevent expiry
+	idleTimeoutSeconds  int64        // idle timeout; guarded by Mesh.mu
 }
 
 // A cellID identifies a [metricCell] as Prometheus does, by its metric and
 // labels.
-type cellID struct {
-	metric int
-	labels string // as returned by renderLabels
+type metricValueID struct {
+	metricIndex    int
+	renderedLabels string // as returned by renderLabels
 }
 
 // A metricCell holds the value of one metric for one set of labels, which is
@@ -85,10 +85,10 @@ type cellID struct {
 // metricCell if they differ only in labels that this metric does not have, for
 // example after a configuration change. The metricCell is kept as long as any
 // of them, so its value never decreases.
-type metricCell struct {
-	histogram        // a counter uses only the sum
-	id        cellID // not exported if labels is droppedLabels
-	refCount  int    // series using the cell; guarded by Mesh.mu
+type labeledMetricValue struct {
+	histogram               // a counter uses only the sum
+	id        metricValueID // not exported if labels is droppedLabels
+	refCount  int           // series using the cell; guarded by Mesh.mu
 
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }
@@ -96,29 +96,29 @@ type metricCell struct {
 // markUsed records that s was used at the Unix time now. It writes only when
 // the second has changed, to avoid cache line contention between CPUs.
 func (s *series) markUsed(now int64) {
-	if s.lastUsed.Load() < now {
-		s.lastUsed.Store(now)
+	if s.lastUsedUnixSeconds.Load() < now {
+		s.lastUsedUnixSeconds.Store(now)
 	}
 }
 
 func (s *series) isExpired(now, maxIdleSeconds int64) bool {
-	return s.openConns.Load() == 0 && now-s.lastUsed.Load() > min(s.idleTimeoutSeconds, maxIdleSeconds)
+	return s.openConns.Load() == 0 && now-s.lastUsedUnixSeconds.Load() > min(s.idleTimeoutSeconds, maxIdleSeconds)
 }
 
 // A histogram counts integer observations per bucket. The counts are made
 // cumulative only when they are written.
 type histogram struct {
-	bounds []float64 // ascending; shared between histograms
-	counts []atomic.Uint64
-	sum    atomic.Uint64
+	bucketBounds []float64 // ascending; shared between histograms
+	bucketCounts []atomic.Uint64
+	sum          atomic.Uint64
 }
 
 func newHistogram(bounds []float64) histogram {
-	return histogram{bounds: bounds, counts: make([]atomic.Uint64, len(bounds)+1)}
+	return histogram{bucketBounds: bounds, bucketCounts: make([]atomic.Uint64, len(bounds)+1)}
 }
 
 func (h *histogram) observe(v uint64) {
-	h.counts[h.bucketIndex(v)].Add(1)
+	h.bucketCounts[h.bucketIndex(v)].Add(1)
 	h.sum.Add(v)
 }
 
@@ -126,10 +126,10 @@ func (h *histogram) observe(v uint64) {
 // binary search is written out to avoid function calls, because it runs three
 // times per request.
 func (h *histogram) bucketIndex(v uint64) int {
-	f, low, high := float64(v), 0, len(h.bounds)
+	f, low, high := float64(v), 0, len(h.bucketBounds)
 	for low < high {
 		mid := int(uint(low+high) >> 1)
-		if h.bounds[mid] < f {
+		if h.bucketBounds[mid] < f {
 			low = mid + 1
 		} else {
 			high = mid

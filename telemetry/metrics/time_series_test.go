@@ -24,13 +24,13 @@ func statsConfigWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
 func TestCountersNeverDecrease(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
-	c := mustNewChain(t, m, statsConfigWith(
+	c := mustCompileStatsFilter(t, m, statsConfigWith(
 		&stats.MetricConfig{Name: "requests_total", TagsToRemove: []string{"response_code"}},
 		&stats.MetricConfig{Name: "request_bytes", Dimensions: map[string]string{"path": "request.url_path"}},
 		&stats.MetricConfig{Name: "tcp_connections_opened_total", TagsToRemove: []string{"response_flags"}},
 	))
 	observe := func(c *Chain, code int, path string) {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.Start, r.ResponseCode, r.Path = now, code, path
 		c.ObserveHTTP(&r)
 	}
@@ -46,7 +46,8 @@ func TestCountersNeverDecrease(t *testing.T) {
 			fmt.Sprintf(`grpc_response_status="",response_flags="-",connection_security_policy="mutual_tls"} %d`+"\n",
 				201+i),
 			fmt.Sprintf(`istio_request_duration_milliseconds_count{%s} %d`+"\n",
-				renderLabels(append(peerLabels(ptr(httpRecord()), false), httpLabels(ptr(httpRecord()))...)), 101+i),
+				renderLabels(append(peerLabels(ptr(sampleHTTPTelemetryRecord()), false),
+					httpLabels(ptr(sampleHTTPTelemetryRecord()))...)), 101+i),
 		} {
 			if !strings.Contains(got, want) {
 				t.Fatalf("after %d minutes there is no %s", i+1, want)
@@ -56,7 +57,7 @@ func TestCountersNeverDecrease(t *testing.T) {
 
 	// The counter also survives a configuration change that does not affect its
 	// metric.
-	c = mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
+	c = mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{
 		Name: "requests_total", TagsToRemove: []string{"response_code"},
 	}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
 	for i := range 15 {
@@ -75,9 +76,9 @@ func TestCountersNeverDecrease(t *testing.T) {
 func TestSeriesOfDailyClientIsKept(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, MaxSeries: 2})
-	c := mustNewChain(t, m, statsConfigWith())
+	c := mustCompileStatsFilter(t, m, statsConfigWith())
 	observe := func(code int) {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.Start, r.ResponseCode = now, code
 		c.ObserveHTTP(&r)
 	}
@@ -90,7 +91,7 @@ func TestSeriesOfDailyClientIsKept(t *testing.T) {
 			}
 		}
 	}
-	now = now.Add(sweepInterval / 2)
+	now = now.Add(idleSeriesSweepInterval / 2)
 	observe(201)
 	observe(202)
 	got := renderMetrics(t, m)
@@ -112,7 +113,7 @@ func TestReplacedServicesAreReleased(t *testing.T) {
 func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped bool) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }})
-	c := mustNewChain(t, m, statsConfigWith())
+	c := mustCompileStatsFilter(t, m, statsConfigWith())
 	freed := make(chan struct{})
 	observe := func(watch bool) {
 		service := &telemetry.Service{
@@ -121,7 +122,7 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 		if watch {
 			runtime.AddCleanup(service, func(ch chan struct{}) { close(ch) }, freed)
 		}
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.Start, r.Service = now, service
 		c.ObserveHTTP(&r)
 		c.ObserveHTTP(&r)
@@ -149,9 +150,9 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 // metrics reduces the number of label sets, as the log and /series advise.
 func TestRemovedLabelsReduceCardinality(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), MaxSeries: 3})
-	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{TagsToRemove: []string{"source_principal"}}))
+	c := mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{TagsToRemove: []string{"source_principal"}}))
 	for i := range 10 {
-		r := httpRecord()
+		r := sampleHTTPTelemetryRecord()
 		r.PeerPrincipal = fmt.Sprintf("spiffe://cluster.local/ns/x/sa/%d", i)
 		c.ObserveHTTP(&r)
 	}
@@ -165,10 +166,10 @@ func TestRemovedLabelsReduceCardinality(t *testing.T) {
 // gain a response_code.
 func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
+	c := mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{
 		Dimensions: map[string]string{"response_code": "'2xx'", "mine": "'1'"},
 	}))
-	r := httpRecord()
+	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
 	conn := c.OpenTCP(&r)
 	conn.Close(&r)
@@ -188,9 +189,9 @@ func TestAddedLabelsAreSorted(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	x, y := &stats.MetricConfig{Dimensions: map[string]string{"x": "'1'"}},
 		&stats.MetricConfig{Dimensions: map[string]string{"y": "'2'"}}
-	r := httpRecord()
-	mustNewChain(t, m, statsConfigWith(x, y)).ObserveHTTP(&r)
-	mustNewChain(t, m, statsConfigWith(y, x)).ObserveHTTP(&r)
+	r := sampleHTTPTelemetryRecord()
+	mustCompileStatsFilter(t, m, statsConfigWith(x, y)).ObserveHTTP(&r)
+	mustCompileStatsFilter(t, m, statsConfigWith(y, x)).ObserveHTTP(&r)
 	if got := renderMetrics(t, m); !strings.Contains(got, `x="1",y="2"} 2`) {
 		t.Errorf("not one series:\n%s", got)
 	}

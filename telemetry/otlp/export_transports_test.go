@@ -30,9 +30,9 @@ import (
 type fakeCollector struct {
 	logspb.UnimplementedLogsServiceServer
 	tracepb.UnimplementedTraceServiceServer
-	grpcErr       error // returned by the gRPC services
-	rejectedCount int64 // items reported as rejected
-	errorMessage  string
+	grpcErr           error // returned by the gRPC services
+	rejectedItemCount int64 // items reported as rejected
+	errorMessage      string
 
 	httpStatus      int
 	retryAfter      string
@@ -42,7 +42,7 @@ type fakeCollector struct {
 func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
 	return &logspb.ExportLogsServiceResponse{
 		PartialSuccess: &logspb.ExportLogsPartialSuccess{
-			RejectedLogRecords: c.rejectedCount, ErrorMessage: c.errorMessage,
+			RejectedLogRecords: c.rejectedItemCount, ErrorMessage: c.errorMessage,
 		},
 	}
 }
@@ -50,7 +50,7 @@ func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
 func (c *fakeCollector) traceResponse() *tracepb.ExportTraceServiceResponse {
 	return &tracepb.ExportTraceServiceResponse{
 		PartialSuccess: &tracepb.ExportTracePartialSuccess{
-			RejectedSpans: c.rejectedCount, ErrorMessage: c.errorMessage,
+			RejectedSpans: c.rejectedItemCount, ErrorMessage: c.errorMessage,
 		},
 	}
 }
@@ -218,8 +218,8 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 // not override a successful status.
 func TestPartialSuccessIsReported(t *testing.T) {
 	for want, c := range map[string]*fakeCollector{
-		"taken": {}, "3 rejected: too old": {rejectedCount: 3, errorMessage: "too old"},
-		"0 rejected: use v2": {errorMessage: "use v2"}, "2 rejected: ": {rejectedCount: 2},
+		"taken": {}, "3 rejected: too old": {rejectedItemCount: 3, errorMessage: "too old"},
+		"0 rejected: use v2": {errorMessage: "use v2"}, "2 rejected: ": {rejectedItemCount: 2},
 	} {
 		c.httpStatus = http.StatusOK
 		g := newGRPCTransport(t, c)

@@ -26,7 +26,7 @@ type Filter struct {
 
 // Check returns an error if f.Status is not one of the supported forms.
 func (f Filter) Check() error {
-	if f.Status == "" || f.Status == statusDenied || f.Status == statusFailed {
+	if f.Status == "" || f.Status == statusFilterDenied || f.Status == statusFilterFailed {
 		return nil
 	}
 	code := f.Status
@@ -42,8 +42,8 @@ func (f Filter) Check() error {
 }
 
 const (
-	statusDenied = "denied"
-	statusFailed = "failed"
+	statusFilterDenied = "denied"
+	statusFilterFailed = "failed"
 )
 
 // Match reports whether the request or TCP session r passes the filter.
@@ -64,9 +64,9 @@ func (f Filter) matchesStatus(r *telemetry.Record) bool {
 	switch f.Status {
 	case "":
 		return true
-	case statusDenied:
+	case statusFilterDenied:
 		return isDenied
-	case statusFailed:
+	case statusFilterFailed:
 		return isDenied || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 ||
 			r.Protocol != "" && r.ResponseCode == 0
 	}

@@ -31,7 +31,7 @@ const (
 	watcherQueueSize = 256
 	// maxStringBytes is the length in bytes to which client-controlled strings
 	// are truncated.
-	maxStringBytes = 512
+	maxSummaryFieldBytes = 512
 )
 
 // ErrTooMany is returned by [Tap.Watch] if [MaxWatchers] watchers are already
@@ -52,10 +52,10 @@ type Watcher struct {
 	// Requests delivers the requests that match the watcher's [Filter].
 	Requests <-chan *Request
 
-	tap          *Tap
-	filter       Filter
-	requestQueue chan *Request
-	missedCount  atomic.Uint64
+	tap                 *Tap
+	filter              Filter
+	requestQueue        chan *Request
+	droppedRequestCount atomic.Uint64
 
 	mu                 sync.Mutex
 	rateWindowStart    time.Time
@@ -101,7 +101,7 @@ func (w *Watcher) Close() {
 
 // Missed returns the number of matching requests that were dropped since the
 // previous call, because they exceeded [PerSecond] or the watcher was too slow.
-func (w *Watcher) Missed() uint64 { return w.missedCount.Swap(0) }
+func (w *Watcher) Missed() uint64 { return w.droppedRequestCount.Swap(0) }
 
 // On reports whether t has any watchers.
 func (t *Tap) On() bool { return t != nil && t.watchers.Load() != nil }
@@ -121,8 +121,8 @@ func (t *Tap) Observe(r *telemetry.Record) {
 		if !w.filter.Match(r) {
 			continue
 		}
-		if !w.allowRequest(time.Now()) {
-			w.missedCount.Add(1)
+		if !w.allowUnderRateLimit(time.Now()) {
+			w.droppedRequestCount.Add(1)
 			continue
 		}
 		if made == nil {
@@ -131,14 +131,14 @@ func (t *Tap) Observe(r *telemetry.Record) {
 		select {
 		case w.requestQueue <- made:
 		default:
-			w.missedCount.Add(1)
+			w.droppedRequestCount.Add(1)
 		}
 	}
 }
 
 // allowRequest counts one request against the watcher's rate limit and reports
 // whether the request is within the limit for the current second.
-func (w *Watcher) allowRequest(now time.Time) bool {
+func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now.Sub(w.rateWindowStart) >= time.Second {
@@ -150,4 +150,4 @@ func (w *Watcher) allowRequest(now time.Time) bool {
 
 // truncatedCopy returns a copy of at most maxStringBytes of s. It copies
 // because s may point into a request's buffers.
-func truncatedCopy(s string) string { return strings.Clone(s[:min(len(s), maxStringBytes)]) }
+func truncatedCopy(s string) string { return strings.Clone(s[:min(len(s), maxSummaryFieldBytes)]) }

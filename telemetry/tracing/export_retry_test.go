@@ -72,7 +72,7 @@ func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
 			r, addr := c.start(t)
 			p := NewProvider(testOptions(collectorDialerTo(addr)))
 			span := newTracer(t, p, c.config).Start(headerMap{}, Sampled)
-			span.Finish(sampleRecord(), "op")
+			span.Finish(sampleTelemetryRecord(), "op")
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 1}) || r.requestCount.Load() != 2 {
 				t.Errorf("counts %+v, asked %d times", got, r.requestCount.Load())

@@ -10,21 +10,23 @@ import (
 // batches, as substrings of one string, because a separate allocation per ID
 // would be a third of a request's allocations. Retaining one ID retains its
 // whole batch.
-type idPool struct {
-	idLength      int
-	generateBatch func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
-	unusedIDs     sync.Pool                    // *string: the rest of a batch
+type randomIDPool struct {
+	idLength        int
+	generateIDBatch func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
+	unusedIDs       sync.Pool                    // *string: the rest of a batch
 }
 
-func newIDPool(length int, fill func(g *rand.ChaCha8) string) *idPool {
-	return &idPool{idLength: length, generateBatch: fill, unusedIDs: sync.Pool{New: func() any { return new(string) }}}
+func newIDPool(length int, fill func(g *rand.ChaCha8) string) *randomIDPool {
+	return &randomIDPool{
+		idLength: length, generateIDBatch: fill, unusedIDs: sync.Pool{New: func() any { return new(string) }},
+	}
 }
 
-func (s *idPool) nextID() string {
+func (s *randomIDPool) nextID() string {
 	left := s.unusedIDs.Get().(*string)
 	if *left == "" {
 		g := rngPool.Get().(*rand.ChaCha8)
-		*left = s.generateBatch(g)
+		*left = s.generateIDBatch(g)
 		rngPool.Put(g)
 	}
 	text := (*left)[:s.idLength]
@@ -42,21 +44,21 @@ const idsPerBatch = 16
 // The other header formats use substrings of that value, and the numeric IDs
 // are parsed from it only for a span that is exported.
 const (
-	traceparentLength = 55 // 00-<32 digits>-<16 digits>-00
-	traceIDOffset     = 3
-	traceIDLowOffset  = 19
-	spanIDOffset      = 36
-	spanIDEnd         = 52
+	traceparentLength    = 55 // 00-<32 digits>-<16 digits>-00
+	traceIDOffset        = 3
+	traceIDLowHalfOffset = 19
+	spanIDOffset         = 36
+	spanIDEndOffset      = 52
 )
 
 // zipkinRootIDs and otelRootIDs provide the IDs of new root spans. As in Envoy,
 // a Zipkin root span uses the lower half of the trace ID as its span ID, and an
 // OpenTelemetry root span has an independent one.
 var (
-	zipkinRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
+	zipkinRootSpanIDPool = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
 		return generateRootTraceparents(g, false)
 	})
-	otelRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
+	otelRootSpanIDPool = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
 		return generateRootTraceparents(g, true)
 	})
 )
@@ -67,14 +69,14 @@ func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
 		s := text[i*traceparentLength:][:traceparentLength]
 		copy(s, "00-")
 		putHex64(s[traceIDOffset:], randomNonZero(g))
-		putHex64(s[traceIDLowOffset:], randomNonZero(g))
+		putHex64(s[traceIDLowHalfOffset:], randomNonZero(g))
 		s[spanIDOffset-1] = '-'
 		if separateSpanID {
 			putHex64(s[spanIDOffset:], randomNonZero(g))
 		} else {
-			copy(s[spanIDOffset:], s[traceIDLowOffset:spanIDOffset-1])
+			copy(s[spanIDOffset:], s[traceIDLowHalfOffset:spanIDOffset-1])
 		}
-		copy(s[spanIDEnd:], "-00")
+		copy(s[spanIDEndOffset:], "-00")
 	}
 	return string(text[:])
 }
@@ -98,23 +100,23 @@ func randomNonZeroID() uint64 {
 // parseRootIDs sets the numeric trace ID and span ID of a root span. It parses
 // them from c.rootTraceparent, the traceparent header value that was generated
 // for the span.
-func (c *spanContext) parseRootIDs() {
-	c.traceIDHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowOffset])
-	c.traceIDLow, _ = parseHex64(c.rootTraceparent[traceIDLowOffset : spanIDOffset-1])
-	c.id, _ = parseHex64(c.rootTraceparent[spanIDOffset:spanIDEnd])
+func (c *spanContext) parseIDsFromRootTraceparent() {
+	c.traceIDHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowHalfOffset])
+	c.traceIDLow, _ = parseHex64(c.rootTraceparent[traceIDLowHalfOffset : spanIDOffset-1])
+	c.id, _ = parseHex64(c.rootTraceparent[spanIDOffset:spanIDEndOffset])
 }
 
 // putHex64 writes v to the first 16 bytes of dst as hexadecimal digits.
 func putHex64(dst []byte, v uint64) {
-	binary.BigEndian.PutUint64(dst, hexDigits32(uint32(v>>32)))
-	binary.BigEndian.PutUint64(dst[8:16], hexDigits32(uint32(v))) // the lower 32 bits
+	binary.BigEndian.PutUint64(dst, packHexDigits(uint32(v>>32)))
+	binary.BigEndian.PutUint64(dst[8:16], packHexDigits(uint32(v))) // the lower 32 bits
 }
 
 // hexDigits32 returns the eight ASCII hexadecimal digits of v packed into a
 // uint64, with the most significant digit in the highest byte. It computes all
 // digits in parallel, because each request needs dozens of digits for its
 // request ID and trace ID.
-func hexDigits32(v uint32) uint64 {
+func packHexDigits(v uint32) uint64 {
 	x := uint64(v)
 	x = (x | x<<16) & 0x0000ffff0000ffff
 	x = (x | x<<8) & 0x00ff00ff00ff00ff

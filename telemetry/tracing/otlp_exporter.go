@@ -42,7 +42,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 	if err != nil {
 		return nil, fmt.Errorf("resource_detectors: %w", err)
 	}
-	to, err := otlp.New(c.GetGrpcService(), c.GetHttpService(), o.clientOptions())
+	to, err := otlp.New(c.GetGrpcService(), c.GetHttpService(), o.collectorClientOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -50,8 +50,8 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 	if boolDefaultTrue(c.GetSetInstrumentationScope()) {
 		scope = &commonpb.InstrumentationScope{Name: "gowaypoint"}
 	}
-	return &spanExporter{timeout: to.Timeout, close: to.Close,
-		send: func(ctx context.Context, batch []finishedSpan) error {
+	return &spanExporter{exportTimeout: to.Timeout, close: to.Close,
+		sendBatch: func(ctx context.Context, batch []finishedSpan) error {
 			spans := make([]*tracepb.Span, len(batch))
 			for i := range batch {
 				spans[i] = toOTLPSpan(&batch[i])
@@ -69,21 +69,22 @@ func boolDefaultTrue(v *wrapperspb.BoolValue) bool { return v == nil || v.GetVal
 
 func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	s := &tracepb.Span{
-		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceIDHigh), f.ctx.traceIDLow),
-		SpanId:  binary.BigEndian.AppendUint64(nil, f.ctx.id),
-		Flags:   uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
-		Name:    toValidUTF8(f.name), // tracing.operation may include a header
-		Kind:    tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start),
+		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.spanContext.traceIDHigh),
+			f.spanContext.traceIDLow),
+		SpanId: binary.BigEndian.AppendUint64(nil, f.spanContext.id),
+		Flags:  uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
+		Name:   toValidUTF8(f.name), // tracing.operation may include a header
+		Kind:   tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start),
 		EndTimeUnixNano: unixNanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
 	}
-	if f.ctx.parentID != 0 {
-		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.ctx.parentID)
+	if f.spanContext.parentID != 0 {
+		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.spanContext.parentID)
 		s.Flags |= uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK)
-		state, _ := trace.ParseTraceState(f.ctx.traceState) // an invalid tracestate is not exported
+		state, _ := trace.ParseTraceState(f.spanContext.traceState) // an invalid tracestate is not exported
 		s.TraceState = state.String()
 	}
 	for _, t := range f.tags {
-		s.Attributes = append(s.Attributes, &commonpb.KeyValue{Key: t.name, Value: toOTLPValue(t)})
+		s.Attributes = append(s.Attributes, &commonpb.KeyValue{Key: t.name, Value: toOTLPAttributeValue(t)})
 	}
 	for _, e := range f.events {
 		event := &tracepb.Span_Event{Name: e.name, TimeUnixNano: unixNanos(e.timestamp)}
@@ -98,7 +99,7 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 		}
 		s.Events = append(s.Events, event)
 	}
-	if f.failed {
+	if f.hasErrorStatus {
 		s.Status.Code = tracepb.Status_STATUS_CODE_ERROR
 	}
 	return s
@@ -113,7 +114,7 @@ func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD"
 // toOTLPValue converts the string value of the span tag t to an OTLP attribute
 // value of the tag's configured type. It uses Envoy's parsing rules. A value
 // that cannot be parsed as that type remains a string.
-func toOTLPValue(t spanTag) *commonpb.AnyValue {
+func toOTLPAttributeValue(t spanTag) *commonpb.AnyValue {
 	switch t.valueType {
 	case tracingv3.CustomTag_INT:
 		if v, err := strconv.ParseInt(strings.TrimSpace(t.value), 10, 64); err == nil {

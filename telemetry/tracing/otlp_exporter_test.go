@@ -75,7 +75,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 			tr := newTracer(t, p, otelTracingJSON(c.config))
 			for range 10 {
 				s := tr.Start(headerMap{}, Sampled)
-				s.Finish(sampleRecord(), "op")
+				s.Finish(sampleTelemetryRecord(), "op")
 			}
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 9, Failed: 1}) {
@@ -121,7 +121,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 				}, nil
 			}))
 			s := newTracer(t, p, config).Start(headerMap{}, Sampled)
-			s.Finish(sampleRecord(), "op")
+			s.Finish(sampleTelemetryRecord(), "op")
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 1}) {
 				t.Errorf("counts %+v after %d attempts to connect", got, dials)
@@ -155,7 +155,7 @@ func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"},"timeout":"0.5s"}`))
 	for deadline := time.Now().Add(time.Minute); p.Counts().Sent == 0; time.Sleep(10 * time.Millisecond) {
 		s := tr.Start(headerMap{}, Sampled)
-		s.Finish(sampleRecord(), "op")
+		s.Finish(sampleTelemetryRecord(), "op")
 		if time.Now().After(deadline) {
 			t.Fatalf("counts %+v after %d connections", p.Counts(), dials)
 		}

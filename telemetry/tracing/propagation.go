@@ -45,13 +45,13 @@ func (h Header) String() string { return headerNames[h] }
 // A spanContext identifies a span within its trace and holds the state that is
 // propagated with it.
 type spanContext struct {
-	traceIDHigh, traceIDLow uint64
-	id, parentID            uint64 // parentID is 0 for a root span
-	sampled                 bool
-	sharedWithCaller        bool // Zipkin's shared_span_context applies
-	usesB3SingleHeader      bool // B3 was received, and is sent, as one header
-	traceState              string
-	hasOrphanTraceState     bool // tracestate without a valid traceparent
+	traceIDHigh, traceIDLow    uint64
+	id, parentID               uint64 // parentID is 0 for a root span
+	sampled                    bool
+	sharesSpanIDWithCaller     bool // Zipkin's shared_span_context applies
+	usesB3SingleHeader         bool // B3 was received, and is sent, as one header
+	traceState                 string
+	hasTracestateWithoutParent bool // tracestate without a valid traceparent
 	// rootTraceparent holds the IDs of a new root span as a pregenerated
 	// traceparent value; see id_generation.go. It is empty if the IDs are
 	// stored only as numbers. If it is set, the numeric IDs are filled in only
@@ -75,7 +75,7 @@ func (c *spanContext) traceID() string {
 // spanID returns the span ID as 16 hexadecimal digits.
 func (c *spanContext) spanID() string {
 	if c.rootTraceparent != "" {
-		return c.rootTraceparent[spanIDOffset:spanIDEnd]
+		return c.rootTraceparent[spanIDOffset:spanIDEndOffset]
 	}
 	return formatHex64(c.id)
 }
@@ -109,11 +109,11 @@ func parseTraceID(s string) (high, low uint64, ok bool) {
 // An incomingTraceContext is the trace context extracted from a request's
 // headers: a parent span and a sampling decision. Either may be missing.
 type incomingTraceContext struct {
-	parent              spanContext
-	hasParent           bool // whether parent is set
-	sampled             *bool
-	usesB3SingleHeader  bool // received in the single b3 header
-	hasOrphanTraceState bool // tracestate without a valid traceparent
+	parentSpan                 spanContext
+	hasParent                  bool // whether parent is set
+	sampled                    *bool
+	usesB3SingleHeader         bool // received in the single b3 header
+	hasTracestateWithoutParent bool // tracestate without a valid traceparent
 }
 
 var sampledTrue, sampledFalse = true, false
@@ -166,16 +166,16 @@ func extractB3(h telemetry.Headers) (in incomingTraceContext) {
 			in.usesB3SingleHeader = in.sampled != nil
 			return in
 		}
-		in.parent.traceIDHigh, in.parent.traceIDLow, in.hasParent = parseTraceID(p[0])
+		in.parentSpan.traceIDHigh, in.parentSpan.traceIDLow, in.hasParent = parseTraceID(p[0])
 		span, ok := parseHex64(p[1])
-		in.parent.id = span
-		in.hasParent = in.hasParent && ok && in.parent.isValid()
+		in.parentSpan.id = span
+		in.hasParent = in.hasParent && ok && in.parentSpan.isValid()
 		in.usesB3SingleHeader = in.hasParent
 		if len(p) > 2 {
 			in.sampled = parseB3SamplingState(p[2])
 		}
 		if len(p) > 3 {
-			in.parent.parentID, _ = parseHex64(p[3])
+			in.parentSpan.parentID, _ = parseHex64(p[3])
 		}
 		return in
 	}
@@ -185,13 +185,13 @@ func extractB3(h telemetry.Headers) (in incomingTraceContext) {
 	}
 	var spanOK bool
 	if id := get("x-b3-traceid"); len(id) == 32 {
-		in.parent.traceIDHigh, in.parent.traceIDLow, in.hasParent = parseTraceID(id)
+		in.parentSpan.traceIDHigh, in.parentSpan.traceIDLow, in.hasParent = parseTraceID(id)
 	} else {
-		in.parent.traceIDLow, in.hasParent = parseUnpaddedHex64(id)
+		in.parentSpan.traceIDLow, in.hasParent = parseUnpaddedHex64(id)
 	}
-	in.parent.id, spanOK = parseUnpaddedHex64(get("x-b3-spanid"))
-	in.parent.parentID, _ = parseUnpaddedHex64(get("x-b3-parentspanid"))
-	in.hasParent = in.hasParent && spanOK && in.parent.isValid()
+	in.parentSpan.id, spanOK = parseUnpaddedHex64(get("x-b3-spanid"))
+	in.parentSpan.parentID, _ = parseUnpaddedHex64(get("x-b3-parentspanid"))
+	in.hasParent = in.hasParent && spanOK && in.parentSpan.isValid()
 	return in
 }
 
@@ -239,7 +239,7 @@ func injectB3(c Carrier, s *spanContext) {
 // accepted, as in Envoy.
 func extractW3C(h telemetry.Headers) (in incomingTraceContext) {
 	state, _ := h.Get("tracestate")
-	none := incomingTraceContext{hasOrphanTraceState: state != ""}
+	none := incomingTraceContext{hasTracestateWithoutParent: state != ""}
 	s, _ := h.Get("traceparent")
 	s = strings.ToLower(strings.TrimSpace(s))
 	if len(s) < 55 || s[2] != '-' || s[35] != '-' || s[52] != '-' {
@@ -254,15 +254,15 @@ func extractW3C(h telemetry.Headers) (in incomingTraceContext) {
 		return none
 	}
 	var ok1, ok2 bool
-	in.parent.traceIDHigh, in.parent.traceIDLow, ok1 = parseTraceID(s[3:35])
-	in.parent.id, ok2 = parseHex64(s[36:52])
-	if !ok1 || !ok2 || !in.parent.isValid() {
+	in.parentSpan.traceIDHigh, in.parentSpan.traceIDLow, ok1 = parseTraceID(s[3:35])
+	in.parentSpan.id, ok2 = parseHex64(s[36:52])
+	if !ok1 || !ok2 || !in.parentSpan.isValid() {
 		return none
 	}
 	in.hasParent = true
 	sampled := flags[1]&1 == 1
 	in.sampled = &sampled
-	in.parent.traceState = state
+	in.parentSpan.traceState = state
 	return in
 }
 
@@ -275,7 +275,7 @@ func injectW3C(c Carrier, s *spanContext) {
 		}
 		c.Set(Traceparent, "00-"+formatHex64(s.traceIDHigh)+formatHex64(s.traceIDLow)+"-"+formatHex64(s.id)+"-"+flags)
 	case s.sampled:
-		c.Set(Traceparent, s.rootTraceparent[:spanIDEnd]+"-01")
+		c.Set(Traceparent, s.rootTraceparent[:spanIDEndOffset]+"-01")
 	default:
 		c.Set(Traceparent, s.rootTraceparent)
 	}
@@ -287,7 +287,7 @@ func injectW3C(c Carrier, s *spanContext) {
 func injectTraceState(c Carrier, s *spanContext) {
 	if s.traceState != "" {
 		c.Set(Tracestate, s.traceState)
-	} else if s.hasOrphanTraceState {
+	} else if s.hasTracestateWithoutParent {
 		c.Del(Tracestate)
 	}
 }

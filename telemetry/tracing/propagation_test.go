@@ -181,7 +181,7 @@ func describeIncomingContext(in incomingTraceContext) (trace, span, sampled stri
 	if !in.hasParent {
 		return "", "", sampled
 	}
-	return in.parent.traceID(), formatHex64(in.parent.id), sampled
+	return in.parentSpan.traceID(), formatHex64(in.parentSpan.id), sampled
 }
 
 // TestB3FallsBackToW3C verifies that with USE_B3_WITH_W3C_PROPAGATION, W3C
@@ -246,7 +246,7 @@ func TestTraceIDOptions(t *testing.T) {
 
 	shared := newTracer(t, p, config(`"shared_span_context":false`, `"shared_span_context":true`)).Start(in, Sampled)
 	out := headerMap{}
-	if shared.Inject(out); out["x-b3-spanid"] != "463ac35c9f6413ad" || !shared.ctx.sharedWithCaller {
+	if shared.Inject(out); out["x-b3-spanid"] != "463ac35c9f6413ad" || !shared.spanContext.sharesSpanIDWithCaller {
 		t.Errorf("shared span: %v", out)
 	}
 	narrow := newTracer(t, p, config(`"trace_id_128bit":true`, `"trace_id_128bit":false`)).Start(headerMap{}, NotTraced)
@@ -258,7 +258,7 @@ func TestTraceIDOptions(t *testing.T) {
 	}
 	stamped := newTracer(t, p, config(`"trace_id_128bit":true`,
 		`"trace_id_128bit":true,"timestamp_trace_ids":true`)).Start(headerMap{}, NotTraced)
-	if ts := stamped.ctx.traceIDHigh >> 32; ts < 1700000000 {
+	if ts := stamped.spanContext.traceIDHigh >> 32; ts < 1700000000 {
 		t.Errorf("timestamp in the id: %d", ts)
 	}
 	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in,
@@ -313,15 +313,16 @@ func FuzzExtract(f *testing.F) {
 			if !in.hasParent {
 				continue
 			}
-			if !in.parent.isValid() {
-				t.Errorf("%+v is accepted", in.parent)
+			if !in.parentSpan.isValid() {
+				t.Errorf("%+v is accepted", in.parentSpan)
 			}
 			b3, w3c := headerMap{}, headerMap{}
-			injectB3(b3, &in.parent)
-			injectW3C(w3c, &in.parent)
+			injectB3(b3, &in.parentSpan)
+			injectW3C(w3c, &in.parentSpan)
 			for _, h := range []incomingTraceContext{extractB3(b3), extractW3C(w3c)} {
-				if !h.hasParent || h.parent.traceID() != in.parent.traceID() || h.parent.id != in.parent.id {
-					t.Errorf("%+v comes back as %+v", in.parent, h.parent)
+				if !h.hasParent || h.parentSpan.traceID() != in.parentSpan.traceID() ||
+					h.parentSpan.id != in.parentSpan.id {
+					t.Errorf("%+v comes back as %+v", in.parentSpan, h.parentSpan)
 				}
 			}
 		}

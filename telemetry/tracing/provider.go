@@ -49,7 +49,7 @@ type Options struct {
 }
 
 // clientOptions returns the options for creating a client for a collector.
-func (o *Options) clientOptions() httpservice.Options {
+func (o *Options) collectorClientOptions() httpservice.Options {
 	return httpservice.Options{Dial: o.Dial, Format: o.Format}
 }
 
@@ -93,9 +93,9 @@ func (p *Provider) Counts() Counts {
 // function, the close function and the timeout that the span queue uses (see
 // [delivery.QueueOptions]).
 type spanExporter struct {
-	send    func(ctx context.Context, batch []finishedSpan) error
-	close   func()
-	timeout time.Duration
+	sendBatch     func(ctx context.Context, batch []finishedSpan) error
+	close         func()
+	exportTimeout time.Duration
 }
 
 // newSpanQueue returns a queue that buffers at most size spans and sends them
@@ -110,7 +110,7 @@ func newSpanQueue(
 	out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger,
 ) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
-		Send: out.send, Close: out.close, Size: finishedSpan.sizeBytes, Timeout: out.timeout,
+		Send: out.sendBatch, Close: out.close, Size: finishedSpan.sizeBytes, Timeout: out.exportTimeout,
 		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
 		Message: delivery.Load{Items: 500, Bytes: 2 << 20},
 		Flush:   time.Second, Idle: 5 * time.Minute, Counts: counts,

@@ -16,7 +16,7 @@ type spanEvent struct {
 
 // verboseEvents lists the timing events that Envoy adds to a span if tracing is
 // configured as verbose.
-var verboseEvents = [...]struct {
+var verboseTimingEvents = [...]struct {
 	name string
 	get  func(*telemetry.Timing) telemetry.RelativeTime
 }{
@@ -43,7 +43,7 @@ func buildSpanEvents(r *telemetry.Record, verbose bool) (all []spanEvent) {
 	if !verbose {
 		return all
 	}
-	for _, m := range verboseEvents {
+	for _, m := range verboseTimingEvents {
 		if d, known := m.get(&r.Timing).SinceStart().Get(); known {
 			all = append(all, spanEvent{m.name, r.Start.Add(d), -1})
 		}

@@ -108,7 +108,7 @@ func (fakeDryRunMetadata) Lookup(s telemetry.MetadataSource, namespace string, p
 	return nil
 }
 
-func sampleRecord() *telemetry.Record {
+func sampleTelemetryRecord() *telemetry.Record {
 	return &telemetry.Record{
 		Start: time.Now().Add(-time.Second), Duration: telemetry.MillisOf(15 * time.Millisecond),
 		Protocol: telemetry.HTTP11,
@@ -133,7 +133,8 @@ func sampleRecord() *telemetry.Record {
 
 // wantPhaseEvents lists the span events expected for sampleRecord. Each has the
 // name of a phase, its end time and its duration.
-const wantPhaseEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms " +
+const wantSpanTimingEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms " +
+	"1.98ms|first_byte 12ms " +
 	"10ms|body 14ms 2ms"
 
 var wantSpanTags = map[string]string{
@@ -218,13 +219,13 @@ func TestZipkinExport(t *testing.T) {
 		len(out["x-b3-spanid"]) != 16 || out["x-b3-spanid"] == "a2fb4a1d1a96d312" || out["traceparent"] != "" {
 		t.Errorf("injected %v", out)
 	}
-	span.Finish(sampleRecord(), "reviews.default.svc.cluster.local:8000/*")
-	r := sampleRecord()
+	span.Finish(sampleTelemetryRecord(), "reviews.default.svc.cluster.local:8000/*")
+	r := sampleTelemetryRecord()
 	r.ResponseCode = 503
 	rootSpan := tr.Start(headerMap{}, Sampled)
 	rootSpan.Finish(r, "")
 	notSampled := tr.Start(headerMap{"x-b3-sampled": "0"}, Sampled)
-	notSampled.Finish(sampleRecord(), "x")
+	notSampled.Finish(sampleTelemetryRecord(), "x")
 	closeProvider(t, p)
 
 	if len(z.spans) != 2 {
@@ -246,7 +247,7 @@ func TestZipkinExport(t *testing.T) {
 		name, took, _ := strings.Cut(a.Value, " ")
 		events = append(events, fmt.Sprint(name, " ", a.Timestamp.Sub(s.Timestamp).Round(time.Microsecond), " ", took))
 	}
-	if got := strings.Join(events, "|"); got != wantPhaseEvents {
+	if got := strings.Join(events, "|"); got != wantSpanTimingEvents {
 		t.Errorf("events %s", got)
 	}
 	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" ||
@@ -274,7 +275,7 @@ func TestZipkinCollectorService(t *testing.T) {
 	plain := newTracer(t, p, zipkinTracingJSON(""))
 	for _, tracer := range []*Tracer{tr, plain} {
 		span := tracer.Start(headerMap{}, Sampled)
-		span.Finish(sampleRecord(), "op")
+		span.Finish(sampleTelemetryRecord(), "op")
 	}
 	closeProvider(t, p)
 	got := map[string]string{}
@@ -334,7 +335,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 		}
 		events = append(events, fmt.Sprint(e.Name, " ", at.Round(time.Microsecond), " ", took))
 	}
-	if got := strings.Join(events, "|"); got != wantPhaseEvents {
+	if got := strings.Join(events, "|"); got != wantSpanTimingEvents {
 		t.Errorf("events %s", got)
 	}
 	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR ||
@@ -354,8 +355,8 @@ func traceChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 		span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
 		t.Errorf("injected %v", out)
 	}
-	span.Finish(sampleRecord(), "op")
-	failed := sampleRecord()
+	span.Finish(sampleTelemetryRecord(), "op")
+	failed := sampleTelemetryRecord()
 	failed.ResponseCode = 500
 	root := tr.Start(headerMap{}, Sampled)
 	root.Finish(failed, "op2")
@@ -464,7 +465,7 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 	const spans = 500
 	for range spans {
 		s := tr.Start(headerMap{}, Sampled)
-		s.Finish(sampleRecord(), "op")
+		s.Finish(sampleTelemetryRecord(), "op")
 	}
 	if d := time.Since(begin); d > time.Second {
 		t.Errorf("%d spans took %v", spans, d)
@@ -477,7 +478,7 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 		t.Errorf("counts %+v of %d", c, spans)
 	}
 	late := tr.Start(headerMap{}, Sampled)
-	late.Finish(sampleRecord(), "op")
+	late.Finish(sampleTelemetryRecord(), "op")
 	if p.Counts().Dropped != c.Dropped+1 {
 		t.Error("a span after Close is not counted as dropped")
 	}
@@ -486,7 +487,7 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 	z.responseStatus = http.StatusServiceUnavailable
 	p = NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	s := newTracer(t, p, zipkinTracingJSON("")).Start(headerMap{}, Sampled)
-	s.Finish(sampleRecord(), "op")
+	s.Finish(sampleTelemetryRecord(), "op")
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Failed: 1}) {
 		t.Errorf("counts %+v", c)
@@ -505,7 +506,7 @@ func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 	span := tr.Start(headerMap{}, reason)
 	out := headerMap{"b3": "1"}
 	span.Inject(out)
-	span.Finish(sampleRecord(), "op")
+	span.Finish(sampleTelemetryRecord(), "op")
 	if len(out) != 1 || span.TraceID() != "" || p.Counts() != (Counts{}) {
 		t.Errorf("headers %v", out)
 	}
@@ -582,7 +583,7 @@ func TestExportersAreShared(t *testing.T) {
 		}
 		s := b.Start(headerMap{}, Sampled)
 		runtime.GC() // the request outlives its configuration
-		s.Finish(sampleRecord(), "op")
+		s.Finish(sampleTelemetryRecord(), "op")
 	}()
 	for deadline := time.Now().Add(time.Minute); exporters() > 0; time.Sleep(time.Millisecond) {
 		if runtime.GC(); time.Now().After(deadline) {

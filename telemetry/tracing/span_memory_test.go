@@ -50,7 +50,7 @@ func checkHeaderBlockIsReleased(t *testing.T, fill func(r *telemetry.Record, hea
 		}
 		runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, collected)
 		head := unsafe.String(&memory[0], len(memory))
-		r := sampleRecord()
+		r := sampleTelemetryRecord()
 		fill(r, head)
 		s := tr.Start(headerMap{}, Sampled)
 		s.Finish(r, "")

@@ -28,7 +28,7 @@ func TestGRPCStatusTags(t *testing.T) {
 		{head: headerMap{"grpc-status": "odd"}, status: "odd"},
 		{head: headerMap{"grpc-status": "8"}, status: "8", fail: "by its tag alone"},
 	} {
-		r := sampleRecord()
+		r := sampleTelemetryRecord()
 		r.ResponseHeaders = c.head
 		if c.trailer != nil {
 			r.ResponseTrailers = c.trailer
@@ -51,7 +51,7 @@ func TestGRPCStatusTags(t *testing.T) {
 func TestClientDisconnectIsNotServerFailure(t *testing.T) {
 	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
-	r := sampleRecord()
+	r := sampleTelemetryRecord()
 	r.ResponseCode = 0
 	tags, failed := newTracer(t, p, zipkinTracingJSON("")).buildTags(r)
 	if failed || !slices.ContainsFunc(tags, func(t spanTag) bool { return t.name == "error" && t.value == "true" }) {
@@ -67,7 +67,7 @@ func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	tr := newTracer(t, p, strings.Replace(otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{",
 		`{"operation":"to %REQ(X-USER)%",`, 1))
 	for _, user := range []string{"alice", "b\xffb"} {
-		r := sampleRecord()
+		r := sampleTelemetryRecord()
 		r.RequestHeaders = headerMap{"x-user": user}
 		s := tr.Start(headerMap{}, Sampled)
 		s.Finish(r, "")

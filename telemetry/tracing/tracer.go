@@ -38,15 +38,15 @@ type Tracer struct {
 	clientSampling, randomSampling, overallSampling uint64 // sampling rates out of 10,000
 	requestIDConfig                                 RequestIDConfig
 	maxPathTagLength                                int
-	operationFormat                                 *format.Format
+	operationNameFormat                             *format.Format
 	customTags                                      []customtag.Tag
 
-	propagation         propagationFormat
-	propagationDisabled bool
-	addsVerboseEvents   bool
-	traceID128Bit       bool
-	timestampTraceIDs   bool // trace IDs start with a timestamp
-	sharedSpanContext   bool
+	propagation                propagationFormat
+	propagationDisabled        bool
+	addsVerboseEvents          bool
+	traceID128Bit              bool
+	traceIDsStartWithTimestamp bool // trace IDs start with a timestamp
+	sharedSpanContext          bool
 
 	rootSpansPerMinute uint32 // 0 means no limit
 }
@@ -90,7 +90,7 @@ func (p *Provider) Tracer(
 	o := p.opts.Format
 	o.OmitEmpty = true
 	if op := c.GetOperation(); op != "" {
-		if t.operationFormat, err = format.Compile(op, o); err != nil {
+		if t.operationNameFormat, err = format.Compile(op, o); err != nil {
 			return nil, unsupported, fmt.Errorf("tracing.operation: %w", err)
 		}
 	}
@@ -133,7 +133,7 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 		if z.GetTraceContextOption() == tracev3.ZipkinConfig_USE_B3_WITH_W3C_PROPAGATION {
 			t.propagation = propagateB3AndW3C
 		}
-		t.traceID128Bit, t.timestampTraceIDs = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
+		t.traceID128Bit, t.traceIDsStartWithTimestamp = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
 		// Envoy's default is true.
 		t.sharedSpanContext = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue()
 		if z.GetSplitSpansForRequest() {
@@ -228,8 +228,8 @@ func hasHeader(h telemetry.Headers, name string) bool {
 // A Span is the span of one request. The zero value represents no span, and its
 // methods do nothing.
 type Span struct {
-	tracer *Tracer
-	ctx    spanContext
+	tracer      *Tracer
+	spanContext spanContext
 }
 
 // Start starts the span for a request. If h contains trace context, the span
@@ -247,28 +247,30 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	s := Span{tracer: t}
 	switch {
 	case in.hasParent && t.sharedSpanContext:
-		s.ctx = in.parent
-		s.ctx.sharedWithCaller = true
+		s.spanContext = in.parentSpan
+		s.spanContext.sharesSpanIDWithCaller = true
 	case in.hasParent:
-		s.ctx = spanContext{
-			traceIDHigh: in.parent.traceIDHigh, traceIDLow: in.parent.traceIDLow, parentID: in.parent.id,
+		s.spanContext = spanContext{
+			traceIDHigh: in.parentSpan.traceIDHigh, traceIDLow: in.parentSpan.traceIDLow, parentID: in.parentSpan.id,
 			id:         randomNonZeroID(),
-			traceState: in.parent.traceState,
+			traceState: in.parentSpan.traceState,
 		}
 	default:
-		s.ctx = t.newRootContext()
+		s.spanContext = t.newRootContext()
 	}
-	s.ctx.usesB3SingleHeader, s.ctx.hasOrphanTraceState = in.usesB3SingleHeader, in.hasOrphanTraceState
-	s.ctx.sampled = reason != NotTraced
+	s.spanContext.usesB3SingleHeader, s.spanContext.hasTracestateWithoutParent = in.usesB3SingleHeader,
+		in.hasTracestateWithoutParent
+	s.spanContext.sampled = reason != NotTraced
 	switch {
 	case in.sampled != nil:
-		s.ctx.sampled = *in.sampled
-	case s.ctx.sampled && t.rootSpansPerMinute > 0:
-		s.ctx.parseRootIDs()
-		s.ctx.sampled = t.exporter.rootSpanLimiter.shouldSample(t.rootSpansPerMinute, time.Now(), s.ctx.traceIDLow)
+		s.spanContext.sampled = *in.sampled
+	case s.spanContext.sampled && t.rootSpansPerMinute > 0:
+		s.spanContext.parseIDsFromRootTraceparent()
+		s.spanContext.sampled = t.exporter.rootSpanLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
+			s.spanContext.traceIDLow)
 	}
-	if s.ctx.sampled && s.ctx.rootTraceparent != "" {
-		s.ctx.parseRootIDs()
+	if s.spanContext.sampled && s.spanContext.rootTraceparent != "" {
+		s.spanContext.parseIDsFromRootTraceparent()
 	}
 	return s
 }
@@ -293,11 +295,11 @@ func (t *Tracer) extractContext(h telemetry.Headers) incomingTraceContext {
 }
 
 func (t *Tracer) newRootContext() spanContext {
-	if t.traceID128Bit && !t.timestampTraceIDs {
+	if t.traceID128Bit && !t.traceIDsStartWithTimestamp {
 		if t.propagation == propagateW3C {
-			return spanContext{rootTraceparent: otelRootIDs.nextID()}
+			return spanContext{rootTraceparent: otelRootSpanIDPool.nextID()}
 		}
-		return spanContext{rootTraceparent: zipkinRootIDs.nextID()}
+		return spanContext{rootTraceparent: zipkinRootSpanIDPool.nextID()}
 	}
 	c := spanContext{traceIDLow: randomNonZeroID()}
 	c.id = c.traceIDLow // as in Envoy's Zipkin tracer
@@ -307,7 +309,7 @@ func (t *Tracer) newRootContext() spanContext {
 	if t.traceID128Bit {
 		c.traceIDHigh = randomNonZeroID()
 	}
-	if t.timestampTraceIDs {
+	if t.traceIDsStartWithTimestamp {
 		stamp := uint64(time.Now().Unix()) << 32
 		if t.traceID128Bit {
 			c.traceIDHigh = stamp | c.traceIDHigh&0xffffffff
@@ -327,20 +329,20 @@ func (s *Span) Inject(c Carrier) {
 	}
 	switch s.tracer.propagation {
 	case propagateB3, propagateB3AndW3C:
-		injectB3(c, &s.ctx)
+		injectB3(c, &s.spanContext)
 		if s.tracer.propagation == propagateB3AndW3C {
-			injectW3C(c, &s.ctx)
+			injectW3C(c, &s.spanContext)
 		}
 	case propagateW3C:
-		injectW3C(c, &s.ctx)
-		injectTraceState(c, &s.ctx)
+		injectW3C(c, &s.spanContext)
+		injectTraceState(c, &s.spanContext)
 	}
 }
 
 // Sample returns a copy of s with the given sampling decision, for injection
 // into the headers of a mirrored request.
 func (s Span) Sample(sampled bool) Span {
-	s.ctx.sampled = sampled
+	s.spanContext.sampled = sampled
 	return s
 }
 
@@ -352,7 +354,7 @@ func (s *Span) TraceID() string {
 	if s.tracer == nil {
 		return ""
 	}
-	id := s.ctx.traceID()
+	id := s.spanContext.traceID()
 	if s.tracer.propagation == propagateW3C && len(id) == 16 {
 		return "0000000000000000" + id
 	}
@@ -365,12 +367,12 @@ func (s *Span) SpanID() string {
 	if s.tracer == nil {
 		return ""
 	}
-	return s.ctx.spanID()
+	return s.spanContext.spanID()
 }
 
 // Sampled reports whether the span is sampled, that is, whether [Span.Finish]
 // will export it.
-func (s *Span) Sampled() bool { return s.tracer != nil && s.ctx.sampled }
+func (s *Span) Sampled() bool { return s.tracer != nil && s.spanContext.sampled }
 
 // Finish ends the span and queues it for export, unless it is not sampled or r
 // is a health check. operation is the route's decorator operation, which names
@@ -382,8 +384,8 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 		return
 	}
 	t := s.tracer
-	if t.operationFormat != nil {
-		if v, ok := t.operationFormat.Value(r); ok {
+	if t.operationNameFormat != nil {
+		if v, ok := t.operationNameFormat.Value(r); ok {
 			operation = v
 		}
 	}
@@ -392,10 +394,10 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	}
 	operation = firstNonEmpty(operation, "ingress")
 	d, _ := r.Duration.Get()
-	f := finishedSpan{ctx: s.ctx, name: operation, start: r.Start, duration: max(d, 0)}
-	f.tags, f.failed = t.buildTags(r)
+	f := finishedSpan{spanContext: s.spanContext, name: operation, start: r.Start, duration: max(d, 0)}
+	f.tags, f.hasErrorStatus = t.buildTags(r)
 	f.events = buildSpanEvents(r, t.addsVerboseEvents)
-	if r.HeaderBytesReceived > largeHeaderBytes || r.UpstreamHeaderBytesReceived > largeHeaderBytes {
+	if r.HeaderBytesReceived > maxRetainedHeaderBytes || r.UpstreamHeaderBytesReceived > maxRetainedHeaderBytes {
 		f.cloneStrings()
 	}
 	t.exporter.Put(f)
@@ -404,7 +406,7 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 // largeHeaderBytes is the size of a request or response header block above
 // which a span copies its strings instead of retaining the whole block. Smaller
 // blocks are retained, which costs about 12 MiB at most for all queued spans.
-const largeHeaderBytes = 4 << 10
+const maxRetainedHeaderBytes = 4 << 10
 
 // cloneStrings replaces the strings in f that may point into HTTP headers with
 // copies, so that the headers can be garbage collected. All headers of a
@@ -412,7 +414,7 @@ const largeHeaderBytes = 4 << 10
 // otherwise keep in memory.
 func (f *finishedSpan) cloneStrings() {
 	f.name = strings.Clone(f.name)
-	f.ctx.traceState = strings.Clone(f.ctx.traceState)
+	f.spanContext.traceState = strings.Clone(f.spanContext.traceState)
 	for i := range f.tags {
 		f.tags[i].value = strings.Clone(f.tags[i].value)
 	}
@@ -420,19 +422,19 @@ func (f *finishedSpan) cloneStrings() {
 
 // A finishedSpan is a completed span that is waiting to be exported.
 type finishedSpan struct {
-	ctx      spanContext
-	name     string
-	start    time.Time
-	duration time.Duration
-	tags     []spanTag
-	failed   bool // OpenTelemetry error status
-	events   []spanEvent
+	spanContext    spanContext
+	name           string
+	start          time.Time
+	duration       time.Duration
+	tags           []spanTag
+	hasErrorStatus bool // OpenTelemetry error status
+	events         []spanEvent
 }
 
 // sizeBytes returns the total length in bytes of the span's name, trace state
 // and tags.
 func (f finishedSpan) sizeBytes() int {
-	n := len(f.name) + len(f.ctx.traceState)
+	n := len(f.name) + len(f.spanContext.traceState)
 	for i := range f.tags {
 		n += len(f.tags[i].name) + len(f.tags[i].value)
 	}

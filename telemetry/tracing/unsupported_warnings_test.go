@@ -49,7 +49,7 @@ func TestLogNamesProviderAndCluster(t *testing.T) {
 	o.Log = log.logger()
 	p := NewProvider(o)
 	span := newTracer(t, p, zipkinTracingJSON("")).Start(headerMap{}, Sampled)
-	span.Finish(sampleRecord(), "op")
+	span.Finish(sampleTelemetryRecord(), "op")
 	closeProvider(t, p)
 	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
 	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +

@@ -30,7 +30,7 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 	var c *httpservice.Client
 	var err error
 	if s := config.GetCollectorService(); s != nil {
-		if c, err = httpservice.New(s, o.clientOptions()); err != nil {
+		if c, err = httpservice.New(s, o.collectorClientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_service.%w", err)
 		}
 	} else {
@@ -39,12 +39,12 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 			return nil, errors.New("collector_cluster is empty")
 		}
 		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(),
-			o.clientOptions()); err != nil {
+			o.collectorClientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_cluster, collector_endpoint: %w", err)
 		}
 	}
 	z := &zipkinExporter{collector: c, localEndpointJSON: zipkinEndpoint{o.ServiceName, o.LocalAddress}.encodeJSON()}
-	return &spanExporter{send: z.send, close: c.Close, timeout: c.Timeout}, nil
+	return &spanExporter{sendBatch: z.send, close: c.Close, exportTimeout: c.Timeout}, nil
 }
 
 func (z *zipkinExporter) send(ctx context.Context, batch []finishedSpan) error {

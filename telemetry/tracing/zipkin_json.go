@@ -50,17 +50,17 @@ func (z *zipkinExporter) appendSpan(out []byte, f *finishedSpan) []byte {
 	out = append(out, `"duration":`...)
 	// Zipkin treats zero as "not finished".
 	out = strconv.AppendInt(out, int64(max(f.duration, time.Microsecond)+time.Microsecond/2)/1000, 10)
-	out = append(append(out, `,"traceId":"`...), f.ctx.traceID()...)
-	out = append(append(out, `","id":"`...), f.ctx.spanID()...)
+	out = append(append(out, `,"traceId":"`...), f.spanContext.traceID()...)
+	out = append(append(out, `","id":"`...), f.spanContext.spanID()...)
 	out = append(out, '"')
-	if f.ctx.parentID != 0 {
-		out = append(append(append(out, `,"parentId":"`...), formatHex64(f.ctx.parentID)...), '"')
+	if f.spanContext.parentID != 0 {
+		out = append(append(append(out, `,"parentId":"`...), formatHex64(f.spanContext.parentID)...), '"')
 	}
 	if f.name != "" {
 		out = appendJSONString(append(out, `,"name":`...), strings.ToLower(f.name))
 	}
 	out = append(out, `,"kind":"SERVER"`...)
-	if f.ctx.sharedWithCaller {
+	if f.spanContext.sharesSpanIDWithCaller {
 		out = append(out, `,"shared":true`...)
 	}
 	if len(z.localEndpointJSON) > 0 {

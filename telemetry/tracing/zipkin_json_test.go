@@ -23,34 +23,40 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 		local zipkinEndpoint
 		span  finishedSpan
 	}{
-		"least":    {zipkinEndpoint{service: "w"}, finishedSpan{ctx: root, start: start}},
-		"no local": {zipkinEndpoint{}, finishedSpan{ctx: root, start: start}},
+		"least":    {zipkinEndpoint{service: "w"}, finishedSpan{spanContext: root, start: start}},
+		"no local": {zipkinEndpoint{}, finishedSpan{spanContext: root, start: start}},
 		"IPv4": {
-			four, finishedSpan{ctx: root, name: "Echo.Default:80/*", start: start, duration: 1499 * time.Nanosecond},
+			four, finishedSpan{
+				spanContext: root, name: "Echo.Default:80/*", start: start, duration: 1499 * time.Nanosecond,
+			},
 		},
 		"IPv6": {
 			six, finishedSpan{
-				ctx: spanContext{traceIDHigh: 1, traceIDLow: 2, id: 3, sharedWithCaller: true}, start: start,
-				duration: 1500 * time.Nanosecond,
+				spanContext: spanContext{traceIDHigh: 1, traceIDLow: 2, id: 3, sharesSpanIDWithCaller: true},
+				start:       start,
+				duration:    1500 * time.Nanosecond,
 			},
 		},
 		"short id": {
 			four, finishedSpan{
-				ctx: spanContext{traceIDLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start, duration: time.Hour,
+				spanContext: spanContext{traceIDLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start,
+				duration: time.Hour,
 			},
 		},
-		"own texts": {four, finishedSpan{ctx: pooledRootContext(), start: start, duration: time.Hour}},
-		"texts": {four, finishedSpan{ctx: root, name: "ÄÖ <a&b>", start: start, duration: time.Second,
+		"own texts": {four, finishedSpan{spanContext: newRootSpanContextFromPool(), start: start, duration: time.Hour}},
+		"texts": {four, finishedSpan{spanContext: root, name: "ÄÖ <a&b>", start: start, duration: time.Second,
 			tags: []spanTag{
 				{name: "z", value: "\x00\xff\"\\\n\u2028"}, {name: "a", value: "plain"}, {name: "ü<", value: "~ "},
 			}}},
 		"events": {
 			four, finishedSpan{
-				ctx: root, start: start, duration: time.Second,
+				spanContext: root, start: start, duration: time.Second,
 				events: []spanEvent{{"policy", start.Add(499), 1200}, {"pool", start.Add(1501), 0}},
 			},
 		},
-		"no time": {four, finishedSpan{ctx: root, duration: time.Second, events: []spanEvent{{name: "policy"}}}},
+		"no time": {
+			four, finishedSpan{spanContext: root, duration: time.Second, events: []spanEvent{{name: "policy"}}},
+		},
 	} {
 		z := &zipkinExporter{localEndpointJSON: c.local.encodeJSON()}
 		want, err := reporter.JSONSerializer{}.Serialize([]*model.SpanModel{toZipkinModel(c.local, &c.span)})
@@ -67,9 +73,9 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 	}
 }
 
-func pooledRootContext() spanContext {
-	c := spanContext{rootTraceparent: zipkinRootIDs.nextID()}
-	c.parseRootIDs()
+func newRootSpanContextFromPool() spanContext {
+	c := spanContext{rootTraceparent: zipkinRootSpanIDPool.nextID()}
+	c.parseIDsFromRootTraceparent()
 	return c
 }
 
@@ -77,13 +83,14 @@ func pooledRootContext() spanContext {
 func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 	s := &model.SpanModel{
 		SpanContext: model.SpanContext{
-			TraceID: model.TraceID{High: f.ctx.traceIDHigh, Low: f.ctx.traceIDLow}, ID: model.ID(f.ctx.id),
+			TraceID: model.TraceID{High: f.spanContext.traceIDHigh, Low: f.spanContext.traceIDLow},
+			ID:      model.ID(f.spanContext.id),
 		},
-		Name: f.name, Kind: model.Server, Shared: f.ctx.sharedWithCaller, Timestamp: f.start,
+		Name: f.name, Kind: model.Server, Shared: f.spanContext.sharesSpanIDWithCaller, Timestamp: f.start,
 		Duration: max(f.duration, time.Microsecond), Tags: map[string]string{},
 	}
-	if f.ctx.parentID != 0 {
-		parent := model.ID(f.ctx.parentID)
+	if f.spanContext.parentID != 0 {
+		parent := model.ID(f.spanContext.parentID)
 		s.ParentID = &parent
 	}
 	if local != (zipkinEndpoint{}) {
@@ -118,7 +125,7 @@ func mustDecodeJSON(t *testing.T, text []byte) (v any) {
 func BenchmarkZipkinJSON(b *testing.B) {
 	local := zipkinEndpoint{"waypoint.default", netip.MustParseAddr("10.0.0.1")}
 	f := finishedSpan{
-		ctx: pooledRootContext(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(),
+		spanContext: newRootSpanContextFromPool(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(),
 		duration: time.Millisecond,
 	}
 	for _, name := range []string{"component", "node_id", "guid:x-request-id", "http.url", "http.method",

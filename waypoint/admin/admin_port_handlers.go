@@ -14,7 +14,7 @@ const (
 // An adminEndpoint is one path of the admin port.
 type adminEndpoint struct {
 	path         string
-	help         string
+	helpText     string
 	mutatesState bool // requires POST
 	handler      http.HandlerFunc
 }
@@ -33,7 +33,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 	// gowaypoint has no runtime layers.
 	noRuntime := staticHandler(http.StatusOK, contentTypeJSON, "{\n \"layers\": [],\n \"entries\": {}\n}\n")
 	return []adminEndpoint{
-		{"/census", "report of unsupported configuration (?format=json)", false, s.serveSupportReport},
+		{"/census", "report of unsupported configuration (?format=json)", false, s.serveUnsupportedConfigReport},
 		{"/certs", "certificates in use", false, s.serveCerts},
 		{"/clusters", "upstream clusters and their endpoints (?format=json)", false, s.serveClusters},
 		{
@@ -77,7 +77,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.serveStats},
 		{
 			"/stats/prometheus", "all metrics in Prometheus format (?filter=)", false,
-			withSeriesFilter(s.sources.Registry().ProxyHandler()),
+			withSeriesFilter(s.dataSources.Registry().ProxyHandler()),
 		},
 		{
 			"/tap", "live stream of completed requests as JSON lines (?service, ?path, ?status, ?client, ?cause)",

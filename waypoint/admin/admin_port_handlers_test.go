@@ -58,9 +58,9 @@ func TestClustersEndpoint(t *testing.T) {
 			h.Stats.RequestsSuccess.Add(3)
 		}
 	}
-	checkGolden(t, "clusters.txt", w.get("/clusters"))
+	checkGolden(t, "clusters.txt", w.getAdminBody("/clusters"))
 
-	all := parseProtoJSON(t, w.get("/clusters?format=json"), &adminv3.Clusters{})
+	all := parseProtoJSON(t, w.getAdminBody("/clusters?format=json"), &adminv3.Clusters{})
 	if len(all.GetClusterStatuses()) != len(w.clusters.All()) {
 		t.Errorf("%d clusters", len(all.GetClusterStatuses()))
 	}
@@ -91,7 +91,7 @@ func TestClustersEndpoint(t *testing.T) {
 
 func TestLoggingEndpoint(t *testing.T) {
 	w := newTestEnv(t)
-	level := w.server.sources.LogLevel
+	level := w.adminServer.dataSources.LogLevel
 	w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, "/logging")
 	checkGolden(t, "logging.txt", w.expectStatus(http.StatusOK, http.MethodPost, "/logging"))
 
@@ -117,24 +117,24 @@ func TestLoggingEndpoint(t *testing.T) {
 			t.Error(got)
 		}
 	}
-	if got := w.server.loggerLevels.levelName("rbac"); got != "critical" {
+	if got := w.adminServer.loggerLevels.levelName("rbac"); got != "critical" {
 		t.Errorf("a request that was refused changed rbac to %s", got)
 	}
 }
 
 func TestInfoEndpoints(t *testing.T) {
 	w := newTestEnv(t)
-	info := parseProtoJSON(t, w.get("/server_info"), &adminv3.ServerInfo{})
+	info := parseProtoJSON(t, w.getAdminBody("/server_info"), &adminv3.ServerInfo{})
 	if info.GetNode().GetId() != nodeID || !strings.HasPrefix(info.GetVersion(), "0123456789abcdef/1.2.3/") ||
 		strings.Count(info.GetVersion(), "/") != 4 {
 		t.Errorf("%v", info)
 	}
 	var script struct{ State string }
-	if err := json.Unmarshal([]byte(w.get("/server_info")), &script); err != nil || script.State != "LIVE" {
+	if err := json.Unmarshal([]byte(w.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
 		t.Errorf("state %q, %v", script.State, err)
 	}
 
-	certs := parseProtoJSON(t, w.get("/certs"), &adminv3.Certificates{})
+	certs := parseProtoJSON(t, w.getAdminBody("/certs"), &adminv3.Certificates{})
 	if len(certs.GetCertificates()) != 2 {
 		t.Fatalf("%v", certs)
 	}
@@ -147,8 +147,8 @@ func TestInfoEndpoints(t *testing.T) {
 		t.Errorf("%v", c)
 	}
 
-	_, port, _ := strings.Cut(w.server.PrometheusAddr().String(), "]:")
-	listeners := w.get("/listeners")
+	_, port, _ := strings.Cut(w.adminServer.PrometheusAddr().String(), "]:")
+	listeners := w.getAdminBody("/listeners")
 	for _, want := range []string{
 		"connect_terminate::0.0.0.0:15008\n", "connect_terminate::[::]:15008\n", "prometheus::[::]:" + port + "\n",
 	} {
@@ -156,35 +156,35 @@ func TestInfoEndpoints(t *testing.T) {
 			t.Errorf("no %q in %s", want, listeners)
 		}
 	}
-	statuses := parseProtoJSON(t, w.get("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
+	statuses := parseProtoJSON(t, w.getAdminBody("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
 	if last := statuses[len(statuses)-1]; last.GetName() != "connect_terminate" ||
 		last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
 		len(last.GetAdditionalLocalAddresses()) != 1 {
 		t.Errorf("%v", statuses)
 	}
 
-	if m := parseProtoJSON(t, w.get("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
+	if m := parseProtoJSON(t, w.getAdminBody("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
 		m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
 		t.Errorf("%v", m)
 	}
-	if got := w.get("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
+	if got := w.getAdminBody("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
 		strings.Contains(got, "cluster ") {
 		t.Error(got)
 	}
-	if got := w.get("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
+	if got := w.getAdminBody("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
 		strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
 		t.Error(got)
 	}
-	if got := w.get("/help"); !strings.Contains(got, "\n  /logging: ") {
+	if got := w.getAdminBody("/help"); !strings.Contains(got, "\n  /logging: ") {
 		t.Error(got)
 	}
-	if got := w.get("/hot_restart_version"); got != "disabled\n" {
+	if got := w.getAdminBody("/hot_restart_version"); got != "disabled\n" {
 		t.Error(got)
 	}
-	if got := w.get("/contention"); !strings.Contains(got, "waited") {
+	if got := w.getAdminBody("/contention"); !strings.Contains(got, "waited") {
 		t.Error(got)
 	}
-	if !json.Valid([]byte(w.get("/runtime"))) {
+	if !json.Valid([]byte(w.getAdminBody("/runtime"))) {
 		t.Error("/runtime is not JSON")
 	}
 }
@@ -198,11 +198,11 @@ func TestBugReportEndpoints(t *testing.T) {
 		"certs", "clusters", "config_dump?include_eds", "listeners", "memory", "server_info",
 		"stats/prometheus", "runtime",
 	} {
-		if w.get("/"+path) == "" {
+		if w.getAdminBody("/"+path) == "" {
 			t.Errorf("%s is empty", path)
 		}
 	}
-	if got := w.get("//stats//prometheus"); !strings.Contains(got, "istio_build{") {
+	if got := w.getAdminBody("//stats//prometheus"); !strings.Contains(got, "istio_build{") {
 		t.Error(got)
 	}
 	w.expectStatus(http.StatusNotFound, http.MethodGet, "/nothing")
@@ -211,14 +211,14 @@ func TestBugReportEndpoints(t *testing.T) {
 
 func TestServerStates(t *testing.T) {
 	w := newTestEnv(t)
-	if got := w.get("/ready"); got != "LIVE\n" {
+	if got := w.getAdminBody("/ready"); got != "LIVE\n" {
 		t.Error(got)
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/fail")
 	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
 		t.Error(got)
 	}
-	if got := w.get("/stats?filter=^server.(state|live)$"); got != "server.live: 0\nserver.state: 1\n" {
+	if got := w.getAdminBody("/stats?filter=^server.(state|live)$"); got != "server.live: 0\nserver.state: 1\n" {
 		t.Error(got)
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/ok")
@@ -236,10 +236,10 @@ func TestServerStates(t *testing.T) {
 
 func TestMutatingEndpoints(t *testing.T) {
 	w := newTestEnv(t)
-	for _, p := range w.server.adminEndpoints() {
+	for _, p := range w.adminServer.adminEndpoints() {
 		if p.mutatesState {
 			w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, p.path)
-			cross := w.doWithHeader(http.MethodPost, w.server.AdminAddr(), p.path,
+			cross := w.doWithHeader(http.MethodPost, w.adminServer.AdminAddr(), p.path,
 				http.Header{"Sec-Fetch-Site": {"cross-site"}})
 			if cross.status != http.StatusForbidden {
 				t.Errorf("another site's page may POST %s: %d", p.path, cross.status)
@@ -263,7 +263,7 @@ func TestMutatingEndpoints(t *testing.T) {
 	}
 	// The response must be complete even though the process exits during the
 	// request.
-	if a := w.do(http.MethodPost, w.server.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
+	if a := w.do(http.MethodPost, w.adminServer.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
 		a.header.Get("Content-Length") != "3" {
 		t.Errorf("%+v", a)
 	}
@@ -277,7 +277,8 @@ func TestMutatingEndpoints(t *testing.T) {
 
 func TestStatsEndpoint(t *testing.T) {
 	w := newTestEnv(t)
-	got := w.get("/stats?usedonly&filter=^(cluster_manager|listener_manager|server.version|cluster.xds-grpc.upstream_cx_active|workload)")
+	got := w.getAdminBody(
+		"/stats?usedonly&filter=^(cluster_manager|listener_manager|server.version|cluster.xds-grpc.upstream_cx_active|workload)")
 	for _, want := range []string{
 		"cluster_manager.active_clusters: 10\n", "cluster_manager.warming_clusters: 0\n",
 		"cluster_manager.cds.update_success: 1\n", "cluster_manager.cds.update_rejected: 0\n",
@@ -295,12 +296,13 @@ func TestStatsEndpoint(t *testing.T) {
 			Value uint64
 		}
 	}
-	if err := json.Unmarshal([]byte(w.get("/stats?format=json&filter=server.memory_heap_size")), &all); err != nil ||
+	if err := json.Unmarshal([]byte(w.getAdminBody("/stats?format=json&filter=server.memory_heap_size")),
+		&all); err != nil ||
 		len(all.Stats) != 1 || all.Stats[0].Value == 0 {
 		t.Errorf("%v, %v", all, err)
 	}
 	for _, path := range []string{"/stats/prometheus?filter=xds-grpc", "/stats?format=prometheus&filter=xds-grpc"} {
-		prom := w.get(path)
+		prom := w.getAdminBody(path)
 		if !strings.Contains(prom,
 			"# TYPE envoy_cluster_upstream_cx_active "+
 				"gauge\nenvoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n") ||
@@ -317,11 +319,13 @@ func TestStatsEndpoint(t *testing.T) {
 // the high-cardinality labels.
 func TestSeriesEndpoint(t *testing.T) {
 	w := newTestEnv(t)
-	chain, _ := w.server.sources.Registry().Mesh.Chain(&statsv1.PluginConfig{Reporter: statsv1.Reporter_SERVER_GATEWAY})
+	chain, _ := w.adminServer.dataSources.Registry().Mesh.Chain(&statsv1.PluginConfig{
+		Reporter: statsv1.Reporter_SERVER_GATEWAY,
+	})
 	for i := range 7 {
 		chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), ResponseCode: 200 + i})
 	}
-	got := w.get("/series")
+	got := w.getAdminBody("/series")
 	for _, want := range []string{
 		"label sets: 7 of 10000; unused label sets expire after 25h0m0s, or after 10m0s when more than half of the " +
 			"limit is in use\n", "over the limit since startup: 0;", "response_code                   7\n",
@@ -331,12 +335,12 @@ func TestSeriesEndpoint(t *testing.T) {
 		}
 	}
 	var c metrics.Cardinality
-	if err := json.Unmarshal([]byte(w.get("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
+	if err := json.Unmarshal([]byte(w.getAdminBody("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
 		c.Labels[0].Name != "response_code" {
 		t.Errorf("%v %+v", err, c)
 	}
 	// A metrics filter keeps only the matching series and their TYPE line.
-	got = w.get("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
+	got = w.getAdminBody("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
 	if strings.Count(got, "\n") != 3 || !strings.HasPrefix(got, "# TYPE istio_requests_total counter\n") {
 		t.Error(got)
 	}
@@ -346,7 +350,7 @@ func TestSupportReportEndpoint(t *testing.T) {
 	// No filters are registered, so the chains fail closed and the report is
 	// long.
 	w := newTestEnv(t)
-	got := w.get("/census")
+	got := w.getAdminBody("/census")
 	for _, want := range []string{
 		"fields set in the active configuration, by level of support (class):", "honoured", "parts that fail closed: ",
 		"Listener main_internal, filter chain", "env FOO",
@@ -364,7 +368,7 @@ func TestSupportReportEndpoint(t *testing.T) {
 			Loud    bool
 		}
 	}
-	if err := json.Unmarshal([]byte(w.get("/census?format=json")), &c); err != nil {
+	if err := json.Unmarshal([]byte(w.getAdminBody("/census?format=json")), &c); err != nil {
 		t.Fatal(err)
 	}
 	if c.Counts["honoured"] == 0 || len(c.Refusals) == 0 || len(c.Fields) == 0 || c.Fields[0].Path == "" ||

@@ -14,12 +14,12 @@ import (
 // roots together, but in gowaypoint several contexts share a secret.
 func (s *Server) serveCerts(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.Certificates{}
-	for _, sec := range s.sources.Secrets().Secrets() {
-		if len(sec.Chain)+len(sec.Anchors) == 0 {
+	for _, sec := range s.dataSources.Secrets().Secrets() {
+		if len(sec.Chain)+len(sec.TrustedRoots) == 0 {
 			continue
 		}
 		out.Certificates = append(out.Certificates, &adminv3.Certificate{
-			CaCert: certificateDetails(sec.Name, sec.Anchors), CertChain: certificateDetails(sec.Name, sec.Chain),
+			CaCert: certificateDetails(sec.Name, sec.TrustedRoots), CertChain: certificateDetails(sec.Name, sec.Chain),
 		})
 	}
 	writeProtoJSON(w, out)

@@ -21,7 +21,7 @@ import (
 // <cluster>::<endpoint>::<name>::<value>, or with ?format=json as an
 // envoy.admin.v3.Clusters message.
 func (s *Server) serveClusters(w http.ResponseWriter, r *http.Request) {
-	all := s.sources.Clusters().All()
+	all := s.dataSources.Clusters().All()
 	if r.URL.Query().Get("format") == "json" {
 		writeProtoJSON(w, clusterStatuses(all))
 		return
@@ -41,7 +41,7 @@ func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
 		{Name: "cx_active", Value: clampToUint64(h.Stats.ConnectActive.Load()), Type: adminv3.SimpleMetric_GAUGE},
 		{Name: "cx_connect_fail", Value: h.Stats.ConnectFail.Load()},
 		{Name: "cx_total", Value: h.Stats.ConnectTotal.Load()},
-		{Name: "rq_active", Value: clampToUint64(h.InFlight()), Type: adminv3.SimpleMetric_GAUGE},
+		{Name: "rq_active", Value: clampToUint64(h.InFlightCount()), Type: adminv3.SimpleMetric_GAUGE},
 		{Name: "rq_error", Value: h.Stats.RequestsError.Load()},
 		{Name: "rq_success", Value: h.Stats.RequestsSuccess.Load()},
 		{Name: "rq_timeout", Value: h.Stats.RequestsTimeout.Load()},

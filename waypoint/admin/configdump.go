@@ -28,12 +28,12 @@ func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 	var fail *configDumpError
 	switch sections := s.configDumpSections(names.MatchString, q.Has("include_eds")); {
 	case q.Get("resource") != "":
-		configs, fail = selectRepeatedElements(sections, q.Get("resource"), q.Get("mask"))
+		configs, fail = selectConfigDumpResources(sections, q.Get("resource"), q.Get("mask"))
 	case q.Get("mask") != "":
 		configs, fail = applyFieldMask(sections, q.Get("mask"))
 	default:
 		for _, sec := range sections {
-			configs = append(configs, sec.build())
+			configs = append(configs, sec.buildMessage())
 		}
 	}
 	if fail != nil {
@@ -63,7 +63,7 @@ func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message,
 	var kept []proto.Message
 	for _, sec := range sections {
 		if m.isValidFor(sec.descriptor) {
-			c := sec.build()
+			c := sec.buildMessage()
 			m.trimMessage(c.ProtoReflect())
 			kept = append(kept, c)
 		}
@@ -80,7 +80,7 @@ func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message,
 // /config_dump. It finds the first config dump section that has a repeated
 // field with the given name, and returns that field's elements. If mask is not
 // empty, each element keeps only the fields that mask lists.
-func selectRepeatedElements(sections []configDumpSection, field, mask string) ([]proto.Message, *configDumpError) {
+func selectConfigDumpResources(sections []configDumpSection, field, mask string) ([]proto.Message, *configDumpError) {
 	has := func(sec configDumpSection) bool {
 		return sec.descriptor.Fields().ByName(protoreflect.Name(field)) != nil
 	}
@@ -94,7 +94,7 @@ func selectRepeatedElements(sections []configDumpSection, field, mask string) ([
 			http.StatusBadRequest, field + " is not a repeated field. Use ?mask=" + field + " to get only this field",
 		}
 	}
-	list := sections[i].build().ProtoReflect().Get(fd).List()
+	list := sections[i].buildMessage().ProtoReflect().Get(fd).List()
 	out := make([]proto.Message, list.Len())
 	for i := range out {
 		e := list.Get(i).Message()

@@ -18,7 +18,7 @@ import (
 // connection manager, so names can repeat.
 func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
-	for _, e := range s.sources.XDS().Snapshot(xdsclient.TypeListener).Entries {
+	for _, e := range s.dataSources.XDS().Snapshot(xdsclient.TypeListener).Entries {
 		l := &listenerv3.Listener{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), l) != nil {
 			continue
@@ -29,11 +29,11 @@ func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
 			})
 		}
 	}
-	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeRoute), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeRoute), names) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
 			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
-		r.VersionInfo, r.RouteConfig = acceptedVersion(e)
+		r.VersionInfo, r.RouteConfig = lastAcceptedXDSVersion(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
 	}
 	return d

@@ -23,8 +23,8 @@ type resourceNameFilter func(name string) bool
 // A configDumpSection is one section of the config dump. It is built on demand,
 // because the section for 10,000 clusters takes half a second.
 type configDumpSection struct {
-	descriptor protoreflect.MessageDescriptor
-	build      func() proto.Message
+	descriptor   protoreflect.MessageDescriptor
+	buildMessage func() proto.Message
 }
 
 // configDumpSections returns the sections of the config dump in Envoy's order.
@@ -60,7 +60,7 @@ func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
 		ResourceApiVersion:    corev3.ApiVersion_V3,
 	}
 	b := &bootstrapv3.Bootstrap{
-		Node: s.sources.Node(),
+		Node: s.dataSources.Node(),
 		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{
 			LdsConfig: ads, CdsConfig: ads,
 			AdsConfig: &corev3.ApiConfigSource{
@@ -74,17 +74,17 @@ func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
 	// Clone it, because redaction and masks must not modify the proxy's node.
 	b = proto.CloneOf(b)
 	redactMessage(b.ProtoReflect(), false)
-	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.sources.StartTime())}
+	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.dataSources.StartTime())}
 }
 
 func (s *Server) buildClustersDump(names resourceNameFilter) proto.Message {
-	snap := s.sources.XDS().Snapshot(xdsclient.TypeCluster)
+	snap := s.dataSources.XDS().Snapshot(xdsclient.TypeCluster)
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{
 			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
-		c.VersionInfo, c.Cluster = acceptedVersion(e)
+		c.VersionInfo, c.Cluster = lastAcceptedXDSVersion(e)
 		// istioctl assumes that every active cluster has a resource.
 		if e.Accepted == nil || s.isClusterWarming(e.Name) {
 			d.DynamicWarmingClusters = append(d.DynamicWarmingClusters, c)
@@ -98,17 +98,17 @@ func (s *Server) buildClustersDump(names resourceNameFilter) proto.Message {
 // isClusterWarming reports whether the named accepted cluster is not serving
 // yet.
 func (s *Server) isClusterWarming(name string) bool {
-	c := s.sources.Clusters().All()[name]
+	c := s.dataSources.Clusters().All()[name]
 	return c == nil || !c.Config().Warm
 }
 
 func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
-	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
 			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
-		f.VersionInfo, f.EcdsFilter = acceptedVersion(e)
+		f.VersionInfo, f.EcdsFilter = lastAcceptedXDSVersion(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
 	}
 	return d
@@ -118,14 +118,14 @@ func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 // EDS resources and the clusters' inline assignments.
 func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
-	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
 			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
-		c.VersionInfo, c.EndpointConfig = acceptedVersion(e)
+		c.VersionInfo, c.EndpointConfig = lastAcceptedXDSVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
 	}
-	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeCluster), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeCluster), names) {
 		c := &clusterv3.Cluster{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), c) != nil || c.GetLoadAssignment() == nil {
 			continue
@@ -142,7 +142,7 @@ func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 }
 
 func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
-	snap := s.sources.XDS().Snapshot(xdsclient.TypeListener)
+	snap := s.dataSources.XDS().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: updateFailureState(e.Failure)}
@@ -159,7 +159,7 @@ func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
 
 func (s *Server) buildSecretsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.SecretsConfigDump{}
-	for _, sec := range s.sources.Secrets().Secrets() {
+	for _, sec := range s.dataSources.Secrets().Secrets() {
 		if !names(sec.Name) {
 			continue
 		}
@@ -190,7 +190,7 @@ func filterXDSEntries(snap xdsclient.TypeSnapshot, names resourceNameFilter) []x
 // acceptedVersion returns the last version of the xDS resource e that the proxy
 // accepted, and that version's content with secrets redacted. It returns "",
 // nil if no version has been accepted.
-func acceptedVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
+func lastAcceptedXDSVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
 	if e.Accepted == nil {
 		return "", nil
 	}

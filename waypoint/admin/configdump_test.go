@@ -63,7 +63,7 @@ func decodeDumpSection[T proto.Message](t *testing.T, sections map[string]*anypb
 func TestDumpEchoesResources(t *testing.T) {
 	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName},
 		clusterWithoutEndpoints())
-	body := w.get("/config_dump?include_eds")
+	body := w.getAdminBody("/config_dump?include_eds")
 	sections := parseConfigDump(t, body)
 	wantSections := []string{"BootstrapConfigDump", "ClustersConfigDump", "EcdsConfigDump", "EndpointsConfigDump",
 		"ListenersConfigDump",
@@ -162,7 +162,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 			} `json:"dynamic_listeners"`
 		} `json:"configs"`
 	}
-	if err := json.Unmarshal([]byte(w.get("/config_dump")), &d); err != nil {
+	if err := json.Unmarshal([]byte(w.getAdminBody("/config_dump")), &d); err != nil {
 		t.Fatal(err)
 	}
 	found := false
@@ -184,7 +184,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 func TestInlineRoutesAreStatic(t *testing.T) {
 	w := newTestEnv(t)
 	routes := decodeDumpSection(t,
-		parseConfigDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
+		parseConfigDump(t, w.getAdminBody("/config_dump?mask=dynamic_route_configs,static_route_configs")),
 		&adminv3.RoutesConfigDump{})
 	found := map[string]int{}
 	for _, r := range routes.GetStaticRouteConfigs() {
@@ -204,7 +204,7 @@ func TestInlineRoutesAreStatic(t *testing.T) {
 
 func TestDumpRedactsSecrets(t *testing.T) {
 	w := newTestEnv(t)
-	body := w.get("/config_dump?mask=dynamic_active_secrets,dynamic_warming_secrets")
+	body := w.getAdminBody("/config_dump?mask=dynamic_active_secrets,dynamic_warming_secrets")
 	if strings.Contains(body, "PRIVATE KEY") {
 		t.Fatal("the private key is in the dump")
 	}
@@ -246,18 +246,19 @@ func TestDumpParameters(t *testing.T) {
 		"include_eds=true&mask=dynamic_endpoint_configs": "EndpointsConfigDump",
 		"mask=ecds_filters":                              "EcdsConfigDump",
 	} {
-		sections := parseConfigDump(t, w.get("/config_dump?"+query))
+		sections := parseConfigDump(t, w.getAdminBody("/config_dump?"+query))
 		if len(sections) != 1 || sections[want] == nil {
 			t.Errorf("%s: %v, want %s alone", query, slices.Collect(maps.Keys(sections)), want)
 		}
 	}
-	if boot := decodeDumpSection(t, parseConfigDump(t, w.get("/config_dump?mask=bootstrap.node.id")),
+	if boot := decodeDumpSection(t, parseConfigDump(t, w.getAdminBody("/config_dump?mask=bootstrap.node.id")),
 		&adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
 		t.Errorf("trimmed bootstrap: %v", boot)
 	}
 
-	one := w.get("/config_dump?resource=dynamic_active_clusters&name_regex=main_intern.l&mask=cluster.name,cluster.type")
+	one := w.getAdminBody(
+		"/config_dump?resource=dynamic_active_clusters&name_regex=main_intern.l&mask=cluster.name,cluster.type")
 	var d adminv3.ConfigDump
 	if err := protojson.Unmarshal([]byte(one), &d); err != nil {
 		t.Fatal(err)

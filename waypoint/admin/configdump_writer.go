@@ -24,8 +24,8 @@ const typeURLPrefix = "type.googleapis.com/"
 func writeConfigDump(w io.Writer, configs []proto.Message) error {
 	d := &configDumpWriter{w: w}
 	d.writeString("{\n \"configs\": ")
-	d.writeList(len(configs), jsonIndent, func(i int, prefix string) {
-		d.writeObject(typeURLPrefix+string(proto.MessageName(configs[i])), configs[i].ProtoReflect(), nil, prefix)
+	d.writeJSONArray(len(configs), jsonIndent, func(i int, prefix string) {
+		d.writeJSONObject(typeURLPrefix+string(proto.MessageName(configs[i])), configs[i].ProtoReflect(), nil, prefix)
 	})
 	d.writeString("\n}\n")
 	return d.err
@@ -55,7 +55,7 @@ func (d *configDumpWriter) writeIndented(b []byte, prefix string) {
 	d.writeString(d.buf.String())
 }
 
-func (d *configDumpWriter) writeList(n int, prefix string, element func(i int, prefix string)) {
+func (d *configDumpWriter) writeJSONArray(n int, prefix string, element func(i int, prefix string)) {
 	d.writeString("[")
 	for i := range n {
 		if i > 0 {
@@ -70,7 +70,7 @@ func (d *configDumpWriter) writeList(n int, prefix string, element func(i int, p
 // writeMessage writes m as JSON. It marshals a small message in one step, and
 // streams a large one field by field.
 func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
-	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxWholeDecodeBytes &&
+	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxSingleStepDecodeBytes &&
 		strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
 		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl()); err == nil {
 			d.writeLargeAny(a, mt.New(), prefix)
@@ -79,8 +79,9 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	}
 	// Well-known types such as Any and Struct have special JSON forms that
 	// cannot be written field by field.
-	if m.Descriptor().ParentFile().Package() != "google.protobuf" && proto.Size(m.Interface()) > maxWholeDecodeBytes {
-		d.writeObject("", m, nil, prefix)
+	if m.Descriptor().ParentFile().Package() != "google.protobuf" &&
+		proto.Size(m.Interface()) > maxSingleStepDecodeBytes {
+		d.writeJSONObject("", m, nil, prefix)
 		return
 	}
 	b, err := marshalProtoJSON(m.Interface())
@@ -102,11 +103,11 @@ func (d *configDumpWriter) writeLargeAny(a *anypb.Any, emptyMsg protoreflect.Mes
 		if fd := emptyMsg.Descriptor().Fields().ByNumber(f.Number); fd != nil && fd.IsList() && fd.Message() != nil {
 			lists[f.Number] = append(lists[f.Number], f.Value)
 		} else {
-			d.decodeMessage(f.Raw, emptyMsg)
+			d.decodeMessage(f.BytesWithTag, emptyMsg)
 		}
 	})
 	if err == nil { // an active resource is well-formed
-		d.writeObject(a.GetTypeUrl(), emptyMsg, lists, prefix)
+		d.writeJSONObject(a.GetTypeUrl(), emptyMsg, lists, prefix)
 	}
 }
 
@@ -119,7 +120,7 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 // declaration order. The argument lists supplies the still encoded elements of
 // repeated fields that were split off from m. If typeURL is not empty, the
 // object is written as a google.protobuf.Any of that type.
-func (d *configDumpWriter) writeObject(
+func (d *configDumpWriter) writeJSONObject(
 	typeURL string, m protoreflect.Message, lists encodedRepeatedFields, prefix string,
 ) {
 	inner, comma := prefix+jsonIndent, ""
@@ -141,14 +142,14 @@ func (d *configDumpWriter) writeObject(
 		member(string(fd.Name()))
 		switch {
 		case len(encoded) > 0:
-			d.writeList(len(encoded), inner, func(i int, prefix string) {
+			d.writeJSONArray(len(encoded), inner, func(i int, prefix string) {
 				d.writeMessage(d.decodeMessage(encoded[i], m.NewField(fd).List().NewElement().Message()), prefix)
 			})
 		case fd.Message() == nil || fd.IsMap():
 			d.writeField(m, fd, inner)
 		case fd.IsList():
 			l := m.Get(fd).List()
-			d.writeList(l.Len(), inner, func(i int, prefix string) { d.writeMessage(l.Get(i).Message(), prefix) })
+			d.writeJSONArray(l.Len(), inner, func(i int, prefix string) { d.writeMessage(l.Get(i).Message(), prefix) })
 		default:
 			d.writeMessage(m.Get(fd).Message(), inner)
 		}

@@ -19,7 +19,7 @@ func TestEndpointsAreDocumented(t *testing.T) {
 		got = append(got, string(m[1]))
 	}
 	want := []string{"GET /"}
-	for _, p := range newTestEnv(t).server.adminEndpoints() {
+	for _, p := range newTestEnv(t).adminServer.adminEndpoints() {
 		if p.mutatesState {
 			want = append(want, "POST "+p.path)
 		} else {

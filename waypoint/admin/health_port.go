@@ -35,9 +35,9 @@ func (s *Server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		// Traffic begins after this probe, possibly before a running "waypoint
 		// top" has connected to the new pod. Count routes for its usual 30
 		// seconds, so that top misses no request during a rollout.
-		s.firstProbeOnce.Do(func() { s.sources.Registry().Routes.Snapshot() })
+		s.firstReadyProbeOnce.Do(func() { s.dataSources.Registry().Routes.Snapshot() })
 	}
-	if s.lastProbeMessage.Swap(line) != line {
+	if s.lastReadinessLogMessage.Swap(line) != line {
 		s.log.Log(context.Background(), level, line)
 	}
 }
@@ -45,9 +45,9 @@ func (s *Server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 // checkReady returns nil if the pod may receive traffic. The first time it
 // does, it records the startup duration.
 func (s *Server) checkReady() error {
-	err := s.sources.Ready()
+	err := s.dataSources.Ready()
 	if err == nil {
-		s.startupDuration.CompareAndSwap(nil, new(time.Since(s.sources.StartTime())))
+		s.startupDuration.CompareAndSwap(nil, new(time.Since(s.dataSources.StartTime())))
 	}
 	return err
 }

@@ -31,7 +31,7 @@ func (s *Server) serveListeners(w http.ResponseWriter, r *http.Request) {
 			add(p.name, p.addr())
 		}
 	}
-	for _, l := range s.sources.CompiledConfig().Listeners {
+	for _, l := range s.dataSources.CompiledConfig().Listeners {
 		var addresses []fmt.Stringer
 		for _, a := range l.Addresses {
 			addresses = append(addresses, a)

@@ -11,7 +11,7 @@ import (
 // distinct label sets, how many exceeded the cardinality limit, and the labels
 // that have many values. Envoy has neither this endpoint nor such a limit.
 func (s *Server) serveMetricSeries(w http.ResponseWriter, r *http.Request) {
-	c := s.sources.Registry().Mesh.Cardinality()
+	c := s.dataSources.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {
 		writeJSONValue(w, c)
 		return

@@ -11,7 +11,7 @@ import (
 // traffic is inbound.
 func (s *Server) serveDrainListeners(w http.ResponseWriter, r *http.Request) {
 	writeOK(w)
-	s.sources.StartDrain(r.URL.Query().Has("skip_exit"))
+	s.dataSources.StartDrain(r.URL.Query().Has("skip_exit"))
 }
 
 // quitHandler returns a handler that logs logMessage, which identifies the port
@@ -20,7 +20,7 @@ func (s *Server) quitHandler(logMessage string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		writeOK(w)
 		s.log.Info(logMessage)
-		s.sources.Quit()
+		s.dataSources.Quit()
 	}
 }
 
@@ -37,7 +37,7 @@ func (s *Server) healthcheckHandler(healthy bool) http.HandlerFunc {
 // serveReopenLogs reopens the access log files, typically for logrotate's
 // postrotate script. Logs on standard output do not need it.
 func (s *Server) serveReopenLogs(w http.ResponseWriter, _ *http.Request) {
-	if err := s.sources.ReopenLogs(); err != nil {
+	if err := s.dataSources.ReopenLogs(); err != nil {
 		s.log.Warn("failed to reopen some access logs", "error", err)
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return

@@ -16,7 +16,7 @@ import (
 
 func TestHealthPort(t *testing.T) {
 	w := newTestEnv(t)
-	health := w.server.HealthAddr()
+	health := w.adminServer.HealthAddr()
 	if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
 		t.Errorf("%+v", a)
 	}
@@ -40,20 +40,20 @@ func TestHealthPort(t *testing.T) {
 
 func TestKubeletProbeStartsRouteCounts(t *testing.T) {
 	w := newTestEnv(t)
-	w.do(http.MethodGet, w.server.HealthAddr(), "/healthz/ready")
-	if w.server.sources.Registry().Routes.On() {
+	w.do(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready")
+	if w.adminServer.dataSources.Registry().Routes.On() {
 		t.Error("routes are counted before the kubelet's first probe")
 	}
-	w.doWithHeader(http.MethodGet, w.server.HealthAddr(), "/healthz/ready",
+	w.doWithHeader(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready",
 		http.Header{"User-Agent": {"kube-probe/1.34"}})
-	if !w.server.sources.Registry().Routes.On() {
+	if !w.adminServer.dataSources.Registry().Routes.On() {
 		t.Error("routes are not counted after the kubelet's first probe")
 	}
 }
 
 func TestStatusPort(t *testing.T) {
 	w := newTestEnv(t)
-	status := w.server.StatusAddr()
+	status := w.adminServer.StatusAddr()
 	if a := w.do(http.MethodGet, status, "/healthz/ready"); a.status != http.StatusOK {
 		t.Errorf("%+v", a)
 	}
@@ -133,7 +133,7 @@ func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 // metrics, but cannot use the debug, quit or drain endpoints.
 func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 	w := newTestEnv(t)
-	h := w.server.statusHandler()
+	h := w.adminServer.statusHandler()
 	for _, remote := range []string{"10.0.0.9:40000", "[fd00::9]:40000", "[::ffff:10.0.0.9]:40000", "nonsense", ""} {
 		for _, r := range []*http.Request{
 			httptest.NewRequest(http.MethodGet, "/debug/pprof/heap", nil),
@@ -209,18 +209,18 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			open        bool   // allowed for any host and origin
 			awaitEffect func() // waits for the request's side effect
 		}{
-			{w.server.AdminAddr(), http.MethodGet, "/config_dump", false, nil},
-			{w.server.AdminAddr(), http.MethodGet, "/", false, nil},
-			{w.server.AdminAddr(), http.MethodGet, "/ready", false, nil},
-			{w.server.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
-			{w.server.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit},
-			{w.server.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
-			{w.server.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drainCalls }},
-			{w.server.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
-			{w.server.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
-			{w.server.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
-			{w.server.HealthAddr(), http.MethodGet, "/healthz/ready", true, nil},
-			{w.server.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
+			{w.adminServer.AdminAddr(), http.MethodGet, "/config_dump", false, nil},
+			{w.adminServer.AdminAddr(), http.MethodGet, "/", false, nil},
+			{w.adminServer.AdminAddr(), http.MethodGet, "/ready", false, nil},
+			{w.adminServer.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
+			{w.adminServer.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit},
+			{w.adminServer.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
+			{w.adminServer.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drainCalls }},
+			{w.adminServer.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
+			{w.adminServer.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{w.adminServer.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
+			{w.adminServer.HealthAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{w.adminServer.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
 		} {
 			_, port, _ := net.SplitHostPort(p.addr.String())
 			header := http.Header{"Host": {strings.ReplaceAll(c.host, "PORT", port)}}
@@ -252,13 +252,13 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 
 func TestPrometheusPort(t *testing.T) {
 	w := newTestEnv(t)
-	a := w.do(http.MethodGet, w.server.PrometheusAddr(), "/stats/prometheus")
+	a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), "/stats/prometheus")
 	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) ||
 		strings.Contains(a.body, "istio_agent_") {
 		t.Errorf("%+v", a)
 	}
 	for _, path := range []string{"/", "/metrics", "/config_dump", "/stats"} {
-		if a := w.do(http.MethodGet, w.server.PrometheusAddr(), path); a.status != http.StatusNotFound {
+		if a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), path); a.status != http.StatusNotFound {
 			t.Errorf("%s: %d", path, a.status)
 		}
 	}
@@ -266,18 +266,18 @@ func TestPrometheusPort(t *testing.T) {
 
 func TestListenAddresses(t *testing.T) {
 	w := newTestEnv(t)
-	src := w.sources()
+	src := w.adminDataSources()
 	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil ||
 		!strings.Contains(err.Error(), "loopback") {
 		t.Errorf("the admin port may be bound to all addresses: %v", err)
 	}
-	src = w.sources()
-	taken := New(src, Options{StatusAddr: w.server.StatusAddr().String(), HealthAddr: "127.0.0.1:0"})
+	src = w.adminDataSources()
+	taken := New(src, Options{StatusAddr: w.adminServer.StatusAddr().String(), HealthAddr: "127.0.0.1:0"})
 	var op *net.OpError
 	if err := taken.Run(t.Context()); !errors.As(err, &op) || !strings.Contains(err.Error(), "status port") {
 		t.Errorf("an address in use: %v", err)
 	}
-	src = w.sources()
+	src = w.adminDataSources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})
 	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthAddr() == nil {
 		t.Errorf("%v %v %v", err, none.AdminAddr(), none.HealthAddr())

@@ -9,7 +9,7 @@ import (
 // prometheusHandler returns the handler for port 15090, which serves only the
 // proxy's metrics.
 func (s *Server) prometheusHandler() http.Handler {
-	h := withSeriesFilter(s.sources.Registry().ProxyHandler())
+	h := withSeriesFilter(s.dataSources.Registry().ProxyHandler())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if normalizeSlashes(r.URL.Path) != "/stats/prometheus" {
 			w.WriteHeader(http.StatusNotFound)
@@ -68,10 +68,10 @@ func parseFilterParam(w http.ResponseWriter, r *http.Request) (keep *regexp.Rege
 // megabytes of text.
 type seriesFilterWriter struct {
 	http.ResponseWriter
-	pattern         *regexp.Regexp
-	partialLine     []byte // the line read so far
-	pendingComments []byte // held until a series of the family matches
-	lastWasSeries   bool   // the previous line was a series
+	pattern             *regexp.Regexp
+	partialLine         []byte // the line read so far
+	pendingCommentLines []byte // held until a series of the family matches
+	prevLineWasSeries   bool   // the previous line was a series
 }
 
 // Write filters b, which may end in the middle of a line.
@@ -94,17 +94,17 @@ func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 // matches.
 func (f *seriesFilterWriter) filterLine(line []byte) (err error) {
 	if line[0] == '#' {
-		if f.lastWasSeries {
-			f.pendingComments = f.pendingComments[:0]
+		if f.prevLineWasSeries {
+			f.pendingCommentLines = f.pendingCommentLines[:0]
 		}
-		f.lastWasSeries = false
-		f.pendingComments = append(f.pendingComments, line...)
+		f.prevLineWasSeries = false
+		f.pendingCommentLines = append(f.pendingCommentLines, line...)
 		return nil
 	}
-	f.lastWasSeries = true
+	f.prevLineWasSeries = true
 	if f.pattern.Match(line[:max(bytes.LastIndexByte(line, ' '), 0)]) {
-		_, err = f.ResponseWriter.Write(append(f.pendingComments, line...))
-		f.pendingComments = f.pendingComments[:0]
+		_, err = f.ResponseWriter.Write(append(f.pendingCommentLines, line...))
+		f.pendingCommentLines = f.pendingCommentLines[:0]
 	}
 	return err
 }

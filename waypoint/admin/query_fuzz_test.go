@@ -49,8 +49,8 @@ func FuzzQueries(f *testing.F) {
 		clusters: cluster.NewManager(cluster.Options{Logger: logger}),
 	}
 	f.Cleanup(empty.clusters.Close)
-	empty.report.Store(&config.Report{})
-	h := New(empty.sources(), Options{Logger: logger}).adminHandler()
+	empty.configSupportReport.Store(&config.Report{})
+	h := New(empty.adminDataSources(), Options{Logger: logger}).adminHandler()
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)
 		if err != nil || strings.Contains(u.Path, "pprof") { // profiles are slow

@@ -11,11 +11,11 @@ import (
 // decodes in one step. Decoding needs ten times the serialized size. The
 // listener for 10,000 Services is 45 MB, and a waypoint's memory limit is 1
 // GiB.
-const maxWholeDecodeBytes = 1 << 20
+const maxSingleStepDecodeBytes = 1 << 20
 
 // hasMultipleFields reports whether the serialized message raw has more than
 // one field, and so can be split.
-func hasMultipleFields(raw []byte) bool {
+func hasMultipleProtoFields(raw []byte) bool {
 	_, _, n := protowire.ConsumeField(raw)
 	return n > 0 && n < len(raw)
 }
@@ -28,7 +28,7 @@ func redactLargeAny(a *anypb.Any, sensitive bool) *anypb.Any {
 	var clean []byte
 	from, at := 0, 0 // bytes from..at are unchanged and not yet copied
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
-		whole := f.Raw
+		whole := f.BytesWithTag
 		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole},
 			sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {
 			clean = append(append(clean, a.GetValue()[from:at]...), one...)

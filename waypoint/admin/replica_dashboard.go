@@ -14,12 +14,12 @@ import (
 // Its methods are called concurrently.
 type ReplicaSource interface {
 	// Name returns the waypoint's name.
-	Name() string
+	WaypointName() string
 	// Top returns the merged /top response.
-	Top(ctx context.Context) *TopSnapshot
+	MergedTopSnapshot(ctx context.Context) *TopSnapshot
 	// GetFromAll sends a GET request for path to every pod and returns the
 	// responses by pod name.
-	GetFromAll(ctx context.Context, path string) (map[string][]byte, error)
+	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
 	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*ReplicaCoverage)) error
@@ -28,11 +28,11 @@ type ReplicaSource interface {
 // ReplicaCoverage describes how many of a waypoint's pods contributed to an
 // admin response that combines data from all pods, and which pods are missing.
 type ReplicaCoverage struct {
-	CoveredCount int              `json:"covered"`
-	TotalCount   int              `json:"total"`
-	Missing      []MissingReplica `json:"missing,omitempty"`
+	IncludedPodCount int              `json:"covered"`
+	TotalPodCount    int              `json:"total"`
+	MissingPods      []MissingReplica `json:"missing,omitempty"`
 	// Error is set if the list of pods, and so TotalCount, may be out of date.
-	Error string `json:"error,omitempty"`
+	PodListError string `json:"error,omitempty"`
 }
 
 // MissingReplica names a waypoint pod whose data is missing from a combined
@@ -45,12 +45,12 @@ type MissingReplica struct {
 // String returns a summary of how many replicas are included, followed by one
 // line for each missing replica.
 func (c *ReplicaCoverage) String() string {
-	lines := []string{fmt.Sprintf("%d of %d replicas", c.CoveredCount, c.TotalCount)}
-	for _, m := range c.Missing {
+	lines := []string{fmt.Sprintf("%d of %d replicas", c.IncludedPodCount, c.TotalPodCount)}
+	for _, m := range c.MissingPods {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
 	}
-	if c.Error != "" {
-		lines = append(lines, c.Error)
+	if c.PodListError != "" {
+		lines = append(lines, c.PodListError)
 	}
 	return strings.Join(lines, "\n")
 }
@@ -61,7 +61,7 @@ func (c *ReplicaCoverage) String() string {
 func Dashboard(replicas ReplicaSource) http.Handler {
 	d := dashboard{replicas}
 	pages := []adminEndpoint{
-		{"/census", "report of unsupported configuration (?format=json)", false, d.serveSupportReport},
+		{"/census", "report of unsupported configuration (?format=json)", false, d.serveUnsupportedConfigReport},
 		{"/certs", "certificates of all replicas", false, d.serveCerts},
 		{
 			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
@@ -73,11 +73,11 @@ func Dashboard(replicas ReplicaSource) http.Handler {
 		},
 		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.serveMetrics},
 		{"/tap", "live stream of completed requests as JSON lines", false, d.serveTap},
-		{"/top", "request totals by route and decisions by policy", false, d.serveTop},
+		{"/top", "request totals by route and decisions by policy", false, d.serveTopSnapshot},
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		writeIndex(w, replicas.Name(), "", pages)
+		writeIndex(w, replicas.WaypointName(), "", pages)
 	})
 	for _, name := range uiAssetNames {
 		mux.Handle("GET /"+name, assetHandler(name))
@@ -99,8 +99,8 @@ func Dashboard(replicas ReplicaSource) http.Handler {
 
 type dashboard struct{ replicas ReplicaSource }
 
-func (d dashboard) serveTop(w http.ResponseWriter, r *http.Request) {
-	writeJSONValue(w, d.replicas.Top(r.Context()))
+func (d dashboard) serveTopSnapshot(w http.ResponseWriter, r *http.Request) {
+	writeJSONValue(w, d.replicas.MergedTopSnapshot(r.Context()))
 }
 
 func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {

@@ -14,7 +14,7 @@ import (
 // of the pod names. If that fails, it writes an error response and returns
 // false.
 func fetchReplicaJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path string) ([]T, bool) {
-	bodies, err := d.replicas.GetFromAll(r.Context(), path)
+	bodies, err := d.replicas.GetFromAllPods(r.Context(), path)
 	values := make([]T, len(bodies))
 	for i, pod := range slices.Sorted(maps.Keys(bodies)) {
 		if decodeErr := json.Unmarshal(bodies[pod], &values[i]); decodeErr != nil {
@@ -29,7 +29,7 @@ func fetchReplicaJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request
 
 // appendMissing appends to list the elements of additions that list does not
 // already contain, and returns the result.
-func appendMissing[T any](list, additions []T) []T {
+func appendUnique[T any](list, additions []T) []T {
 	seen := map[string]bool{}
 	for _, v := range list {
 		seen[fmt.Sprint(v)] = true
@@ -44,17 +44,20 @@ func appendMissing[T any](list, additions []T) []T {
 
 // serveSupportReport serves /census, the report of unsupported configuration.
 // The response combines the reports of all replicas.
-func (d dashboard) serveSupportReport(w http.ResponseWriter, r *http.Request) {
-	all, ok := fetchReplicaJSON[supportReport](d, w, r, "/census?format=json")
+func (d dashboard) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Request) {
+	all, ok := fetchReplicaJSON[unsupportedConfigReport](d, w, r, "/census?format=json")
 	if !ok {
 		return
 	}
 	merged := &all[0]
 	for _, c := range all[1:] {
-		merged.Fields, merged.Notes = appendMissing(merged.Fields, c.Fields), appendMissing(merged.Notes, c.Notes)
-		merged.LastGood, merged.FailedParts = appendMissing(merged.LastGood, c.LastGood),
-			appendMissing(merged.FailedParts, c.FailedParts)
-		merged.Settings = appendMissing(merged.Settings, c.Settings)
+		merged.UnsupportedFields, merged.Notes = appendUnique(merged.UnsupportedFields, c.UnsupportedFields),
+			appendUnique(merged.Notes, c.Notes)
+		merged.ResourcesOnLastGoodVersion, merged.FailClosedResources = appendUnique(merged.ResourcesOnLastGoodVersion,
+			c.ResourcesOnLastGoodVersion),
+			appendUnique(merged.FailClosedResources, c.FailClosedResources)
+		merged.UnsupportedStartupSettings = appendUnique(merged.UnsupportedStartupSettings,
+			c.UnsupportedStartupSettings)
 	}
 	if r.URL.Query().Get("format") == "json" {
 		writeJSONValue(w, merged)
@@ -104,9 +107,9 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 func (v *serviceStatus) merge(other *serviceStatus) {
 	v.EndpointCount, v.HealthyEndpointCount = max(v.EndpointCount, other.EndpointCount),
 		min(v.HealthyEndpointCount, other.HealthyEndpointCount)
-	v.ConfigErrors, v.Policies = appendMissing(v.ConfigErrors, other.ConfigErrors),
-		appendMissing(v.Policies, other.Policies)
-	v.Routes = appendMissing(v.Routes, other.Routes)
+	v.ConfigErrors, v.Policies = appendUnique(v.ConfigErrors, other.ConfigErrors),
+		appendUnique(v.Policies, other.Policies)
+	v.Routes = appendUnique(v.Routes, other.Routes)
 	index := map[[2]string]int{}
 	for i, e := range v.EndpointDetails {
 		index[[2]string{e.Cluster, e.Address}] = i
@@ -134,7 +137,7 @@ func (d dashboard) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	if filter := r.URL.Query().Get("filter"); filter != "" {
 		path += "?filter=" + url.QueryEscape(filter)
 	}
-	bodies, err := d.replicas.GetFromAll(r.Context(), path)
+	bodies, err := d.replicas.GetFromAllPods(r.Context(), path)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return

@@ -13,10 +13,10 @@ import (
 // each admin path to the response bodies of the two pods.
 type fakeReplicaPair map[string][2]string
 
-func (fakeReplicaPair) Name() string                     { return "<waypoint>" }
-func (fakeReplicaPair) Top(context.Context) *TopSnapshot { return &TopSnapshot{} }
+func (fakeReplicaPair) WaypointName() string                           { return "<waypoint>" }
+func (fakeReplicaPair) MergedTopSnapshot(context.Context) *TopSnapshot { return &TopSnapshot{} }
 
-func (r fakeReplicaPair) GetFromAll(_ context.Context, path string) (map[string][]byte, error) {
+func (r fakeReplicaPair) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
 	path, _, _ = strings.Cut(path, "?")
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }

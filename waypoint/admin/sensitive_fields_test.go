@@ -32,10 +32,12 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 			for form, a := range map[string]*anypb.Any{
 				"message": mustAny(t, m.Interface()),
 				"JSON": mustAny(t, &udpav1.TypedStruct{
-					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface()),
+					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()),
+					Value:   protoToStructpb(t, m.Interface()),
 				}),
 				"new JSON": mustAny(t, &xdsv3.TypedStruct{
-					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface()),
+					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()),
+					Value:   protoToStructpb(t, m.Interface()),
 				}),
 			} {
 				if !bytes.Contains(a.GetValue(), hidden) && !bytes.Contains(a.GetValue(), []byte("aGlkZGVu")) {
@@ -109,7 +111,7 @@ func fillWithSecret(m protoreflect.Message, fd protoreflect.FieldDescriptor, dep
 	}
 }
 
-func asStruct(t *testing.T, m proto.Message) *structpb.Struct {
+func protoToStructpb(t *testing.T, m proto.Message) *structpb.Struct {
 	t.Helper()
 	text, err := protojson.Marshal(m)
 	if err != nil {

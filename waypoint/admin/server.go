@@ -29,20 +29,20 @@ type Options struct {
 
 // A Server serves the admin, status, health and Prometheus ports.
 type Server struct {
-	sources      Sources
+	dataSources  Sources
 	log          *slog.Logger
 	loggerLevels *loggerLevels
 	// optionalStats selects the statistics that are exported only on request.
-	optionalStats statsMatcher
+	optionalStatsMatcher statsMatcher
 	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
 	// lastProbeMessage is the last message logged about a readiness probe.
 	// startupDuration is the time that the proxy took to become ready, or nil
 	// until then.
-	lastProbeMessage atomic.Value
-	startupDuration  atomic.Pointer[time.Duration]
+	lastReadinessLogMessage atomic.Value
+	startupDuration         atomic.Pointer[time.Duration]
 	// firstProbeOnce runs at the kubelet's first successful probe.
-	firstProbeOnce sync.Once
+	firstReadyProbeOnce sync.Once
 
 	adminPort, statusPort, healthPort, prometheusPort portServer
 }
@@ -62,8 +62,8 @@ func (s *Server) ports() []*portServer {
 // does not bind any port.
 func New(src Sources, o Options) *Server {
 	s := &Server{
-		sources: src, log: cmp.Or(o.Logger, slog.Default()), loggerLevels: newLoggerLevels(src.LogLevel),
-		optionalStats: newStatsMatcher(src.StatsInclusion),
+		dataSources: src, log: cmp.Or(o.Logger, slog.Default()), loggerLevels: newLoggerLevels(src.LogLevel),
+		optionalStatsMatcher: newStatsMatcher(src.StatsInclusion),
 	}
 	s.adminPort = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
 	s.statusPort = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}

@@ -12,11 +12,11 @@ import (
 // means that the readiness probe succeeds.
 func (s *Server) envoyServerState() adminv3.ServerInfo_State {
 	switch {
-	case s.sources.Draining(), s.healthcheckFailed.Load():
+	case s.dataSources.Draining(), s.healthcheckFailed.Load():
 		return adminv3.ServerInfo_DRAINING
 	case s.checkReady() == nil:
 		return adminv3.ServerInfo_LIVE
-	case s.sources.XDS().Stats(xdsclient.TypeCluster).Accepted == 0:
+	case s.dataSources.XDS().Stats(xdsclient.TypeCluster).Accepted == 0:
 		return adminv3.ServerInfo_PRE_INITIALIZING
 	}
 	return adminv3.ServerInfo_INITIALIZING

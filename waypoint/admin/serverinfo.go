@@ -15,15 +15,15 @@ import (
 // serveServerInfo serves /server_info as an envoy.admin.v3.ServerInfo message.
 // Scripts read its state and version.
 func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
-	uptime := durationpb.New(time.Since(s.sources.StartTime()).Truncate(time.Second))
+	uptime := durationpb.New(time.Since(s.dataSources.StartTime()).Truncate(time.Second))
 	writeProtoJSON(w, &adminv3.ServerInfo{
 		Version: s.versionString(), State: s.envoyServerState(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
-		HotRestartVersion: hotRestartVersion, Node: s.sources.Node(),
+		HotRestartVersion: hotRestartVersion, Node: s.dataSources.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
 			Concurrency: uint32(runtime.GOMAXPROCS(0)), // a small positive number
-			LogLevel:    s.loggerLevels.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(),
-			ServiceNode: s.sources.Node().GetId(),
-			ServiceZone: s.sources.Node().GetLocality().GetZone(), DisableHotRestart: true,
+			LogLevel:    s.loggerLevels.levelName(mainLogger), ServiceCluster: s.dataSources.Node().GetCluster(),
+			ServiceNode: s.dataSources.Node().GetId(),
+			ServiceZone: s.dataSources.Node().GetLocality().GetZone(), DisableHotRestart: true,
 			DrainStrategy: adminv3.CommandLineOptions_Immediate,
 			Mode:          adminv3.CommandLineOptions_Serve,
 		},
@@ -39,7 +39,8 @@ func (s *Server) versionString() string {
 		slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
 		tree = "Modified"
 	}
-	return cmp.Or(s.sources.Revision, "0") + "/" + s.sources.Version + "/" + tree + "/RELEASE/" + runtime.Version()
+	return cmp.Or(s.dataSources.Revision, "0") + "/" + s.dataSources.Version + "/" + tree + "/RELEASE/" +
+		runtime.Version()
 }
 
 // hotRestartVersion is the value that Envoy reports when hot restart is

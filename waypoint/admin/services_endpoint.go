@@ -57,16 +57,16 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 		}
 		return all[host]
 	}
-	p := s.sources.CompiledConfig()
+	p := s.dataSources.CompiledConfig()
 	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
 		// c is nil for a very new cluster.
-		if v, c := of(name), s.sources.Clusters().Get(name); v != nil && c != nil {
+		if v, c := of(name), s.dataSources.Clusters().Get(name); v != nil && c != nil {
 			v.addEndpoints(c, wantHost != "")
 		}
 	}
 	p.EachChain(func(c *compiled.Chain) {
 		if v := of(c.Name); v != nil {
-			v.addChain(c, wantHost != "")
+			v.addFilterChain(c, wantHost != "")
 		}
 	})
 	if wantHost != "" && len(all) == 0 {
@@ -96,14 +96,14 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
 			e := h.Endpoint()
 			v.EndpointDetails = append(v.EndpointDetails, serviceEndpoint{
 				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Health: health,
-				ActiveRequests: clampToUint64(h.InFlight()), TotalRequests: h.Stats.RequestsTotal.Load(),
+				ActiveRequests: clampToUint64(h.InFlightCount()), TotalRequests: h.Stats.RequestsTotal.Load(),
 				FailedRequests: h.Stats.RequestsError.Load(),
 			})
 		}
 	}
 }
 
-func (v *serviceStatus) addChain(c *compiled.Chain, details bool) {
+func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 	if c.ConfigErr != nil {
 		v.ConfigErrors = append(v.ConfigErrors, c.ConfigErr.Error())
 	}

@@ -14,27 +14,27 @@ import (
 // ProxyConfig.proxyStatsMatcher. By default Istio exports no per-cluster or
 // per-listener Envoy statistics, because with thousands of Services they would
 // dominate a scrape.
-type statsMatcher []statsPattern
+type statsMatcher []statsInclusionPattern
 
-type statsPattern struct {
+type statsInclusionPattern struct {
 	settingName, patternText string
 	matches                  func(name string) bool
 }
 
 func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
 	for _, p := range requested.Prefixes {
-		list = append(list, statsPattern{
+		list = append(list, statsInclusionPattern{
 			"statsInclusionPrefixes", p, func(name string) bool { return strings.HasPrefix(name, p) },
 		})
 	}
 	for _, p := range requested.Suffixes {
-		list = append(list, statsPattern{
+		list = append(list, statsInclusionPattern{
 			"statsInclusionSuffixes", p, func(name string) bool { return strings.HasSuffix(name, p) },
 		})
 	}
 	for _, p := range requested.Regexps {
 		re, err := regexp.Compile(`^(?:` + p + `)$`) // match the whole name, as in Envoy
-		list = append(list, statsPattern{
+		list = append(list, statsInclusionPattern{
 			"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) },
 		})
 	}
@@ -42,7 +42,7 @@ func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
 }
 
 func (list statsMatcher) matches(name string) bool {
-	return slices.ContainsFunc(list, func(p statsPattern) bool { return p.matches(name) })
+	return slices.ContainsFunc(list, func(p statsInclusionPattern) bool { return p.matches(name) })
 }
 
 // reportUnmatchedPatterns returns a report for each stats inclusion pattern
@@ -79,12 +79,12 @@ func (list statsMatcher) reportUnmatchedPatterns(
 // registerOptionalStats exports the cluster and HBONE listener statistics that
 // the inclusion patterns select.
 func (s *Server) registerOptionalStats() {
-	if len(s.optionalStats) == 0 {
+	if len(s.optionalStatsMatcher) == 0 {
 		return
 	}
-	s.sources.Registry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
+	s.dataSources.Registry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
 		s.collectOptionalStats(func(value uint64, isCounter bool, template string, values ...string) {
-			if s.optionalStats.matches(envoyStatName(template, values)) {
+			if s.optionalStatsMatcher.matches(envoyStatName(template, values)) {
 				add(value, isCounter, template, values...)
 			}
 		})
@@ -105,7 +105,7 @@ func envoyStatName(template string, values []string) string {
 // collectOptionalStats calls add for each supported cluster and HBONE listener
 // statistic, under its Envoy name.
 func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, template string, values ...string)) {
-	for name, c := range s.sources.Clusters().All() {
+	for name, c := range s.dataSources.Clusters().All() {
 		counter := func(stat string, v uint64) { add(v, true, "cluster.{cluster_name}."+stat, name) }
 		gauge := func(stat string, v int64) { add(clampToUint64(v), false, "cluster.{cluster_name}."+stat, name) }
 		st := &c.Stats
@@ -116,7 +116,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		counter("upstream_rq_timeout", st.Timeouts.Load())
 		counter("upstream_rq_retry", st.RetriesTotal.Load())
 		counter("upstream_rq_retry_overflow", st.RetryOverflows.Load())
-		counter("upstream_cx_overflow", st.SessionOverflows.Load())
+		counter("upstream_cx_overflow", st.TCPSessionOverflows.Load())
 		counter("upstream_cx_total", st.ConnectionsTotal.Load())
 		gauge("upstream_cx_active", st.ConnectionsActive.Load())
 		counter("upstream_cx_connect_fail", st.ConnectFailures.Load())
@@ -145,12 +145,12 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 			breaker("rq_retry_open", "remaining_retries", st.RetriesActive.Load(), l.MaxRetries)
 		}
 	}
-	for _, l := range s.sources.CompiledConfig().Listeners {
+	for _, l := range s.dataSources.CompiledConfig().Listeners {
 		// There is one HBONE port, and all of its connections are counted
 		// together.
 		if len(l.Addresses) > 0 {
 			address := strings.ReplaceAll(l.Addresses[0].String(), ":", "_")
-			accepted, active := s.sources.ConnectionCounts()
+			accepted, active := s.dataSources.ConnectionCounts()
 			add(accepted, true, "listener.{listener_address}.downstream_cx_total", address)
 			add(clampToUint64(active), false, "listener.{listener_address}.downstream_cx_active", address)
 			return

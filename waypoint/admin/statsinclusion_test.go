@@ -15,12 +15,12 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	const name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 	st := &w.clusters.Get(name).Stats
 	for i, c := range []*atomic.Uint64{
-		&st.RequestOverflows, &st.SessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts,
+		&st.RequestOverflows, &st.TCPSessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts,
 	} {
 		c.Store(uint64(i + 1))
 	}
 	st.RequestsActive.Store(3)
-	src := w.sources()
+	src := w.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusion{
 		Prefixes: []string{
 			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.upstream_rq_pending",
@@ -31,7 +31,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 	s := New(src, Options{})
 	var text strings.Builder
-	if err := s.sources.Registry().Stats.WriteText(&text, nil); err != nil {
+	if err := s.dataSources.Registry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"upstream_rq_pending_overflow: 1", "upstream_cx_overflow: 2", "upstream_rq_retry: 3",
@@ -42,7 +42,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 			t.Errorf("no %s in\n%s", want, text.String())
 		}
 	}
-	for _, r := range s.buildSupportReport().Settings {
+	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {
 		if strings.Contains(r.Setting, "statsInclusion") {
 			t.Errorf("reported: %+v", r)
 		}
@@ -54,21 +54,21 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 // are reported.
 func TestStatsInclusionPatterns(t *testing.T) {
 	w := newTestEnv(t)
-	if got := w.get("/stats"); strings.Contains(got, "upstream_rq_total") ||
+	if got := w.getAdminBody("/stats"); strings.Contains(got, "upstream_rq_total") ||
 		strings.Contains(got, "downstream_cx_active") {
 		t.Errorf("not asked for:\n%s", got)
 	}
-	src := w.sources()
+	src := w.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusion{
 		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"}, Suffixes: []string{"downstream_cx_active"},
 		Regexps: []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},
 	}
 	s := New(src, Options{})
 	var text, prom strings.Builder
-	if err := s.sources.Registry().Stats.WriteText(&text, nil); err != nil {
+	if err := s.dataSources.Registry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.sources.Registry().Stats.WritePrometheus(&prom); err != nil {
+	if err := s.dataSources.Registry().Stats.WritePrometheus(&prom); err != nil {
 		t.Fatal(err)
 	}
 	const cluster = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
@@ -93,7 +93,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		t.Errorf("%d clusters, and one was asked for", n)
 	}
 	named := map[string]bool{}
-	for _, r := range s.buildSupportReport().Settings {
+	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {
 		named[r.Value] = true
 	}
 	for pattern, want := range map[string]bool{

@@ -9,7 +9,7 @@ import (
 // statusHandler returns the handler for port 15020, which imitates
 // pilot-agent's status port.
 func (s *Server) statusHandler() http.Handler {
-	merged := withSeriesFilter(s.sources.Registry().MergedHandler())
+	merged := withSeriesFilter(s.dataSources.Registry().MergedHandler())
 	mux := map[string]http.Handler{
 		readyPath:           http.HandlerFunc(s.serveReadiness),
 		"/stats/prometheus": merged,
@@ -40,7 +40,7 @@ func (s *Server) statusHandler() http.Handler {
 func (s *Server) serveAgentDrain(w http.ResponseWriter, _ *http.Request) {
 	writeOK(w)
 	s.log.Info("handling /drain, starting drain")
-	s.sources.StartDrain(true)
+	s.dataSources.StartDrain(true)
 }
 
 // writeOK responds with "OK" before an action that may terminate the process.

@@ -16,8 +16,8 @@ import (
 // as text or with ?format=json as JSON. The report lists unsupported xDS
 // fields, resources that fail closed or still use their last valid version,
 // informational notes, and startup settings that have no effect.
-func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
-	c := s.buildSupportReport()
+func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Request) {
+	c := s.buildUnsupportedConfigReport()
 	if r.URL.Query().Get("format") == "json" {
 		writeJSONValue(w, c)
 		return
@@ -29,67 +29,69 @@ func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 // A supportReport lists the configuration that the proxy does not support. It
 // is the response of the /census admin endpoint, and its JSON names are part of
 // the public interface.
-type supportReport struct {
-	Counts map[string]int            `json:"counts"` // number of fields set, by class
-	Fields []config.UnsupportedField `json:"fields"`
+type unsupportedConfigReport struct {
+	FieldCountsByClass map[string]int            `json:"counts"` // number of fields set, by class
+	UnsupportedFields  []config.UnsupportedField `json:"fields"`
 	// Parts that use their last good version.
-	LastGood    []config.FailClosedResource `json:"behind"`
-	FailedParts []config.FailClosedResource `json:"refusals"`
-	Notes       []config.Note               `json:"notes"`
-	Settings    []bootstrap.SettingReport   `json:"settings"`
+	ResourcesOnLastGoodVersion []config.FailClosedResource `json:"behind"`
+	FailClosedResources        []config.FailClosedResource `json:"refusals"`
+	Notes                      []config.Note               `json:"notes"`
+	UnsupportedStartupSettings []bootstrap.SettingReport   `json:"settings"`
 }
 
-func (s *Server) buildSupportReport() *supportReport {
-	rep := s.sources.SupportReport()
-	c := &supportReport{ // encode empty lists as [], not null
-		Counts: map[string]int{}, Fields: append([]config.UnsupportedField{}, rep.UnsupportedFields...),
-		LastGood: []config.FailClosedResource{}, FailedParts: []config.FailClosedResource{},
-		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.SettingReport{},
-			s.sources.IgnoredSettings,
-			s.optionalStats.reportUnmatchedPatterns(s.sources.Registry().Stats, s.collectOptionalStats)),
+func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
+	rep := s.dataSources.SupportReport()
+	c := &unsupportedConfigReport{ // encode empty lists as [], not null
+		FieldCountsByClass:         map[string]int{},
+		UnsupportedFields:          append([]config.UnsupportedField{}, rep.UnsupportedFields...),
+		ResourcesOnLastGoodVersion: []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
+		Notes: append([]config.Note{}, rep.Notes...),
+		UnsupportedStartupSettings: slices.Concat([]bootstrap.SettingReport{},
+			s.dataSources.IgnoredSettings,
+			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.Registry().Stats, s.collectOptionalStats)),
 	}
 	for class, n := range rep.FieldCountsByClass {
-		c.Counts[xdsfields.SupportClass(class).String()] = n // class indexes a short array
+		c.FieldCountsByClass[xdsfields.SupportClass(class).String()] = n // class indexes a short array
 	}
-	for _, p := range s.sources.Problems().Current() {
-		switch part := (config.FailClosedResource{Resource: p.Affects, Reason: p.Reason}); p.Kind {
+	for _, p := range s.dataSources.Problems().Current() {
+		switch part := (config.FailClosedResource{Resource: p.AffectedScope, Reason: p.Reason}); p.Kind {
 		case problems.ConfigStale:
-			c.LastGood = append(c.LastGood, part)
+			c.ResourcesOnLastGoodVersion = append(c.ResourcesOnLastGoodVersion, part)
 		case problems.ConfigFailsClosed:
-			c.FailedParts = append(c.FailedParts, part)
+			c.FailClosedResources = append(c.FailClosedResources, part)
 		}
 	}
 	return c
 }
 
-func (c *supportReport) writeText(w http.ResponseWriter) {
+func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
 	line("fields set in the active configuration, by level of support (class):")
 	for class := xdsfields.Supported; class <= xdsfields.FailClosed; class++ {
-		line("  %s\t%d", class, c.Counts[class.String()])
+		line("  %s\t%d", class, c.FieldCountsByClass[class.String()])
 	}
-	line("\nunsupported or ignored fields: %d", len(c.Fields))
-	if len(c.Fields) > 0 {
+	line("\nunsupported or ignored fields: %d", len(c.UnsupportedFields))
+	if len(c.UnsupportedFields) > 0 {
 		line("  CLASS\tCOUNT\tFIELD\tWHY\tRESOURCE\tEXAMPLE")
 	}
-	for _, f := range c.Fields {
+	for _, f := range c.UnsupportedFields {
 		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Reason, f.Resource, f.ExampleValue)
 	}
-	line("\nresources still using their last valid version: %d", len(c.LastGood))
-	for _, b := range c.LastGood {
+	line("\nresources still using their last valid version: %d", len(c.ResourcesOnLastGoodVersion))
+	for _, b := range c.ResourcesOnLastGoodVersion {
 		line("  %s\t%s", b.Resource, b.Reason)
 	}
-	line("\nparts that fail closed: %d", len(c.FailedParts))
-	for _, r := range c.FailedParts {
+	line("\nparts that fail closed: %d", len(c.FailClosedResources))
+	for _, r := range c.FailClosedResources {
 		line("  %s\t%s", r.Resource, r.Reason)
 	}
 	line("\nnotes: %d", len(c.Notes))
 	for _, n := range c.Notes {
 		line("  %s\t%s", n.Resource, n.Text)
 	}
-	line("\nignored settings: %d", len(c.Settings))
-	for _, s := range c.Settings {
+	line("\nignored settings: %d", len(c.UnsupportedStartupSettings))
+	for _, s := range c.UnsupportedStartupSettings {
 		line("  %s\t%s\t%s", s.Setting, s.Value, s.Reason)
 	}
 	_ = t.Flush() // fails only if the client disconnected

@@ -20,7 +20,7 @@ const tapHeartbeatInterval = 5 * time.Second
 // were too many.
 type TapLine struct {
 	*tap.Request
-	MissedRequests uint64 `json:"missed,omitempty"`
+	DroppedRequestCount uint64 `json:"missed,omitempty"`
 	// Pod names the replica in a stream that merges several.
 	Pod string `json:"pod,omitempty"`
 }
@@ -40,7 +40,7 @@ func (s *Server) serveTap(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	watcher, err := s.sources.Tap().Watch(f)
+	watcher, err := s.dataSources.Tap().Watch(f)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusTooManyRequests)
 		return
@@ -59,9 +59,9 @@ func (s *Server) serveTap(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		case request := <-watcher.Requests:
-			line = TapLine{Request: request, MissedRequests: watcher.Missed()}
+			line = TapLine{Request: request, DroppedRequestCount: watcher.Missed()}
 		case <-heartbeat.C:
-			line = TapLine{MissedRequests: watcher.Missed()}
+			line = TapLine{DroppedRequestCount: watcher.Missed()}
 		}
 	}
 }

@@ -13,10 +13,11 @@ import (
 // that a disconnected watcher frees its slot.
 func TestTapWatcherLimit(t *testing.T) {
 	w := newTestEnv(t)
-	all := w.server.sources.Tap()
+	all := w.adminServer.dataSources.Tap()
 	watch := func() (status int, leave func()) {
 		ctx, cancel := context.WithCancel(t.Context())
-		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.server.AdminAddr().String()+"/tap", nil)
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet,
+			"http://"+w.adminServer.AdminAddr().String()+"/tap", nil)
 		if err != nil {
 			t.Fatal(err)
 		}

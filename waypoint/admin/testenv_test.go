@@ -52,15 +52,15 @@ import (
 // arrive over a real xDS stream, and populate the real compiler, cluster
 // manager and secret store that the admin endpoints read.
 type testEnv struct {
-	t             *testing.T
-	sentResources map[string]map[string]proto.Message // by type URL and name
-	xdsClient     *xdsclient.Client
-	compiler      *config.Compiler
-	clusters      *cluster.Manager
-	secrets       *identity.Store
-	report        atomic.Pointer[config.Report]
-	server        *Server
-	log           *lockedBuffer
+	t                   *testing.T
+	sentResources       map[string]map[string]proto.Message // by type URL and name
+	xdsClient           *xdsclient.Client
+	compiler            *config.Compiler
+	clusters            *cluster.Manager
+	secrets             *identity.Store
+	configSupportReport atomic.Pointer[config.Report]
+	adminServer         *Server
+	log                 *lockedBuffer
 
 	mu        sync.Mutex
 	resources config.Resources
@@ -88,7 +88,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
 	for _, f := range []string{"cds", "eds", "lds"} {
-		w.loadSample("testdata/" + f + ".json")
+		w.loadSampleResources("testdata/" + f + ".json")
 	}
 	// istiod responds for every requested name.
 	for _, m := range w.sentResources[xdsclient.TypeCluster] {
@@ -100,12 +100,12 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	for _, m := range extra {
 		w.addResource(m)
 	}
-	w.report.Store(&config.Report{})
+	w.configSupportReport.Store(&config.Report{})
 	w.clusters = cluster.NewManager(cluster.Options{Logger: logger})
 	t.Cleanup(w.clusters.Close)
 	w.secrets = identity.NewStore(identity.StoreOptions{})
 	t.Cleanup(w.secrets.Close)
-	w.fillSecrets()
+	w.storeTestCertificates()
 
 	client, err := xdsclient.New(xdsclient.Config{
 		Target: w.startControlPlane(), Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
@@ -117,16 +117,16 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	w.xdsClient = client
 
 	ctx, cancel := context.WithCancel(context.Background())
-	w.server = New(w.sources(), Options{
+	w.adminServer = New(w.adminDataSources(), Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: ":0", HealthAddr: ":0", PrometheusAddr: ":0", Logger: logger,
 	})
-	if err := w.server.Listen(); err != nil {
+	if err := w.adminServer.Listen(); err != nil {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = client.Run(ctx) }) // returns when ctx is canceled
 	wg.Go(func() {
-		if err := w.server.Run(ctx); err != nil {
+		if err := w.adminServer.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	})
@@ -142,10 +142,11 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	return w
 }
 
-func (w *testEnv) sources() Sources {
+func (w *testEnv) adminDataSources() Sources {
 	return Sources{
 		Proxy: &fakeProxy{
-			testEnv: w, started: time.Now(), registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil),
+			testEnv: w, startTime: time.Now(),
+			registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil),
 		},
 		Version: "1.2.3", Revision: "0123456789abcdef",
 		IgnoredSettings: []bootstrap.SettingReport{
@@ -160,18 +161,18 @@ func (w *testEnv) sources() Sources {
 // separate one, because it registers metrics in the registry.
 type fakeProxy struct {
 	*testEnv
-	started  time.Time
-	registry *metrics.Registry
-	tap      tap.Tap
+	startTime time.Time
+	registry  *metrics.Registry
+	tap       tap.Tap
 }
 
 func (p *fakeProxy) Node() *corev3.Node                { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
-func (p *fakeProxy) StartTime() time.Time              { return p.started }
+func (p *fakeProxy) StartTime() time.Time              { return p.startTime }
 func (p *fakeProxy) XDS() *xdsclient.Client            { return p.xdsClient }
 func (p *fakeProxy) Secrets() *identity.Store          { return p.secrets }
 func (p *fakeProxy) Clusters() *cluster.Manager        { return p.clusters }
 func (p *fakeProxy) Registry() *metrics.Registry       { return p.registry }
-func (p *fakeProxy) SupportReport() *config.Report     { return p.report.Load() }
+func (p *fakeProxy) SupportReport() *config.Report     { return p.configSupportReport.Load() }
 func (p *fakeProxy) FailureLog() *diagnosis.Log        { return diagnosis.NewLog(eventlog.New(nil)) }
 func (p *fakeProxy) Tap() *tap.Tap                     { return &p.tap }
 func (p *fakeProxy) WorkloadCount() int                { return 7 }
@@ -192,10 +193,11 @@ func (p *fakeProxy) Problems() *problems.List {
 	return problems.New(nil, nil, func() (list []problems.Problem) {
 		for _, b := range p.SupportReport().UnappliedResources {
 			one := problems.Problem{
-				Kind: problems.ConfigFailsClosed, Reason: b.Reason, Affects: b.Resource, Serves: problems.ServesNone,
+				Kind: problems.ConfigFailsClosed, Reason: b.Reason, AffectedScope: b.Resource,
+				ServingState: problems.ServesNone,
 			}
 			if b.UsesLastGood {
-				one.Kind, one.Serves = problems.ConfigStale, problems.ServesLastGood
+				one.Kind, one.ServingState = problems.ConfigStale, problems.ServesLastGoodConfig
 			}
 			list = append(list, one)
 		}
@@ -212,7 +214,7 @@ func (p *fakeProxy) Ready() error {
 
 // loadSample adds the resources of the DiscoveryResponse in the given JSON
 // file.
-func (w *testEnv) loadSample(file string) {
+func (w *testEnv) loadSampleResources(file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		w.t.Fatal(err)
@@ -279,24 +281,24 @@ func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 			continue
 		}
 		if set != nil {
-			set[r.Name] = config.Resource{Raw: r.Value}
+			set[r.Name] = config.Resource{Serialized: r.Value}
 		}
 	}
 	p, report := w.compiler.Compile(w.resources)
-	w.report.Store(report)
+	w.configSupportReport.Store(report)
 	w.xdsClient.SetNames(xdsclient.TypeEndpoint, w.compiler.EDSNames()...)
 	w.clusters.Update(p)
 	return rejected
 }
 
-func (w *testEnv) fillSecrets() {
+func (w *testEnv) storeTestCertificates() {
 	template := testpki.CATemplate("root")
 	template.SerialNumber, template.NotAfter = big.NewInt(0xabc), time.Now().Add(49*time.Hour)
 	template.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/ns/sa/w"}}
 	template.KeyUsage |= x509.KeyUsageDigitalSignature
 	c := testpki.SelfSigned(template)
 	if err := errors.Join(w.secrets.SetWorkloadCertificate(c.PEM(), c.KeyPEM()),
-		w.secrets.SetAnchors(c.PEM())); err != nil {
+		w.secrets.SetTrustAnchors(c.PEM())); err != nil {
 		w.t.Fatal(err)
 	}
 	w.secrets.RequireSecret("kubernetes://never")
@@ -349,9 +351,9 @@ func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header
 
 // get sends a GET request to the admin port and returns the body. It fails the
 // test unless the status is 200.
-func (w *testEnv) get(path string) string {
+func (w *testEnv) getAdminBody(path string) string {
 	w.t.Helper()
-	a := w.do(http.MethodGet, w.server.AdminAddr(), path)
+	a := w.do(http.MethodGet, w.adminServer.AdminAddr(), path)
 	if a.status != http.StatusOK {
 		w.t.Fatalf("GET %s: %d %s", path, a.status, a.body)
 	}
@@ -362,7 +364,7 @@ func (w *testEnv) get(path string) string {
 // returns the body.
 func (w *testEnv) expectStatus(status int, method, path string) string {
 	w.t.Helper()
-	a := w.do(method, w.server.AdminAddr(), path)
+	a := w.do(method, w.adminServer.AdminAddr(), path)
 	if a.status != status {
 		w.t.Errorf("%s %s: status %d, want %d: %s", method, path, a.status, status, a.body)
 	}
@@ -371,20 +373,20 @@ func (w *testEnv) expectStatus(status int, method, path string) string {
 
 // A lockedBuffer is a log buffer that is safe for concurrent use.
 type lockedBuffer struct {
-	mu sync.Mutex
-	b  strings.Builder
+	mu  sync.Mutex
+	buf strings.Builder
 }
 
 func (l *lockedBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.b.Write(p)
+	return l.buf.Write(p)
 }
 
 func (l *lockedBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.b.String()
+	return l.buf.String()
 }
 
 // unknownExtensionListener returns a listener with an extension whose type is

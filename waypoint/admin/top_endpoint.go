@@ -15,25 +15,25 @@ import (
 // endpoint.
 type TopSnapshot struct {
 	// Node is the xDS node ID, which contains the pod's name and namespace.
-	Node string `json:"node"`
+	NodeID string `json:"node"`
 	// TakenAt is the time of the snapshot. CountingSince is when the counting
 	// of requests per route began. Policies and failures are counted from
 	// startup.
-	TakenAt       time.Time             `json:"at"`
-	CountingSince time.Time             `json:"since"`
-	Routes        []metrics.RouteCounts `json:"routes"`
-	Policies      []PolicyDecisionCount `json:"policies"`
+	TakenAt              time.Time             `json:"at"`
+	CountingSince        time.Time             `json:"since"`
+	RouteCounts          []metrics.RouteCounts `json:"routes"`
+	PolicyDecisionCounts []PolicyDecisionCount `json:"policies"`
 	// Callers are the counts by caller and Service, for the same period as
 	// Routes.
-	Callers []metrics.CallerCounts `json:"callers,omitempty"`
+	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
 	// ApplicationResponses count the 404 and 429 responses that came from
 	// applications. They are not failures.
-	ApplicationResponses []diagnosis.FailureCount `json:"application_responses,omitempty"`
+	App404And429Counts []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// Failures counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
-	Failures []diagnosis.FailureCount `json:"failures"`
+	FailureCounts []diagnosis.FailureCount `json:"failures"`
 	// CauseDescriptions maps each cause in Failures to a short description.
-	CauseDescriptions map[failures.Cause]string `json:"causes"`
+	FailureCauseDescriptions map[failures.Cause]string `json:"causes"`
 	// Problems lists the ongoing problems of the waypoint itself, oldest first.
 	Problems []problems.Problem `json:"problems"`
 	// ServerState is the state that /ready reports. NotReadyReason explains why
@@ -42,7 +42,7 @@ type TopSnapshot struct {
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
 	// Replicas is set only in a response that merges several replicas.
-	Replicas *ReplicaCoverage `json:"replicas,omitempty"`
+	ReplicaCoverage *ReplicaCoverage `json:"replicas,omitempty"`
 }
 
 // ControlPlaneStatus describes the connection to istiod.
@@ -68,30 +68,31 @@ type PolicyDecisionCount struct {
 // keeps that counting enabled for another 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 	t := TopSnapshot{
-		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{},
-		Failures:          s.sources.FailureLog().FailureGroups(),
-		CauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
-		Problems: s.sources.Problems().Current(),
+		NodeID: s.dataSources.Node().GetId(), PolicyDecisionCounts: []PolicyDecisionCount{},
+		FailureCounts:            s.dataSources.FailureLog().FailureGroups(),
+		FailureCauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
+		Problems: s.dataSources.Problems().Current(),
 	}
-	for i := range t.Failures {
-		t.CauseDescriptions[t.Failures[i].Cause] = t.Failures[i].Cause.Title()
+	for i := range t.FailureCounts {
+		t.FailureCauseDescriptions[t.FailureCounts[i].Cause] = t.FailureCounts[i].Cause.Title()
 	}
-	if err := s.sources.Ready(); err != nil {
+	if err := s.dataSources.Ready(); err != nil {
 		t.NotReadyReason = err.Error()
 	}
-	now := s.sources.XDS().Status()
+	now := s.dataSources.XDS().Status()
 	t.ControlPlane = ControlPlaneStatus{Connected: now.Connected, Since: now.Since}
 	if !now.Connected {
 		t.ControlPlane.Error = now.LastError
 	}
-	t.Routes, t.CountingSince = s.sources.Registry().Routes.Snapshot()
-	t.Callers, t.ApplicationResponses = s.sources.Registry().Routes.Callers(),
-		s.sources.FailureLog().ApplicationResponses()
-	if t.Routes == nil {
-		t.Routes = []metrics.RouteCounts{}
+	t.RouteCounts, t.CountingSince = s.dataSources.Registry().Routes.Snapshot()
+	t.CallerCounts, t.App404And429Counts = s.dataSources.Registry().Routes.Callers(),
+		s.dataSources.FailureLog().ApplicationResponseCounts()
+	if t.RouteCounts == nil {
+		t.RouteCounts = []metrics.RouteCounts{}
 	}
-	for l, n := range s.sources.Registry().Decisions.All {
-		t.Policies = append(t.Policies, PolicyDecisionCount{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
+	for l, n := range s.dataSources.Registry().Decisions.All {
+		t.PolicyDecisionCounts = append(t.PolicyDecisionCounts,
+			PolicyDecisionCount{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
 	}
 	t.TakenAt = time.Now()
 	writeJSONValue(w, t)

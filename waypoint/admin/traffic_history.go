@@ -27,7 +27,7 @@ func parseHistoryHosts(w http.ResponseWriter, r *http.Request) ([]string, bool) 
 
 func (s *Server) serveHistory(w http.ResponseWriter, r *http.Request) {
 	if hosts, ok := parseHistoryHosts(w, r); ok {
-		writeJSONValue(w, s.sources.TrafficHistory().Report(hosts))
+		writeJSONValue(w, s.dataSources.TrafficHistory().Report(hosts))
 	}
 }
 

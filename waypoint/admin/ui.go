@@ -40,7 +40,7 @@ func (s *Server) helpText() string {
 	var b strings.Builder
 	b.WriteString("  /: Admin home page\n")
 	for _, p := range s.adminEndpoints() {
-		b.WriteString("  " + p.path + ": " + p.help)
+		b.WriteString("  " + p.path + ": " + p.helpText)
 		if p.mutatesState {
 			b.WriteString(" (POST)")
 		}
@@ -51,7 +51,7 @@ func (s *Server) helpText() string {
 
 // serveIndex serves the admin UI, which "istioctl dashboard proxy" opens.
 func (s *Server) serveIndex(w http.ResponseWriter, _ *http.Request) {
-	writeIndex(w, podName(s.sources.Node().GetId()), s.envoyServerState().String(), s.adminEndpoints())
+	writeIndex(w, podName(s.dataSources.Node().GetId()), s.envoyServerState().String(), s.adminEndpoints())
 }
 
 // writeIndex responds with the admin UI, which links to the given endpoints.
@@ -64,7 +64,7 @@ func writeIndex(w http.ResponseWriter, name, state string, endpoints []adminEndp
 			link = `<code>curl -X POST localhost:15000` + path + `</code>`
 		}
 		pages.WriteString(`<tr><td class="text">` + link + `</td><td class="text">` +
-			html.EscapeString(p.help) + "</td></tr>\n")
+			html.EscapeString(p.helpText) + "</td></tr>\n")
 	}
 	w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
 	filled := strings.NewReplacer("{name}", html.EscapeString(name), "{state}", html.EscapeString(state),

@@ -29,29 +29,29 @@ type fallbackTypeResolver struct {
 	*protoregistry.Types
 	// decodePrefixes lists the prefixes of the message names to decode. If it
 	// is nil, all linked types are decoded.
-	decodePrefixes []string
+	decodableTypeNamePrefixes []string
 }
 
 // decodePrefixFallbacks lists the sets of protobuf type name prefixes that JSON
 // encoding tries, in order, when a nested Any fails to decode. The first set
 // allows all types, the second allows xDS resources without their extensions,
 // and the last allows only the admin API's own messages.
-var decodePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
+var typeNamePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	wanted := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
-	if r.decodePrefixes == nil || slices.ContainsFunc(r.decodePrefixes, wanted) {
+	if r.decodableTypeNamePrefixes == nil || slices.ContainsFunc(r.decodableTypeNamePrefixes, wanted) {
 		if mt, err := r.Types.FindMessageByURL(url); err == nil {
 			return mt, nil
 		}
 	}
-	return undecodedType(), nil
+	return unknownAnyPlaceholderType(), nil
 }
 
 // undecodedType returns the placeholder message type. It is created on first
 // use, because most proxies never need it.
-var undecodedType = sync.OnceValue(func() protoreflect.MessageType {
+var unknownAnyPlaceholderType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{{

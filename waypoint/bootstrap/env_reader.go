@@ -11,12 +11,12 @@ import (
 // An envReader reads typed values from environment variables. Like Istio's env
 // package, it reports a value that does not parse and uses the default instead.
 type envReader struct {
-	vars    map[string]string
-	reports *settingReports
+	vars           map[string]string
+	settingReports *settingReports
 }
 
 func newEnvReader(list []string, rep *settingReports) envReader {
-	e := envReader{vars: map[string]string{}, reports: rep}
+	e := envReader{vars: map[string]string{}, settingReports: rep}
 	for _, kv := range list {
 		if k, v, ok := strings.Cut(kv, "="); ok {
 			e.vars[k] = v
@@ -34,7 +34,7 @@ func parseEnv[T any](e envReader, name string, def T, parse func(string) (T, err
 	}
 	v, err := parse(text)
 	if err != nil {
-		e.reports.add(true, "env "+name, text, fmt.Sprintf("invalid value (%v); using the default %v", err, def))
+		e.settingReports.add(true, "env "+name, text, fmt.Sprintf("invalid value (%v); using the default %v", err, def))
 		return def
 	}
 	return v
@@ -135,10 +135,10 @@ var unsupportedEnvVars = map[string]struct {
 	"PEER_METADATA_DISCOVERY":                 {"true", false, "always enabled for a waypoint"},
 }
 
-func (e envReader) reportUnsupported() {
+func (e envReader) reportUnsupportedEnvVars() {
 	for name, n := range unsupportedEnvVars {
 		if v := e.vars[name]; v != "" && v != n.harmless {
-			e.reports.add(n.warn, "env "+name, v, n.reason)
+			e.settingReports.add(n.warn, "env "+name, v, n.reason)
 		}
 	}
 }

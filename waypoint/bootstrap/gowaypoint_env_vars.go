@@ -16,9 +16,9 @@ const (
 	envLogDenialReasons = gowaypointEnvPrefix + "ACCESS_LOG_REASON"
 	envLogFailures      = gowaypointEnvPrefix + "LOG_FAILURES" // default true
 	// A duration such as 10m.
-	envMaxConnectionAge     = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"
-	envMaxConnectionStreams = gowaypointEnvPrefix + "MAX_CONNECTION_STREAMS" // a number
-	envConnectionJitter     = gowaypointEnvPrefix + "CONNECTION_JITTER"      // a percentage
+	envMaxConnectionAge         = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"
+	envMaxConnectionStreams     = gowaypointEnvPrefix + "MAX_CONNECTION_STREAMS" // a number
+	envConnectionLifetimeJitter = gowaypointEnvPrefix + "CONNECTION_JITTER"      // a percentage
 	// comma-separated identities.
 	envTrustedGateways = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"
 	// Such as 127.0.0.1,169.254.10.0/24.
@@ -51,13 +51,13 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 			b.TrustedGateways = append(b.TrustedGateways, id)
 		}
 	}
-	b.readDynamicDNSLimits(env)
+	b.readDynamicDNSAddressRules(env)
 	b.ConnectionLifetime = compiled.ConnectionLifetime{
 		Duration: nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
 		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams,
 			env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), // fits in a uint32
-		Jitter: nonNegativeOrDefault(env, envConnectionJitter,
-			env.getFloat(envConnectionJitter, defaultLifetimeJitterPercent), defaultLifetimeJitterPercent),
+		Jitter: nonNegativeOrDefault(env, envConnectionLifetimeJitter,
+			env.getFloat(envConnectionLifetimeJitter, defaultLifetimeJitterPercent), defaultLifetimeJitterPercent),
 	}
 }
 
@@ -71,7 +71,7 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 		if p, err := netip.ParsePrefix(text); err == nil {
 			b.WasmBlockedRanges = append(b.WasmBlockedRanges, p)
 		} else if text != "" {
-			env.reports.add(true, "env "+blocked, text, "invalid CIDR range; only the other ranges are blocked")
+			env.settingReports.add(true, "env "+blocked, text, "invalid CIDR range; only the other ranges are blocked")
 		}
 	}
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
@@ -80,7 +80,7 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 // readDynamicDNSLimits reads the settings that control which addresses a
 // client-chosen host name may resolve to. HOST_IP is the node's address, which
 // istiod adds to the pod's environment.
-func (b *Bootstrap) readDynamicDNSLimits(env envReader) {
+func (b *Bootstrap) readDynamicDNSAddressRules(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()
 	}
@@ -107,6 +107,6 @@ func nonNegativeOrDefault[T time.Duration | int | float64](env envReader, name s
 	if v >= 0 {
 		return v
 	}
-	env.reports.add(true, "env "+name, env.vars[name], "must not be negative; using the default")
+	env.settingReports.add(true, "env "+name, env.vars[name], "must not be negative; using the default")
 	return def
 }

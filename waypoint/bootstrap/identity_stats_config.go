@@ -31,7 +31,7 @@ func (b *Bootstrap) buildIdentityAndDiscovery(env envReader) error {
 	}
 	policy := env.getString("JWT_POLICY", "third-party-jwt")
 	if policy == "first-party-jwt" {
-		env.reports.add(false, "env JWT_POLICY", policy,
+		env.settingReports.add(false, "env JWT_POLICY", policy,
 			"is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
 	}
 	// With any other policy, such as "none", Istio's agent sends the token if
@@ -53,7 +53,7 @@ func (b *Bootstrap) buildIdentityAndDiscovery(env envReader) error {
 		KeepaliveTimeout:  env.getDuration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
 	}
 	if b.Discovery.Plaintext {
-		env.reports.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE",
+		env.settingReports.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE",
 			"the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
 	}
 	switch b.CompliancePolicy = env.vars["COMPLIANCE_POLICY"]; b.CompliancePolicy {
@@ -81,22 +81,22 @@ func (b *Bootstrap) buildIdentityAndDiscovery(env envReader) error {
 		case "P384":
 			key.P384 = true
 		default:
-			env.reports.add(true, "env ECC_CURVE", curve, "must be P256 or P384; using P256")
+			env.settingReports.add(true, "env ECC_CURVE", curve, "must be P256 or P384; using P256")
 		}
 	default:
-		env.reports.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "must be ECDSA if set; using an RSA key")
+		env.settingReports.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "must be ECDSA if set; using an RSA key")
 	}
 	b.Identity = identity.SourceConfig{
-		RootDir: b.RootDir, FileMounted: env.getBool("FILE_MOUNTED_CERTS", false),
+		RootDir: b.RootDir, FileMountedCerts: env.getBool("FILE_MOUNTED_CERTS", false),
 		SDSSocket:  env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"],
 		SDSTimeout: env.getDuration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0), OutputDir: env.vars["OUTPUT_CERTS"],
 		CSR: identity.CSRConfig{
-			Address: caAddress, ServerName: expectedServerName(caAddress, caName), RootCA: caRoot,
+			Address: caAddress, ServerName: expectedServerName(caAddress, caName), RootCAFile: caRoot,
 			TokenFile: token, TokenOptional: optional, ClusterID: clusterID, Headers: env.varsWithPrefix("CA_HEADER_"),
 			CertSigner:  env.vars["ISTIO_META_CERT_SIGNER"],
 			TrustDomain: env.getString("TRUST_DOMAIN", "cluster.local"), Namespace: env.vars["POD_NAMESPACE"],
 			ServiceAccount: env.getString("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
-			Key:            key, TTL: env.getDuration("SECRET_TTL", 24*time.Hour),
+			KeyKind:        key, TTL: env.getDuration("SECRET_TTL", 24*time.Hour),
 			RenewalGraceRatio:  env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
 			RenewalGraceJitter: env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
 		},

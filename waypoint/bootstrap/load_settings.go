@@ -171,7 +171,7 @@ func Load(o Options) (*Bootstrap, error) {
 	}
 	rep := new(settingReports(flagReports))
 	env := newEnvReader(o.Env, rep)
-	env.reportUnsupported()
+	env.reportUnsupportedEnvVars()
 	b := &Bootstrap{Flags: flags, RootDir: cmp.Or(o.RootDir, ".")}
 
 	if err := b.readPodInfo(env); err != nil {
@@ -220,7 +220,7 @@ func Load(o Options) (*Bootstrap, error) {
 }
 
 func (b *Bootstrap) readPodInfo(env envReader) error {
-	labels, err := readPodInfo(b.RootDir, "labels")
+	labels, err := readDownwardAPIFile(b.RootDir, "labels")
 	if err != nil {
 		return err
 	}
@@ -237,11 +237,11 @@ func (b *Bootstrap) readPodInfo(env envReader) error {
 	// It changes with each rollout, and istiod does not use it.
 	delete(labels, "pod-template-hash")
 	maps.Copy(b.Labels, labels)
-	if b.Annotations, err = readPodInfo(b.RootDir, "annotations"); err != nil {
+	if b.Annotations, err = readDownwardAPIFile(b.RootDir, "annotations"); err != nil {
 		return err
 	}
 	if _, ok := b.Annotations["sidecar.istio.io/bootstrapOverride"]; ok {
-		env.reports.add(true, "annotation sidecar.istio.io/bootstrapOverride",
+		env.settingReports.add(true, "annotation sidecar.istio.io/bootstrapOverride",
 			b.Annotations["sidecar.istio.io/bootstrapOverride"],
 			"gowaypoint does not use an Envoy bootstrap configuration")
 	}
@@ -272,7 +272,7 @@ func (b *Bootstrap) buildProxyConfig(env envReader) error {
 		if strings.TrimSpace(src.text) == "" {
 			continue
 		}
-		if err := mergeProxyConfig(pc, src.name, []byte(src.text), env.reports); err != nil {
+		if err := mergeProxyConfig(pc, src.name, []byte(src.text), env.settingReports); err != nil {
 			return err
 		}
 	}

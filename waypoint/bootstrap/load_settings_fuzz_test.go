@@ -23,7 +23,7 @@ func FuzzPodInfo(f *testing.F) {
 			want[k] = v
 			fmt.Fprintf(&file, "%s=%q\n", k, v)
 		}
-		got, err := parsePodInfo(file.String())
+		got, err := parseDownwardAPIFile(file.String())
 		if err != nil || !maps.Equal(got, want) {
 			t.Errorf("%q gives %q %v", file.String(), got, err)
 		}

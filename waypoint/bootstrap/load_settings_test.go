@@ -86,7 +86,7 @@ func TestFixtures(t *testing.T) {
 				}
 				input.WriteString(s.text)
 			}
-			got := input.String() + strings.ReplaceAll(renderBootstrap(t, o), o.RootDir, "ROOT")
+			got := input.String() + strings.ReplaceAll(loadAndFormatBootstrap(t, o), o.RootDir, "ROOT")
 			if *updateGolden {
 				if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 					t.Fatal(err)
@@ -98,7 +98,7 @@ func TestFixtures(t *testing.T) {
 	}
 }
 
-func renderBootstrap(t *testing.T, o Options) string {
+func loadAndFormatBootstrap(t *testing.T, o Options) string {
 	b, err := Load(o)
 	if err != nil {
 		// Protobuf deliberately varies these spaces.
@@ -122,8 +122,8 @@ func renderBootstrap(t *testing.T, o Options) string {
 	fmt.Fprintf(&out, "token %s\n", b.Discovery.TokenFile)
 	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n",
 		id.CSR.Address, id.CSR.ServerName,
-		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.Key, id.CSR.TTL,
-		id.CSR.RenewalGraceRatio, id.CSR.RenewalGraceJitter, id.FileMounted, id.OutputDir)
+		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.KeyKind, id.CSR.TTL,
+		id.CSR.RenewalGraceRatio, id.CSR.RenewalGraceJitter, id.FileMountedCerts, id.OutputDir)
 	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain,
 		b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)
@@ -159,11 +159,11 @@ func TestEveryProxyConfigFieldIsClassified(t *testing.T) {
 	for i := range fields.Len() {
 		name := string(fields.Get(i).Name())
 		known[name] = true
-		if _, ok := proxyConfigSupport[name]; !ok {
-			t.Errorf("ProxyConfig.%s is not in proxyConfigSupport", name)
+		if _, ok := proxyConfigFieldSupport[name]; !ok {
+			t.Errorf("ProxyConfig.%s is not in proxyConfigFieldSupport", name)
 		}
 	}
-	for name := range proxyConfigSupport {
+	for name := range proxyConfigFieldSupport {
 		if !known[name] {
 			t.Errorf("%s is no field of ProxyConfig", name)
 		}

@@ -13,7 +13,7 @@ import (
 // parsePodInfo parses the content of a downward API file. Each line has the
 // form key="value", with the value quoted as a Go string (Kubernetes prints it
 // with %q). Lines without "=" are skipped.
-func parsePodInfo(text string) (map[string]string, error) {
+func parseDownwardAPIFile(text string) (map[string]string, error) {
 	out := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
 		key, quoted, ok := strings.Cut(line, "=")
@@ -31,7 +31,7 @@ func parsePodInfo(text string) (map[string]string, error) {
 
 // readPodInfo reads the downward API file etc/istio/pod/<name> under root. It
 // returns nil, nil if the file does not exist.
-func readPodInfo(root, name string) (map[string]string, error) {
+func readDownwardAPIFile(root, name string) (map[string]string, error) {
 	path := filepath.Join(root, "etc/istio/pod", name)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -40,7 +40,7 @@ func readPodInfo(root, name string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := parsePodInfo(string(text))
+	m, err := parseDownwardAPIFile(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

@@ -137,7 +137,7 @@ func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, pa
 // reason means that the proxy or istiod applies the field. Otherwise it
 // explains why the field has no effect. A test requires an entry for every
 // field.
-var proxyConfigSupport = map[string]struct {
+var proxyConfigFieldSupport = map[string]struct {
 	reason string
 	warn   bool
 }{
@@ -233,7 +233,7 @@ func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 		if err == nil && n > 0 {
 			return n
 		}
-		env.reports.add(true, source.field, source.value, "is not a valid number of connections and is ignored")
+		env.settingReports.add(true, source.field, source.value, "is not a valid number of connections and is ignored")
 	}
 	return 0
 }
@@ -247,7 +247,7 @@ func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
 	}
 	def := defaultProxyConfig().ProtoReflect()
 	pc.ProtoReflect().Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		support, known := proxyConfigSupport[string(fd.Name())]
+		support, known := proxyConfigFieldSupport[string(fd.Name())]
 		if known && support.reason == "" || v.Equal(def.Get(fd)) {
 			return true
 		}

@@ -60,15 +60,16 @@ func checkPodLabels(labels map[string]string, env envReader) error {
 		if !env.getBool(EnvAllowNoGatewayName, false) {
 			return ErrNoGatewayName
 		}
-		env.reports.add(true, "label "+gatewayNameLabel, "", "is missing: policies with targetRefs are NOT enforced")
+		env.settingReports.add(true, "label "+gatewayNameLabel, "",
+			"is missing: policies with targetRefs are NOT enforced")
 	}
 	switch v := labels[gatewayManagedLabel]; v {
 	case managedByMeshController:
 	case managedByEastWestController:
-		env.reports.add(true, "label "+gatewayManagedLabel, v,
+		env.settingReports.add(true, "label "+gatewayManagedLabel, v,
 			"east-west gateways are not supported; inner CONNECT requests are rejected")
 	default:
-		env.reports.add(false, "label "+gatewayManagedLabel, v,
+		env.settingReports.add(false, "label "+gatewayManagedLabel, v,
 			"istiod treats this gateway as unmanaged and sends it no multi-network resources; the expected value is "+
 				managedByMeshController)
 	}
@@ -103,7 +104,7 @@ func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error)
 		text := env.vars["ISTIO_METAJSON_"+k]
 		var members map[string]any
 		if err := json.Unmarshal([]byte(text), &members); err != nil {
-			env.reports.add(true, "env ISTIO_METAJSON_"+k, text, "is not a JSON object and is ignored")
+			env.settingReports.add(true, "env ISTIO_METAJSON_"+k, text, "is not a JSON object and is ignored")
 			continue
 		}
 		if k == "LABELS" {

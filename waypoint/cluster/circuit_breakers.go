@@ -17,12 +17,12 @@ var ErrCircuitBreakerOverflow = errors.New("circuit breaker overflow")
 
 // noBreakerLimit is the value that istiod sends for a circuit breaker without a
 // limit.
-const noBreakerLimit = math.MaxUint32
+const noCircuitBreakerLimit = math.MaxUint32
 
 // incrementWithinLimit increments the counter active unless the result would
 // exceed limit, and reports whether it did.
 func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
-	if active.Add(1) > int64(limit) && limit != noBreakerLimit {
+	if active.Add(1) > int64(limit) && limit != noCircuitBreakerLimit {
 		active.Add(-1)
 		return false
 	}
@@ -51,7 +51,7 @@ func (h *Host) TryBeginRequest() bool {
 func (h *Host) TryBeginSession() bool {
 	c := h.cluster
 	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
-		c.Stats.SessionOverflows.Add(1)
+		c.Stats.TCPSessionOverflows.Add(1)
 		return false
 	}
 	c.Stats.ConnectionsTotal.Add(1)
@@ -78,7 +78,7 @@ func (c *Cluster) TryBeginRetry() bool {
 	limit := limits.MaxRetries
 	if b := limits.RetryBudget; b != nil {
 		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingRequestsActive.Load(), 0)
-		limit = max(uint32(min(float64(active)*b.Percent/100, noBreakerLimit)), b.MinConcurrency)
+		limit = max(uint32(min(float64(active)*b.Percent/100, noCircuitBreakerLimit)), b.MinConcurrency)
 	}
 	if !incrementWithinLimit(&c.Stats.RetriesActive, limit) {
 		c.Stats.RetryOverflows.Add(1)
@@ -119,15 +119,15 @@ type pendingRequestQueue struct {
 }
 
 type pendingRequest struct {
-	host  *Host
-	ready chan struct{}
+	host   *Host
+	wakeup chan struct{}
 }
 
 // pendingPollInterval is how often a request that is waiting for an upstream
 // connection checks again for free capacity. Polling is needed because some
 // capacity becomes free without a notification. For example, an HTTP/2 stream
 // may end shortly after its request has released it.
-const pendingPollInterval = 100 * time.Millisecond
+const pendingRequestPollInterval = 100 * time.Millisecond
 
 // waitForConnection queues a request for the host h after its first attempt hit
 // max_connections. It calls the function try whenever capacity may have become
@@ -142,7 +142,7 @@ func (c *Cluster) waitForConnection(
 		return StreamLease{}, ErrCircuitBreakerOverflow
 	}
 	defer c.Stats.PendingRequestsActive.Add(-1)
-	w := &pendingRequest{host: h, ready: make(chan struct{}, 1)}
+	w := &pendingRequest{host: h, wakeup: make(chan struct{}, 1)}
 	q := &c.pendingRequests
 	q.mu.Lock()
 	q.waiters = append(q.waiters, w)
@@ -154,12 +154,12 @@ func (c *Cluster) waitForConnection(
 		}
 		q.mu.Unlock()
 		select {
-		case <-w.ready: // pass an unused wakeup to another waiter
-			q.wakeOne(h)
+		case <-w.wakeup: // pass an unused wakeup to another waiter
+			q.wakeOldestForHost(h)
 		default:
 		}
 	}()
-	poll := time.Tick(pendingPollInterval)
+	poll := time.Tick(pendingRequestPollInterval)
 	for {
 		// Try before waiting, because capacity may have been freed before the
 		// request was queued. Later changes signal w.ready.
@@ -167,14 +167,14 @@ func (c *Cluster) waitForConnection(
 			return l, err
 		}
 		select {
-		case <-w.ready:
+		case <-w.wakeup:
 		case <-poll:
 			if h.shouldSkipDial() {
 				return StreamLease{}, ErrHostUnreachable
 			}
 		case <-ctx.Done():
 			return StreamLease{}, &ConnectError{
-				FailedHop: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
+				FailedStep: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 			}
 		}
 	}
@@ -185,19 +185,19 @@ func (c *Cluster) waitForConnection(
 // lost, because a waiter increments PendingRequestsActive before it retries.
 func (c *Cluster) wakePendingRequest(h *Host) {
 	if c.Stats.PendingRequestsActive.Load() > 0 {
-		c.pendingRequests.wakeOne(h)
+		c.pendingRequests.wakeOldestForHost(h)
 	}
 }
 
 // wakeOne wakes the oldest queued request that is waiting for a connection to
 // the host h. If no request is waiting for h, it wakes the oldest request in
 // the queue.
-func (q *pendingRequestQueue) wakeOne(h *Host) {
+func (q *pendingRequestQueue) wakeOldestForHost(h *Host) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var first *pendingRequest
 	for _, w := range q.waiters {
-		if len(w.ready) > 0 {
+		if len(w.wakeup) > 0 {
 			continue // already woken
 		}
 		if w.host == h {
@@ -211,6 +211,6 @@ func (q *pendingRequestQueue) wakeOne(h *Host) {
 	if first != nil {
 		// The send cannot block, because the channel is empty and only wakeOne
 		// sends, while holding the lock.
-		first.ready <- struct{}{}
+		first.wakeup <- struct{}{}
 	}
 }

@@ -23,7 +23,7 @@ func TestMaxRequests(t *testing.T) {
 	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
 		t.Error("not two of three")
 	}
-	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlight() != 1 {
+	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlightCount() != 1 {
 		t.Errorf("%d overflows, %d active", c.Stats.RequestOverflows.Load(), c.Stats.RequestsActive.Load())
 	}
 	b.EndRequest()
@@ -37,11 +37,11 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
 	})
 	h := c.Hosts()[0]
-	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.SessionOverflows.Load() != 1 {
+	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.TCPSessionOverflows.Load() != 1 {
 		t.Error("not one of two")
 	}
 	h.EndSession()
-	if h.InFlight() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
+	if h.InFlightCount() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
 		!h.TryBeginSession() {
 		t.Error("the session has ended, and there is no room")
 	}
@@ -50,7 +50,7 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 func TestMaxRetries(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints:       makeEndpoints(1),
-		CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: noBreakerLimit},
+		CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: noCircuitBreakerLimit},
 	})
 	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 ||
 		c.Stats.RetryOverflows.Load() != 1 {
@@ -65,7 +65,7 @@ func TestMaxRetries(t *testing.T) {
 func TestRetryBudget(t *testing.T) {
 	_, c := newSingleCluster(t,
 		&compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
-			MaxRequests: noBreakerLimit, MaxRetries: 1,
+			MaxRequests: noCircuitBreakerLimit, MaxRetries: 1,
 			RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
 	retries := func() (n int) {
 		for c.TryBeginRetry() {
@@ -129,13 +129,13 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	return l.Addr().String(), peakConns
 }
 
-func sendGet(h *Host) error { return sendGetWithConnBinding(h, nil) }
+func sendGet(h *Host) error { return sendGetWithReuseConstraint(h, nil) }
 
-func sendGetWithConnBinding(h *Host, b *ConnBinding) error {
-	l, ok := h.TryAcquire(message.HTTP11, b)
+func sendGetWithReuseConstraint(h *Host, b *ConnReuseConstraint) error {
+	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
 		var err error
-		if l, err = h.Acquire(context.Background(), message.HTTP11, b); err != nil {
+		if l, err = h.AcquireStream(context.Background(), message.HTTP11, b); err != nil {
 			return err
 		}
 	}
@@ -163,7 +163,9 @@ func sendGetWithConnBinding(h *Host, b *ConnBinding) error {
 func TestMaxConnections(t *testing.T) {
 	addr, peakConns := startHTTP1Backend(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 2, MaxPending: 100, MaxRequests: noBreakerLimit}})
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: 2, MaxPending: 100, MaxRequests: noCircuitBreakerLimit,
+		}})
 	var wg sync.WaitGroup
 	for range 40 {
 		wg.Add(1)
@@ -187,19 +189,22 @@ func TestMaxConnections(t *testing.T) {
 func TestMaxPendingRequests(t *testing.T) {
 	addr, _ := startHTTP1Backend(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: noBreakerLimit}})
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: 1, MaxPending: 1, MaxRequests: noCircuitBreakerLimit,
+		}})
 	h := c.Hosts()[0]
-	l, err := h.Acquire(context.Background(), message.HTTP11, nil)
+	l, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	waiting := make(chan error)
-	go func() { _, err := h.Acquire(ctx, message.HTTP11, nil); waiting <- err }()
+	go func() { _, err := h.AcquireStream(ctx, message.HTTP11, nil); waiting <- err }()
 	for c.Stats.PendingRequestsActive.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	if _, err := h.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
+	if _, err := h.AcquireStream(context.Background(), message.HTTP11,
+		nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
 		c.Stats.RequestOverflows.Load() != 1 {
 		t.Errorf("a second one that waits: %v", err)
 	}
@@ -221,10 +226,10 @@ func TestEveryHostMayHaveAConnection(t *testing.T) {
 	b, _ := startHTTP1Backend(t)
 	_, c := newSingleCluster(t,
 		&compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(a, 1, 0, 0), newTestEndpoint(b, 1, 0, 0)},
-			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: noBreakerLimit}})
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: noCircuitBreakerLimit}})
 	for _, h := range c.Hosts() {
 		if err := sendGet(h); err != nil {
-			t.Errorf("%s: %v", h.Key, err)
+			t.Errorf("%s: %v", h.EndpointKey, err)
 		}
 	}
 }
@@ -246,7 +251,7 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol,
 				Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
 				CircuitBreakers: compiled.CircuitBreakers{
-					MaxConnections: 1, MaxPending: 1, MaxRequests: noBreakerLimit,
+					MaxConnections: 1, MaxPending: 1, MaxRequests: noCircuitBreakerLimit,
 				}})
 			const requests = 10
 			done := make(chan error, 1)

@@ -22,10 +22,10 @@ import (
 type Options struct {
 	// WarmTimeout is how long after an EDS cluster is added its requests wait
 	// for the first endpoints. If it is zero, they fail immediately.
-	WarmTimeout time.Duration
+	ClusterWarmingTimeout time.Duration
 	// SocketBuffers limits the kernel buffers of connections that do not use
 	// HBONE. If it is nil, they are not limited.
-	SocketBuffers *sockbuf.Budget
+	SocketBufferBudget *sockbuf.Budget
 	// ClientTLS returns the tls.Config for an upstream TLS context and the
 	// server names of one connection. It is called for each connection, so that
 	// the current certificates and roots are used.
@@ -44,14 +44,14 @@ type Options struct {
 	Logger     *slog.Logger
 	// H2 holds the base options of all HTTP/2 connections. The settings of a
 	// hop or cluster take precedence.
-	H2 h2.Options
+	HTTP2Options h2.Options
 }
 
 // A Manager holds the runtime state of all clusters. Its methods may be called
 // from any goroutine.
 type Manager struct {
-	opts       Options
-	tunnelPool *HTTP2Pool // HBONE connections, keyed by poolKeyForHops
+	opts          Options
+	hboneConnPool *HTTP2Pool // HBONE connections, keyed by poolKeyForHops
 
 	mu                       sync.Mutex
 	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints
@@ -61,9 +61,9 @@ type Manager struct {
 	ctx                      context.Context   // for background work; canceled by Close
 	cancel                   context.CancelFunc
 
-	directClusters  directClusters
-	livenessChecker livenessChecker
-	livenessLog     livenessLog
+	googleGRPCClusters googleGRPCClusterSet
+	livenessChecker    livenessChecker
+	livenessLog        livenessLog
 }
 
 // NewManager returns a Manager with no clusters. Call Close to release its
@@ -83,7 +83,7 @@ func NewManager(o Options) *Manager {
 	m := &Manager{opts: o, shortIdleTimeoutClusters: map[*Cluster]bool{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.livenessLog.manager = m
-	m.tunnelPool = newPool(m)
+	m.hboneConnPool = newPool(m)
 	m.clusters.Store(&map[string]*Cluster{})
 	go m.idleConnSweepLoop()
 	return m
@@ -96,7 +96,7 @@ func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] 
 func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 
 // TunnelConnCount returns the number of pooled HBONE connections to endpoints.
-func (m *Manager) TunnelConnCount() int { return m.tunnelPool.NumConns() }
+func (m *Manager) TunnelConnCount() int { return m.hboneConnPool.NumConns() }
 
 // Update applies the cluster configurations in p. Existing clusters get their
 // new configuration and keep their hosts and connections. Clusters that are
@@ -131,7 +131,7 @@ func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]
 			known[name] = c
 		}
 		c.applyConfig(cfg)
-		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= shortIdleTimeout {
+		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= maxIdleTimeoutForFastSweep {
 			m.shortIdleTimeoutClusters[c] = true
 		} else {
 			delete(m.shortIdleTimeoutClusters, c)
@@ -182,8 +182,8 @@ func (m *Manager) Close() {
 	for _, c := range *m.clusters.Load() {
 		c.close()
 	}
-	m.directClusters.close()
-	m.tunnelPool.close()
+	m.googleGRPCClusters.close()
+	m.hboneConnPool.close()
 }
 
 // Idle connections are checked every sweepInterval, or every fastSweepInterval
@@ -191,13 +191,13 @@ func (m *Manager) Close() {
 // closed up to two intervals early, but not late, because a short timeout
 // usually means that the endpoints close idle connections soon.
 const (
-	sweepInterval     = 10 * time.Second
-	fastSweepInterval = time.Second
-	shortIdleTimeout  = 2 * time.Minute
+	idleConnSweepInterval      = 10 * time.Second
+	fastIdleConnSweepInterval  = time.Second
+	maxIdleTimeoutForFastSweep = 2 * time.Minute
 )
 
 func (m *Manager) idleConnSweepLoop() {
-	tick := time.Tick(fastSweepInterval)
+	tick := time.Tick(fastIdleConnSweepInterval)
 	for n := 1; ; n++ {
 		select {
 		case <-m.ctx.Done():
@@ -207,15 +207,15 @@ func (m *Manager) idleConnSweepLoop() {
 			shortIdleList := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))
 			m.mu.Unlock()
 			for _, c := range shortIdleList {
-				c.sweepIdleConns(now, fastSweepInterval)
+				c.closeExpiredIdleConns(now, fastIdleConnSweepInterval)
 			}
-			if n%int(sweepInterval/fastSweepInterval) != 0 {
+			if n%int(idleConnSweepInterval/fastIdleConnSweepInterval) != 0 {
 				continue
 			}
-			m.directClusters.sweep(now, sweepInterval)
+			m.googleGRPCClusters.removeIdleConnsAndClusters(now, idleConnSweepInterval)
 			for _, c := range m.All() {
-				if d := c.Config().IdleTimeout; d == 0 || d > shortIdleTimeout {
-					c.sweepIdleConns(now, sweepInterval)
+				if d := c.Config().IdleTimeout; d == 0 || d > maxIdleTimeoutForFastSweep {
+					c.closeExpiredIdleConns(now, idleConnSweepInterval)
 				}
 			}
 		}

@@ -19,14 +19,14 @@ type Cluster struct {
 	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
 	// recoveryTrialHost is an unresponsive host that receives the next request,
 	// to test whether it has recovered. See recoveryProbe.
-	recoveryTrialHost atomic.Pointer[Host]
+	hostAwaitingTrialRequest atomic.Pointer[Host]
 
 	mu    sync.Mutex
 	hosts map[string]*Host // hosts of the current snapshot, by key
 	// endpointUpdateCount is the number of times that the endpoint list has
 	// been set.
 	endpointUpdateCount uint64
-	dns                 *dnsRefresher // DNS clusters only
+	dnsRefresher        *dnsRefresher // DNS clusters only
 	// ejectedHostCount is the number of ejected hosts. pendingEjections is the
 	// number of ejections that the priority levels do not reflect yet. Both,
 	// and outlierCheckPending, are written while holding mu.
@@ -42,15 +42,15 @@ type Cluster struct {
 	// dialGraceTicks is the number of liveness ticks that a dial may take
 	// before its host is considered unreachable. Zero means the default of one
 	// second.
-	dialGraceTicks        atomic.Int32
-	livenessRequestTotals struct { // sums over all hosts
+	dialTimeAllowanceTicks atomic.Int32
+	livenessRequestTotals  struct { // sums over all hosts
 		requestCounts
 		active int64
 		ticks  int
 	}
 
-	pickCounter atomic.Uint64 // the round robin position
-	Stats       Stats
+	roundRobinCounter atomic.Uint64 // the round robin position
+	Stats             Stats
 }
 
 // Stats holds the cluster's counters for the /clusters and /stats endpoints.
@@ -69,7 +69,7 @@ type Stats struct {
 	// RequestOverflows counts requests rejected by max_requests or
 	// max_pending_requests. SessionOverflows and RetryOverflows count TCP
 	// sessions and retries rejected by circuit breakers.
-	RequestOverflows, SessionOverflows, RetryOverflows atomic.Uint64
+	RequestOverflows, TCPSessionOverflows, RetryOverflows atomic.Uint64
 	// Ejections counts ejections by outlier detection. EjectionsOverflow counts
 	// ejections that max_ejection_percent prevented.
 	Ejections         atomic.Uint64
@@ -91,7 +91,7 @@ type clusterSnapshot struct {
 	// chosen by clients.
 	dnsCache *dnsCache
 	// warming is non-nil until the first endpoints of an EDS cluster arrive.
-	warming *warmingState
+	warmingState *warmingState
 }
 
 // Config returns the cluster's active configuration.
@@ -109,14 +109,14 @@ func (c *Cluster) applyConfig(cfg *compiled.Cluster) {
 	defer c.mu.Unlock()
 	endpoints := cfg.Endpoints
 	if cfg.DNS != nil {
-		if c.dns == nil || !c.dns.hasConfig(cfg.DNS) {
-			c.dns.stop()
-			c.dns = startDNSRefresher(c, cfg.DNS)
+		if c.dnsRefresher == nil || !c.dnsRefresher.hasConfig(cfg.DNS) {
+			c.dnsRefresher.stop()
+			c.dnsRefresher = startDNSRefresher(c, cfg.DNS)
 		}
-		endpoints = slices.Concat(c.dns.endpointsByName...)
+		endpoints = slices.Concat(c.dnsRefresher.endpointsByName...)
 	} else {
-		c.dns.stop()
-		c.dns = nil
+		c.dnsRefresher.stop()
+		c.dnsRefresher = nil
 	}
 	c.setEndpointsLocked(cfg, endpoints)
 }
@@ -128,20 +128,20 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	cur := c.snapshot.Load()
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
 	v := &clusterSnapshot{
-		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)), warming: c.nextWarmingState(cur.warming, cfg),
+		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)), warmingState: c.nextWarmingState(cur.warmingState, cfg),
 	}
 	c.ejectedHostCount = 0
 	c.endpointUpdateCount++
 	for _, ep := range endpoints {
 		h := c.hosts[ep.Key]
 		if h == nil {
-			h = &Host{cluster: c, Key: ep.Key, createdAt: time.Now()}
+			h = &Host{cluster: c, EndpointKey: ep.Key, createdAt: time.Now()}
 			c.hosts[ep.Key] = h
 		}
-		if h.lastSeenInUpdate == c.endpointUpdateCount {
+		if h.lastEndpointUpdateNumber == c.endpointUpdateCount {
 			continue // ignore a duplicate address, as in Envoy
 		}
-		h.lastSeenInUpdate = c.endpointUpdateCount
+		h.lastEndpointUpdateNumber = c.endpointUpdateCount
 		if sanCheckAdded || h.Endpoint() != ep {
 			h.setEndpoint(ep, sanCheckAdded)
 		}
@@ -155,12 +155,12 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	}
 	if cfg.Outlier == nil { // it may just have been removed
 		for _, h := range v.hosts {
-			h.outlier.uneject()
-			h.outlier.ejectionMultiplier = 0
+			h.outlierState.uneject()
+			h.outlierState.ejectionMultiplier = 0
 		}
 		c.ejectedHostCount = 0
 	}
-	v.priorityLevels = c.buildLevelsLocked(v.hosts, cfg)
+	v.priorityLevels = c.buildPriorityLevelsLocked(v.hosts, cfg)
 	if cfg.OriginalDst != nil {
 		if cur.originalDstHosts != nil && cur.cfg.OriginalDst == cfg.OriginalDst {
 			v.originalDstHosts = cur.originalDstHosts
@@ -175,33 +175,33 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	}
 	if len(c.hosts) > len(v.hosts) {
 		for key, h := range c.hosts {
-			if h.lastSeenInUpdate != c.endpointUpdateCount {
+			if h.lastEndpointUpdateNumber != c.endpointUpdateCount {
 				delete(c.hosts, key)
 				h.close()
 			}
 		}
 	}
 	prev := c.snapshot.Swap(v)
-	if prev.warming != nil && v.warming == nil {
-		close(prev.warming.done)
+	if prev.warmingState != nil && v.warmingState == nil {
+		close(prev.warmingState.done)
 	}
 	if prev.originalDstHosts != nil && prev.originalDstHosts != v.originalDstHosts {
 		to := netip.AddrPort{} // any destination will do
 		tighter := cfg.OriginalDst != nil &&
-			isTLSTightened(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
-		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).retire(tighter); return true })
+			isTLSStricterAfterUpdate(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
+		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeForReplacement(tighter); return true })
 	}
 	if prev.dnsCache != nil && prev.dnsCache != v.dnsCache {
 		prev.dnsCache.close(cfg.DynamicDNS != nil &&
-			isTLSTightened(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
+			isTLSStricterAfterUpdate(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
 	}
 }
 
 func (c *Cluster) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.dns.stop()
-	c.dns = nil
+	c.dnsRefresher.stop()
+	c.dnsRefresher = nil
 	c.setEndpointsLocked(&compiled.Cluster{Name: c.Name, Warm: true}, nil)
 	c.outlierCheckPending.Store(false)
 }
@@ -209,19 +209,19 @@ func (c *Cluster) close() {
 // sweepIdleConns closes the connections that have been idle for too long. It
 // also removes unused hosts that were created on demand for ORIGINAL_DST or
 // dynamic DNS requests. The argument interval is the time between calls.
-func (c *Cluster) sweepIdleConns(now time.Time, interval time.Duration) {
+func (c *Cluster) closeExpiredIdleConns(now time.Time, interval time.Duration) {
 	v := c.snapshot.Load()
 	for _, h := range v.hosts {
-		h.sweepIdleConns(now, interval)
+		h.closeExpiredIdleConns(now, interval)
 	}
 	if v.dnsCache != nil {
-		v.dnsCache.sweep(now, interval)
+		v.dnsCache.removeIdleConnsAndEntries(now, interval)
 	}
 	if v.originalDstHosts != nil {
 		v.originalDstHosts.Range(func(key, value any) bool {
 			h := value.(*Host)
-			h.sweepIdleConns(now, interval)
-			if h.isStale(now) {
+			h.closeExpiredIdleConns(now, interval)
+			if h.isUnusedPastTTL(now) {
 				v.originalDstHosts.Delete(key)
 				h.close()
 			}

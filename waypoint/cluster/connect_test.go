@@ -46,9 +46,9 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 	} {
 		withBothHTTPVersions(t, compiled.Cluster{
 			ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}},
-		}, func(f *fakeNode, h *Host) {
+		}, func(f *fakeKubernetesNode, h *Host) {
 			f.setTunnelBehavior(c.delay, c.rejects)
-			_, err := h.Acquire(context.Background(), message.HTTP11, nil)
+			_, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
 			ce, ok := errors.AsType[*ConnectError](err)
 			if !ok || err.Error() != c.want || ce.TimedOut != c.timeout || ce.dialedDirectly != (len(c.hops) == 1) ||
 				c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
@@ -63,7 +63,7 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 	}
 	invalid := podEndpoint(1)
 	invalid.ConfigErr = errors.New("a socket that is not known")
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}}, func(f *fakeKubernetesNode, h *Host) {
 		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
 			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
 		}
@@ -97,11 +97,13 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
-	for b, want := range map[*ConnBinding]string{
-		c.BindingForSession(client, local):                                "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.BindingForRequest(&message.Head{Authority: "a"}, client, local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.BindingForSession(client, netip.AddrPort{}):                     "PROXY UNKNOWN\r\n",
-		c.BindingForSession(netip.AddrPort{}, local):                      "PROXY UNKNOWN\r\n",
+	for b, want := range map[*ConnReuseConstraint]string{
+		c.ReuseConstraintForTCPSession(client,
+			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
+		c.ReuseConstraintForRequest(&message.Head{Authority: "a"}, client,
+			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
+		c.ReuseConstraintForTCPSession(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
+		c.ReuseConstraintForTCPSession(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), b)
 		if err != nil {
@@ -122,21 +124,29 @@ func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
-		want ConnBinding
+		want ConnReuseConstraint
 	}{
-		{compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, ConnBinding{ServerName: "a.example", SendSNI: true}},
-		{compiled.Cluster{AutoSANValidation: true}, ConnBinding{ServerName: "a.example", VerifyName: true}},
-		{compiled.Cluster{SendsProxyHeader: true}, ConnBinding{ClientAddr: client, LocalAddr: client}},
+		{
+			compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"},
+			ConnReuseConstraint{ServerName: "a.example", SendSNI: true},
+		},
+		{
+			compiled.Cluster{AutoSANValidation: true},
+			ConnReuseConstraint{ServerName: "a.example", VerifyServerName: true},
+		},
+		{compiled.Cluster{SendsProxyHeader: true}, ConnReuseConstraint{ClientAddr: client, LocalAddr: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.BindingForRequest(&message.Head{Authority: "a.example", Fields: *makeHeaders("x-empty", "")},
+		b := cluster.ReuseConstraintForRequest(&message.Head{
+			Authority: "a.example", Fields: *makeHeaders("x-empty", ""),
+		},
 			client, client)
 		if names := b.tlsOptions("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SendSNI ||
-			(names.VerifyHosts != nil) != b.VerifyName {
+			(names.ExpectedServerNames != nil) != b.VerifyServerName {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.BindingForSession(client, client) != nil {
+	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.ReuseConstraintForTCPSession(client, client) != nil {
 		t.Error("a session is bound without a reason")
 	}
 }
@@ -159,10 +169,10 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}},
 		{through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
-		if other, ok := seen[poolKeyForHops(hops)]; ok {
+		if other, ok := seen[poolKeyForConnectionLayers(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
 		}
-		seen[poolKeyForHops(hops)] = i
+		seen[poolKeyForConnectionLayers(hops)] = i
 	}
 }
 
@@ -175,32 +185,32 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	cfg := compiled.Cluster{
 		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
 	}
-	lease := func(f *fakeNode, within time.Duration) (StreamLease, error) {
+	lease := func(f *fakeKubernetesNode, within time.Duration) (StreamLease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
-		return f.cluster.Lease(ctx, &PickContext{}, message.HTTP11, nil)
+		return f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
 	}
-	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
-			if err != nil || h.InFlight() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
+			if err != nil || h.InFlightCount() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
 				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessCheckRegistered.Load() {
-				f.t.Fatalf("%v, %d active", err, h.InFlight())
+				f.t.Fatalf("%v, %d active", err, h.InFlightCount())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
 				f.t.Errorf("beyond max_requests: %v", err)
 			}
-			if got := sendAndRelease(&l, "/"); got != "1" {
+			if got := sendRequestAndReleaseStream(&l, "/"); got != "1" {
 				f.t.Error(got)
 			}
 			h.EndRequest()
 			time.Sleep(time.Second)
 		}
 	})
-	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(0, true)
-		if _, err := lease(f, time.Second); err == nil || h.InFlight() != 0 || !h.Ejected() {
-			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.InFlight(), h.Ejected())
+		if _, err := lease(f, time.Second); err == nil || h.InFlightCount() != 0 || !h.Ejected() {
+			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.InFlightCount(), h.Ejected())
 		}
 		if _, err := lease(f, time.Second); !errors.Is(err, ErrNoHealthyHost) {
 			f.t.Errorf("without endpoints: %v", err)
@@ -208,11 +218,11 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	})
 	// A caller whose timeout is shorter than the handshake triggers one
 	// background connection for later requests.
-	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
 		for range 3 {
-			if _, err := lease(f, 20*time.Millisecond); err == nil || h.InFlight() != 0 || h.Ejected() {
-				f.t.Errorf("in a hurry: %v, %d active, ejected %v", err, h.InFlight(), h.Ejected())
+			if _, err := lease(f, 20*time.Millisecond); err == nil || h.InFlightCount() != 0 || h.Ejected() {
+				f.t.Errorf("in a hurry: %v, %d active, ejected %v", err, h.InFlightCount(), h.Ejected())
 			}
 		}
 		time.Sleep(time.Second)
@@ -220,18 +230,18 @@ func TestClusterLeaseAccounting(t *testing.T) {
 			f.t.Errorf("%d connections were made ahead", n)
 		}
 	})
-	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, true)
 		_, err := lease(f, 20*time.Millisecond)
 		if time.Sleep(time.Second); err == nil || !h.Ejected() {
 			f.t.Errorf("refused, when nobody waits any more: %v, ejected %v", err, h.Ejected())
 		}
 	})
-	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
 		ctx, cancel := context.WithCancel(context.Background())
 		time.AfterFunc(time.Millisecond, cancel)
-		_, err := f.cluster.Lease(ctx, &PickContext{}, message.HTTP11, nil)
+		_, err := f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
 		if time.Sleep(time.Second); err == nil || h.Ejected() || h.Stats.ConnectTotal.Load() != 0 {
 			f.t.Errorf("given up: %v, ejected %v, %d connections", err, h.Ejected(), h.Stats.ConnectTotal.Load())
 		}
@@ -244,7 +254,7 @@ func TestClusterLeaseAccounting(t *testing.T) {
 func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {
-			l, err := c.Lease(context.Background(), &PickContext{}, message.HTTP11, nil)
+			l, err := c.AcquireUpstreamStream(context.Background(), &PickContext{}, message.HTTP11, nil)
 			if err == nil {
 				l.Release()
 				l.Host.EndRequest()
@@ -267,7 +277,7 @@ func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 					p.setBehavior(h, podDead)
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
-					!c.Hosts()[1].IsAvoidedByLB() {
+					!c.Hosts()[1].IsSkippedByLB() {
 					t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(),
 						c.Stats.Ejections.Load())
 				}
@@ -314,7 +324,7 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 9*time.Second)
 			defer cancel()
 			all := strings.Fields(c.addresses)
-			_, err := m.dialHop(ctx, &compiled.Hop{Dial: all[0], FallbackAddrs: all[1:], ClientChosen: c.chosen})
+			_, err := m.dialTCPAddress(ctx, &compiled.Hop{Dial: all[0], FallbackAddrs: all[1:], ClientChosen: c.chosen})
 			if got := fmt.Sprint(strings.Join(seen, ", "), ": ", err); !strings.HasPrefix(got, c.want) {
 				t.Errorf("%s, want %s", got, c.want)
 			}
@@ -328,20 +338,20 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
 		withFakeNode(t, compiled.Cluster{
 			MaxRequests: reuses, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3},
-		}, func(f *fakeNode, h *Host) {
-			first := f.acquireLease(h, nil)
+		}, func(f *fakeKubernetesNode, h *Host) {
+			first := f.acquireUpstreamStream(h, nil)
 			served := make(chan string, 3)
 			for i := range 3 {
 				go func() {
-					l, err := h.Acquire(context.Background(), message.HTTP11, nil)
+					l, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
 					served <- fmt.Sprint(i, " at ", time.Since(f.startTime), " ", err)
 					if time.Sleep(time.Millisecond); err == nil {
-						sendAndRelease(&l, "/")
+						sendRequestAndReleaseStream(&l, "/")
 					}
 				}()
 				synctest.Wait()
 			}
-			sendAndRelease(first, "/")
+			sendRequestAndReleaseStream(first, "/")
 			time.Sleep(time.Second)
 			if got := []string{
 				<-served, <-served, <-served,
@@ -353,11 +363,11 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	}
 	withFakeNode(t, compiled.Cluster{
 		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1},
-	}, func(f *fakeNode, h *Host) {
-		defer f.acquireLease(h, nil).Release()
+	}, func(f *fakeKubernetesNode, h *Host) {
+		defer f.acquireUpstreamStream(h, nil).Release()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_, err := h.Acquire(ctx, message.HTTP11, nil)
+		_, err := h.AcquireStream(ctx, message.HTTP11, nil)
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
 			f.t.Errorf("when its time is over: %v", err)
 		}
@@ -371,16 +381,16 @@ func TestPendingQueueWakeOrder(t *testing.T) {
 	a, b, other := &Host{}, &Host{}, &Host{}
 	q := &pendingRequestQueue{}
 	for _, h := range []*Host{a, a, b, b, a} {
-		q.waiters = append(q.waiters, &pendingRequest{host: h, ready: make(chan struct{}, 1)})
+		q.waiters = append(q.waiters, &pendingRequest{host: h, wakeup: make(chan struct{}, 1)})
 	}
 	for _, step := range []struct {
 		free *Host
 		want string
 	}{{b, "00100"}, {other, "10100"}, {b, "10110"}, {b, "11110"}, {a, "11111"}, {a, "11111"}} {
-		q.wakeOne(step.free)
+		q.wakeOldestForHost(step.free)
 		got := ""
 		for _, w := range q.waiters {
-			got += fmt.Sprint(len(w.ready))
+			got += fmt.Sprint(len(w.wakeup))
 		}
 		if got != step.want {
 			t.Errorf("woken: %s, want %s", got, step.want)
@@ -395,13 +405,14 @@ func TestHostAndClusterCounters(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{
 		Endpoints:       []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)},
 		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
-	}, func(f *fakeNode, h *Host) {
+	}, func(f *fakeKubernetesNode, h *Host) {
 		want := func(h *Host, when, counts string) {
 			f.t.Helper()
 			c := &f.cluster.Stats
 			if got := fmt.Sprintf(
 				"host: requests %d of %d, connections %d of %d; cluster: requests %d of %d, connections %d of %d",
-				h.InFlight(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(), h.Stats.ConnectTotal.Load(),
+				h.InFlightCount(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(),
+				h.Stats.ConnectTotal.Load(),
 				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(),
 				c.ConnectionsTotal.Load()); got != counts {
 				f.t.Errorf("%s: %s", when, got)
@@ -410,7 +421,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 		h.TryBeginSession()
 		want(h, "a session", "host: requests 1 of 1, connections 1 of 1; cluster: requests 1 of 1, connections 1 of 1")
 		other := f.cluster.Hosts()[1]
-		l := f.acquireLease(other, nil)
+		l := f.acquireUpstreamStream(other, nil)
 		want(other, "another host's first",
 			"host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
 		l.Release()

@@ -15,13 +15,13 @@ import (
 // the same TLS server name or from the same client address. A request may use
 // only a pooled connection whose ConnBinding equals its own. For most clusters
 // the ConnBinding is nil, and all requests share connections.
-type ConnBinding struct {
+type ConnReuseConstraint struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
 	ServerName string
 	// SendSNI specifies that ServerName is sent as the TLS server name.
 	// VerifyName specifies that the server's certificate must match ServerName.
-	SendSNI, VerifyName bool
+	SendSNI, VerifyServerName bool
 	// ClientAddr and LocalAddr are the remote and local addresses of the
 	// downstream connection, which are sent in a PROXY protocol header.
 	ClientAddr, LocalAddr netip.AddrPort
@@ -34,18 +34,18 @@ type ConnBinding struct {
 // The server name is the value of the header named by override_auto_sni_header
 // if present, and otherwise the request's authority after route rewrites. The
 // arguments client and local are the addresses of the downstream connection.
-func (c *Cluster) BindingForRequest(q *message.Head, client, local netip.AddrPort) *ConnBinding {
+func (c *Cluster) ReuseConstraintForRequest(q *message.Head, client, local netip.AddrPort) *ConnReuseConstraint {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
 	}
 	authority := q.Authority
 	if cfg.SNIHeader != "" {
-		if v, ok := q.Joined(cfg.SNIHeader); ok && v != "" {
+		if v, ok := q.JoinedHeaderValues(cfg.SNIHeader); ok && v != "" {
 			authority = v
 		}
 	}
-	return newBinding(cfg, authority, client, local)
+	return newConnReuseConstraint(cfg, authority, client, local)
 }
 
 // BindingForSession returns the [ConnBinding] for a TCP session, or nil if the
@@ -53,22 +53,24 @@ func (c *Cluster) BindingForRequest(q *message.Head, client, local netip.AddrPor
 // no authority, so the service's host name is used as the server name. Envoy
 // neither sends nor verifies a name in this case, so with the system roots it
 // accepts any valid certificate.
-func (c *Cluster) BindingForSession(client, local netip.AddrPort) *ConnBinding {
+func (c *Cluster) ReuseConstraintForTCPSession(client, local netip.AddrPort) *ConnReuseConstraint {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
 	}
-	return newBinding(cfg, cfg.Service.Host, client, local)
+	return newConnReuseConstraint(cfg, cfg.Service.Host, client, local)
 }
 
-func newBinding(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *ConnBinding {
-	b := &ConnBinding{}
+func newConnReuseConstraint(
+	cfg *compiled.Cluster, authority string, client, local netip.AddrPort,
+) *ConnReuseConstraint {
+	b := &ConnReuseConstraint{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
 		b.ServerName, _ = splitAuthority(authority)
 		_, err := netip.ParseAddr(b.ServerName)
 		// An IP is not a valid SNI (RFC 6066, 3).
 		b.SendSNI = cfg.AutoSNI && b.ServerName != "" && err != nil
-		b.VerifyName = cfg.AutoSANValidation
+		b.VerifyServerName = cfg.AutoSANValidation
 	}
 	if cfg.SendsProxyHeader {
 		b.ClientAddr, b.LocalAddr = client, local
@@ -91,7 +93,7 @@ func splitAuthority(authority string) (host, port string) {
 
 // clone returns a deep copy of b for a connection to keep. The connection
 // outlives the request whose memory b refers to.
-func (b *ConnBinding) clone() *ConnBinding {
+func (b *ConnReuseConstraint) clone() *ConnReuseConstraint {
 	if b == nil {
 		return nil
 	}
@@ -103,11 +105,13 @@ func (b *ConnBinding) clone() *ConnBinding {
 // sameBinding reports whether two bindings have the same server name settings
 // and client addresses. If so, requests with these bindings may share an
 // upstream connection.
-func sameBinding(a, b *ConnBinding) bool { return a == b || a != nil && b != nil && *a == *b }
+func sameReuseConstraint(a, b *ConnReuseConstraint) bool {
+	return a == b || a != nil && b != nil && *a == *b
+}
 
 // poolKey returns the connection pool key for b, which is equal for equal
 // bindings. It is empty if b is nil.
-func (b *ConnBinding) poolKey() string {
+func (b *ConnReuseConstraint) poolKey() string {
 	if b == nil {
 		return ""
 	}
@@ -115,7 +119,7 @@ func (b *ConnBinding) poolKey() string {
 	if b.SendSNI {
 		key += "|sni"
 	}
-	if b.VerifyName {
+	if b.VerifyServerName {
 		key += "|verified"
 	}
 	if b.ClientAddr.IsValid() {
@@ -126,30 +130,30 @@ func (b *ConnBinding) poolKey() string {
 
 // tlsOptions returns the server names to send and verify in the TLS handshake
 // with an endpoint that has the given hostname.
-func (b *ConnBinding) tlsOptions(hostname string) identity.ConnectionOptions {
+func (b *ConnReuseConstraint) tlsOptions(hostname string) identity.ConnectionOptions {
 	o := identity.ConnectionOptions{HostName: hostname}
 	if b != nil && b.SendSNI {
 		o.SNI = b.ServerName
 	}
-	if b != nil && b.VerifyName {
-		o.VerifyHosts = []string{b.ServerName}
+	if b != nil && b.VerifyServerName {
+		o.ExpectedServerNames = []string{b.ServerName}
 	}
 	return o
 }
 
 // proxyV2Signature is the start of a version 2 PROXY protocol header.
-const proxyV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
+const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 
 // proxyProtocolHeader returns the PROXY protocol header that passes the
 // downstream addresses in b to an endpoint (HAProxy's "The PROXY protocol", 2.1
 // and 2.2). If b has no client, as on connections that the proxy opens for
 // itself, the header carries no addresses.
-func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnBinding) []byte {
+func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnReuseConstraint) []byte {
 	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")
 		}
-		return append([]byte(proxyV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, length 0
+		return append([]byte(proxyProtocolV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, length 0
 	}
 	from, to := b.ClientAddr.Addr().Unmap(), b.LocalAddr.Addr().Unmap()
 	v4 := from.Is4() && to.Is4()
@@ -172,7 +176,7 @@ func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnBinding) []byte {
 		family = 0x11
 	}
 	// Version 2, PROXY command.
-	header := append([]byte(proxyV2Signature), 0x21, family)
+	header := append([]byte(proxyProtocolV2Signature), 0x21, family)
 	header = binary.BigEndian.AppendUint16(header, uint16(len(addresses))) // the length is 12 or 36
 	return append(header, addresses...)
 }

@@ -38,16 +38,18 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 		if e.header != "" {
 			q.Fields.Append("x-name", e.header)
 		}
-		got := c.BindingForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
-		if got.SNI != e.sni || len(got.VerifyHosts) != 1 || got.VerifyHosts[0] != e.verify {
-			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.VerifyHosts)
+		got := c.ReuseConstraintForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
+		if got.SNI != e.sni || len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
+			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.ExpectedServerNames)
 		}
 	}
-	if got := c.BindingForSession(netip.AddrPort{}, netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
-		got.VerifyHosts[0] != "db.example.com" {
+	if got := c.ReuseConstraintForTCPSession(netip.AddrPort{},
+		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
+		got.ExpectedServerNames[0] != "db.example.com" {
 		t.Errorf("a TCP session: %+v", got)
 	}
-	if _, plain := newSingleCluster(t, &compiled.Cluster{}); plain.BindingForRequest(&message.Head{Authority: "a"},
+	if _, plain := newSingleCluster(t,
+		&compiled.Cluster{}); plain.ReuseConstraintForRequest(&message.Head{Authority: "a"},
 		netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("connections of a cluster without such options belong to nobody")
 	}
@@ -80,7 +82,8 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 			Name: "c", Protocol: compiled.UseDownstream, AutoSNI: true, Endpoints: []*compiled.Endpoint{ep},
 			CircuitBreakers: compiled.CircuitBreakers{
-				MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+				MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
+				MaxRequests: noCircuitBreakerLimit,
 			},
 		}}})
 		c := m.Get("c")
@@ -133,10 +136,11 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 				Name: "c", Protocol: protocol, Endpoints: []*compiled.Endpoint{ep},
 				CircuitBreakers: compiled.CircuitBreakers{
-					MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+					MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
+					MaxRequests: noCircuitBreakerLimit,
 				},
 			}}})
-			if _, err := m.Get("c").Hosts()[0].Acquire(t.Context(), message.HTTP11, nil); err == nil {
+			if _, err := m.Get("c").Hosts()[0].AcquireStream(t.Context(), message.HTTP11, nil); err == nil {
 				t.Error("the server refuses, and there is a connection")
 			}
 			if got := <-hellos; !slices.Equal(got, []string{offered}) {
@@ -164,18 +168,19 @@ func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
 		})
 		h := c.Hosts()[0]
-		for port := range uint16(maxIdleRestrictedConns + 50) {
-			if err := sendGetWithConnBinding(h,
-				c.BindingForSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
+		for port := range uint16(maxIdleDedicatedConns + 50) {
+			if err := sendGetWithReuseConstraint(h,
+				c.ReuseConstraintForTCPSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
+					netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
 		}
 		h.mu.Lock()
 		idle := len(h.idleConns)
 		h.mu.Unlock()
-		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleRestrictedConns {
+		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleDedicatedConns {
 			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n,
-				maxIdleRestrictedConns)
+				maxIdleDedicatedConns)
 		}
 	}
 }
@@ -183,11 +188,11 @@ func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
 	t.Helper()
 	q := &message.Head{Method: "GET", Scheme: "https", Authority: authority, Path: "/"}
-	h, b := c.Hosts()[0], c.BindingForRequest(q, netip.AddrPort{}, netip.AddrPort{})
-	l, ok := h.TryAcquire(v, b)
+	h, b := c.Hosts()[0], c.ReuseConstraintForRequest(q, netip.AddrPort{}, netip.AddrPort{})
+	l, ok := h.TryAcquireStream(v, b)
 	if !ok {
 		var err error
-		if l, err = h.Acquire(context.Background(), v, b); err != nil {
+		if l, err = h.AcquireStream(context.Background(), v, b); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -214,17 +219,17 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 // TestProxyProtocolHeader covers the examples in HAProxy's specification and
 // the cases that it leaves to the implementation.
 func TestProxyProtocolHeader(t *testing.T) {
-	v4 := &ConnBinding{
+	v4 := &ConnReuseConstraint{
 		ClientAddr: netip.MustParseAddrPort("192.168.0.1:56324"),
 		LocalAddr:  netip.MustParseAddrPort("192.168.0.11:443"),
 	}
-	v6 := &ConnBinding{
+	v6 := &ConnReuseConstraint{
 		ClientAddr: netip.MustParseAddrPort("[2001:db8::1]:1"),
 		LocalAddr:  netip.MustParseAddrPort("[2001:db8::2]:65535"),
 	}
-	mixed := &ConnBinding{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
+	mixed := &ConnReuseConstraint{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
 	for _, e := range []struct {
-		b  *ConnBinding
+		b  *ConnReuseConstraint
 		v1 string
 		v2 string // without the signature
 	}{
@@ -247,7 +252,7 @@ func TestProxyProtocolHeader(t *testing.T) {
 		if got := string(proxyProtocolHeader(compiled.ProxyV1, e.b)); got != e.v1 {
 			t.Errorf("version 1: %q, want %q", got, e.v1)
 		}
-		if got := string(proxyProtocolHeader(compiled.ProxyV2, e.b)); got != proxyV2Signature+e.v2 {
+		if got := string(proxyProtocolHeader(compiled.ProxyV2, e.b)); got != proxyProtocolV2Signature+e.v2 {
 			t.Errorf("version 2: %q, want %q", got, e.v2)
 		}
 	}
@@ -259,13 +264,13 @@ func TestProxyProtocolHeader(t *testing.T) {
 // share a connection.
 func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
-	all := []*ConnBinding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
-		{ServerName: "a", VerifyName: true}, {ServerName: "a", SendSNI: true, VerifyName: true},
+	all := []*ConnReuseConstraint{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
+		{ServerName: "a", VerifyServerName: true}, {ServerName: "a", SendSNI: true, VerifyServerName: true},
 		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one},
 		{ServerName: "a", ClientAddr: one, LocalAddr: other}}
 	for i, a := range all {
 		for j, b := range all {
-			if sameBinding(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
+			if sameReuseConstraint(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
 				t.Errorf("%+v and %+v", a, b)
 			}
 		}

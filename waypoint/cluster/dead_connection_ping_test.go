@@ -17,11 +17,11 @@ import (
 // written to it.
 type blackholeConn struct {
 	net.Conn
-	dropping atomic.Bool
+	dropsWrites atomic.Bool
 }
 
 func (p *blackholeConn) Write(b []byte) (int, error) {
-	if p.dropping.Load() {
+	if p.dropsWrites.Load() {
 		return len(b), nil
 	}
 	return p.Conn.Write(b)
@@ -83,7 +83,7 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		ended := make(chan time.Time, 1)
 		old.OnReset(func(*message.ResetError) { ended <- time.Now() })
 
-		n.conns[0].dropping.Store(true)
+		n.conns[0].dropsWrites.Store(true)
 		start := time.Now()
 		tunnel(3 * time.Second)
 		tunnel(0)

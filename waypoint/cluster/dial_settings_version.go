@@ -15,26 +15,30 @@ import (
 // A DialGeneration records which version of a host's connection settings, such
 // as its TLS configuration, was used to open a connection. The version number
 // increases each time these settings change.
-type DialGeneration struct {
-	host   *Host
-	number uint32
+type ConnSettingsVersion struct {
+	host          *Host
+	versionNumber uint32
 }
 
 // DialGeneration returns the current generation of the host's dial settings.
 // Call it before dialing.
-func (h *Host) DialGeneration() DialGeneration { return DialGeneration{h, h.dialGeneration.Load()} }
+func (h *Host) ConnSettingsVersion() ConnSettingsVersion {
+	return ConnSettingsVersion{h, h.connSettingsVersion.Load()}
+}
 
 // AllowsLongLivedStreams reports whether a long-lived stream, such as a
 // WebSocket or a TCP session, may continue on a connection that was opened with
 // the settings version w. It returns false if TLS to the endpoint has since
 // been enabled or made stricter.
-func (w DialGeneration) AllowsLongLivedStreams() bool {
-	return w.host == nil || w.number >= w.host.minSafeGeneration.Load()
+func (w ConnSettingsVersion) AllowsLongLivedStreams() bool {
+	return w.host == nil || w.versionNumber >= w.host.minSafeConnSettingsVersion.Load()
 }
 
 // isCurrent reports whether the host's dial settings are unchanged since
 // generation w.
-func (w DialGeneration) isCurrent() bool { return w.number == w.host.dialGeneration.Load() }
+func (w ConnSettingsVersion) isCurrent() bool {
+	return w.versionNumber == w.host.connSettingsVersion.Load()
+}
 
 // setEndpoint replaces the host's endpoint configuration with ep. If the
 // connection settings changed, it increments their version number and closes
@@ -44,14 +48,15 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	oldHops := h.endpoint.Swap(ep)
-	if oldHops == nil || !sanCheckAdded && poolKeyForHops(oldHops.Hops) == poolKeyForHops(ep.Hops) {
+	if oldHops == nil ||
+		!sanCheckAdded && poolKeyForConnectionLayers(oldHops.Hops) == poolKeyForConnectionLayers(ep.Hops) {
 		return
 	}
 	// Increment after storing the endpoint, so that a reader of the new
 	// generation also sees the new endpoint.
-	newHops := h.dialGeneration.Add(1)
-	if isTLSTightened(oldHops.Hops, ep.Hops, sanCheckAdded) {
-		h.minSafeGeneration.Store(newHops)
+	newHops := h.connSettingsVersion.Add(1)
+	if isTLSStricterAfterUpdate(oldHops.Hops, ep.Hops, sanCheckAdded) {
+		h.minSafeConnSettingsVersion.Store(newHops)
 	}
 	h.closeIdleConnsLocked()
 }
@@ -62,7 +67,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 // connection layers before and after the update, and only the innermost layer
 // is compared. It returns false if TLS was removed, because there is then
 // nothing to protect.
-func isTLSTightened(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
+func isTLSStricterAfterUpdate(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(newHops)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))
 }
@@ -77,9 +82,9 @@ func endpointTLSKey(hops []compiled.Hop) string {
 // retire closes a host that is being replaced by a new host with the same key.
 // The argument tightened indicates that TLS to the endpoint was enabled or made
 // stricter, in which case the host's long-lived streams may not continue.
-func (h *Host) retire(tightened bool) {
+func (h *Host) closeForReplacement(tightened bool) {
 	if tightened {
-		h.minSafeGeneration.Store(h.dialGeneration.Add(1))
+		h.minSafeConnSettingsVersion.Store(h.connSettingsVersion.Add(1))
 	}
 	h.close()
 }

@@ -46,7 +46,7 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 		kind = "a multicast address"
 	case netguard.IsCloudMetadataAddr(a):
 		kind = "a cloud metadata address"
-	case slices.Contains(r.ForbiddenLocalAddrs, a) || isInterfaceAddr(a):
+	case slices.Contains(r.ForbiddenLocalAddrs, a) || isLocalInterfaceAddr(a):
 		kind = "an address of this node"
 	default:
 		return nil
@@ -58,7 +58,7 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 // isInterfaceAddr reports whether the given address belongs to one of this
 // pod's network interfaces. It lists the interfaces on every call, because an
 // interface may be added later.
-func isInterfaceAddr(a netip.Addr) bool {
+func isLocalInterfaceAddr(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return true // unknown, so fail closed
@@ -72,7 +72,7 @@ func isInterfaceAddr(a netip.Addr) bool {
 // dialHop opens a TCP connection to the address in the argument hop. If hop has
 // several addresses, it uses the first one that is reachable. Addresses
 // resolved from a client-chosen host name must be allowed by the [DialPolicy].
-func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
+func (m *Manager) dialTCPAddress(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
 	if !hop.ClientChosen && len(hop.FallbackAddrs) == 0 {
 		return m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)
 	}
@@ -90,7 +90,7 @@ func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, e
 				continue
 			}
 		}
-		if c, err = m.dialWithSplitTimeout(ctx, address, len(addresses)-i); err == nil || ctx.Err() != nil {
+		if c, err = m.dialWithPerAddressTimeout(ctx, address, len(addresses)-i); err == nil || ctx.Err() != nil {
 			return c, err
 		}
 	}
@@ -100,7 +100,7 @@ func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, e
 // dialWithSplitTimeout dials address with a timeout of the time remaining in
 // ctx divided by remainingAddrs. remainingAddrs is the number of addresses
 // still to be tried, including this one.
-func (m *Manager) dialWithSplitTimeout(ctx context.Context, address string, remainingAddrs int) (net.Conn, error) {
+func (m *Manager) dialWithPerAddressTimeout(ctx context.Context, address string, remainingAddrs int) (net.Conn, error) {
 	if end, ok := ctx.Deadline(); ok && remainingAddrs > 1 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/time.Duration(remainingAddrs))

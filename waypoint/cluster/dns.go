@@ -19,7 +19,7 @@ import (
 
 // defaultDNSRefresh is Envoy's default dns_refresh_rate. It is also the delay
 // after a failed lookup, during which the previous addresses stay in use.
-const defaultDNSRefresh = 5 * time.Second
+const defaultDNSRefreshRate = 5 * time.Second
 
 // dnsLookupTimeout limits one DNS lookup. It allows the usual two attempts of
 // five seconds, plus a margin. A server that ignores the IPv6 query uses up
@@ -110,7 +110,7 @@ func isNameNotFound(err error) bool {
 // refreshDelay returns the time until the next lookup of a name whose last
 // result had the given TTL.
 func (r *dnsRefresher) refreshDelay(ttl time.Duration) time.Duration {
-	pause := cmp.Or(r.cfg.RefreshRate, defaultDNSRefresh)
+	pause := cmp.Or(r.cfg.RefreshRate, defaultDNSRefreshRate)
 	if r.cfg.RespectTTL && ttl > 0 {
 		pause = ttl
 	}
@@ -123,7 +123,7 @@ func (r *dnsRefresher) refreshDelay(ttl time.Duration) time.Duration {
 func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dns == r &&
+	if c.dnsRefresher == r &&
 		!slices.EqualFunc(r.endpointsByName[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
 		r.endpointsByName[i] = eps
 		c.setEndpointsLocked(c.Config(), slices.Concat(r.endpointsByName...))
@@ -133,9 +133,9 @@ func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpo
 // waitForFirstLookup waits, for at most the connect timeout, until a new DNS
 // cluster has resolved its names once. It reports whether it had to wait. This
 // keeps requests from failing just because the latest push added their cluster.
-func (c *Cluster) waitForFirstLookup() bool {
+func (c *Cluster) waitForFirstDNSLookup() bool {
 	c.mu.Lock()
-	r := c.dns
+	r := c.dnsRefresher
 	c.mu.Unlock()
 	if r == nil {
 		return false

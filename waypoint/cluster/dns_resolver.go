@@ -73,7 +73,7 @@ func (r *ttlResolver) lookup(
 			if p, ok := c.(net.PacketConn); ok { // how package net detects UDP
 				return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttlRecorder: recorder}, PacketConn: p}, nil
 			}
-			return &dnsConn{Conn: c, ttlRecorder: recorder, isStream: true}, nil
+			return &dnsConn{Conn: c, ttlRecorder: recorder, isTCP: true}, nil
 		}}
 	addrs, err := one.LookupNetIP(ctx, network, host)
 	return addrs, recorder.shortestTTL(), err
@@ -82,20 +82,20 @@ func (r *ttlResolver) lookup(
 // A ttlRecorder records the shortest TTL among the responses to one lookup. The
 // IPv4 and IPv6 responses may arrive concurrently.
 type ttlRecorder struct {
-	mu              sync.Mutex
-	hasTTL          bool
-	shortestSeconds uint32 // in seconds
+	mu                 sync.Mutex
+	hasTTL             bool
+	shortestTTLSeconds uint32 // in seconds
 }
 
 func (t *ttlRecorder) shortestTTL() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Duration(t.shortestSeconds) * time.Second
+	return time.Duration(t.shortestTTLSeconds) * time.Second
 }
 
 // recordMessage records the TTL of the DNS message b. It ignores messages that
 // contain no addresses, such as responses for other search domains.
-func (t *ttlRecorder) recordMessage(b []byte) {
+func (t *ttlRecorder) recordResponseTTL(b []byte) {
 	var p dnsmessage.Parser
 	h, err := p.Start(b)
 	if err != nil || !h.Response || h.RCode != dnsmessage.RCodeSuccess || p.SkipAllQuestions() != nil {
@@ -118,8 +118,8 @@ func (t *ttlRecorder) recordMessage(b []byte) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.hasTTL || shortest < t.shortestSeconds {
-		t.hasTTL, t.shortestSeconds = true, shortest
+	if !t.hasTTL || shortest < t.shortestTTLSeconds {
+		t.hasTTL, t.shortestTTLSeconds = true, shortest
 	}
 }
 
@@ -128,14 +128,14 @@ func (t *ttlRecorder) recordMessage(b []byte) {
 type dnsConn struct {
 	net.Conn
 	ttlRecorder    *ttlRecorder
-	isStream       bool
+	isTCP          bool
 	partialMessage []byte // an incomplete message read over TCP
 }
 
 func (c *dnsConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if !c.isStream {
-		c.ttlRecorder.recordMessage(b[:n])
+	if !c.isTCP {
+		c.ttlRecorder.recordResponseTTL(b[:n])
 		return n, err
 	}
 	c.partialMessage = append(c.partialMessage, b[:n]...)
@@ -144,7 +144,7 @@ func (c *dnsConn) Read(b []byte) (int, error) {
 		if len(c.partialMessage) < end {
 			break
 		}
-		c.ttlRecorder.recordMessage(c.partialMessage[2:end])
+		c.ttlRecorder.recordResponseTTL(c.partialMessage[2:end])
 		c.partialMessage = c.partialMessage[end:]
 	}
 	return n, err

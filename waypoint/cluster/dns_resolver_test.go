@@ -113,14 +113,14 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 }
 
 // A dropFirstConn drops the first packet written to it.
-type dropFirstConn struct {
+type dropFirstPacketConn struct {
 	*net.UDPConn
-	dropped bool
+	firstPacketDropped bool
 }
 
-func (c *dropFirstConn) Write(b []byte) (int, error) {
-	if !c.dropped {
-		c.dropped = true
+func (c *dropFirstPacketConn) Write(b []byte) (int, error) {
+	if !c.firstPacketDropped {
+		c.firstPacketDropped = true
 		return len(b), nil
 	}
 	return c.UDPConn.Write(b)
@@ -169,7 +169,7 @@ func TestResolverRetransmitsLostQuery(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return &dropFirstConn{UDPConn: c.(*net.UDPConn)}, nil
+		return &dropFirstPacketConn{UDPConn: c.(*net.UDPConn)}, nil
 	}
 	start := time.Now()
 	addrs, _, err := NewResolver(r).Lookup(t.Context(), "ip", "long.example.")
@@ -198,7 +198,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 		},
 	})
 	dial := func(name string) string {
-		h, err := m.Get(name).Pick(&PickContext{})
+		h, err := m.Get(name).PickHost(&PickContext{})
 		if err != nil {
 			return err.Error()
 		}
@@ -240,7 +240,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 				"strict": cluster("strict", false), "logical": cluster("logical", true),
 			},
 		})
-		reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
+		reaches := func(name string) bool { _, err := m.Get(name).PickHost(&PickContext{}); return err == nil }
 		// waitForLookups waits until each cluster has looked the name up again.
 		waitForLookups := func() {
 			before := z.lookupCount("a.example")
@@ -294,13 +294,13 @@ func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
 // A queryCountingConn counts the IPv4 and IPv6 queries written to it.
 type queryCountingConn struct {
 	*net.UDPConn
-	queries *[2]atomic.Int32
+	queryCountsByIPFamily *[2]atomic.Int32
 }
 
 func (c queryCountingConn) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
 	if m.Unpack(b) == nil {
-		c.queries[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
+		c.queryCountsByIPFamily[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
 	}
 	return c.UDPConn.Write(b)
 }

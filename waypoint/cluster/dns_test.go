@@ -22,7 +22,7 @@ import (
 // pickAddressOrError returns the address that c picks for name, or the error
 // text.
 func pickAddressOrError(c *Cluster, name string) string {
-	h, err := c.Pick(&PickContext{DynamicHost: name})
+	h, err := c.PickHost(&PickContext{DynamicDNSHost: name})
 	if err != nil {
 		return err.Error()
 	}
@@ -55,8 +55,8 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 				pickAddressOrError(cluster, "a.example.com")
 				z.setAddrs("a.example.com", "198.51.100.2")
 				time.Sleep(holds + c.after)
-				z.lookupGate = make(chan struct{})
-				time.AfterFunc(time.Millisecond, func() { close(z.lookupGate) })
+				z.unblockLookups = make(chan struct{})
+				time.AfterFunc(time.Millisecond, func() { close(z.unblockLookups) })
 				got := pickAddressOrError(cluster, "a.example.com")
 				if time.Sleep(time.Second); got != c.want || z.lookupCount("a.example.com") != c.lookups {
 					t.Errorf("TTL %v, %v after its end: %s, asked %d times", ttl, c.after, got,
@@ -79,7 +79,7 @@ func TestDNSCacheEviction(t *testing.T) {
 		use := func(numbers ...int) (err error) {
 			for _, n := range numbers {
 				time.Sleep(time.Second)
-				hosts[n], err = c.Pick(&PickContext{DynamicHost: fmt.Sprint("192.0.2.", n), DynamicPort: 443})
+				hosts[n], err = c.PickHost(&PickContext{DynamicDNSHost: fmt.Sprint("192.0.2.", n), DynamicDNSPort: 443})
 			}
 			return err
 		}
@@ -105,7 +105,7 @@ func TestDNSCacheEviction(t *testing.T) {
 		for _, n := range []int{1, 3, 4} {
 			hosts[n].BeginRequest()
 		}
-		if e, ok := errors.AsType[*DNSNameError](use(5)); !ok || !e.IsOverflow {
+		if e, ok := errors.AsType[*DNSNameError](use(5)); !ok || !e.IsDNSCacheOverflow {
 			t.Errorf("when all have requests: %v", e)
 		}
 		hosts[1].EndRequest()
@@ -213,8 +213,8 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			z := newFakeResolver(map[string][]string{"a": {"192.0.2.1"}})
-			z.lookupGate = make(chan struct{})
-			time.AfterFunc(takes, func() { close(z.lookupGate) })
+			z.unblockLookups = make(chan struct{})
+			time.AfterFunc(takes, func() { close(z.unblockLookups) })
 			m := NewManager(Options{Resolver: z})
 			defer m.Close()
 			m.Update(&compiled.Config{
@@ -271,7 +271,7 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 				Conn: readOnlyConn{
 					source: strings.NewReader(string(message(good, 30, four)) + string(c.second)),
 				},
-				ttlRecorder: &ttlRecorder{}, isStream: true,
+				ttlRecorder: &ttlRecorder{}, isTCP: true,
 			}
 			for err := error(nil); err == nil; {
 				_, err = l.Read(make([]byte, readSize))

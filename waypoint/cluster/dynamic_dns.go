@@ -21,7 +21,7 @@ type DNSNameError struct {
 	Err  error
 	// IsOverflow is true if the request was rejected because the DNS cache is
 	// full or too many requests are waiting for lookups.
-	IsOverflow bool
+	IsDNSCacheOverflow bool
 }
 
 func (e *DNSNameError) Error() string { return fmt.Sprintf("name %q: %v", e.Name, e.Err) }
@@ -55,11 +55,11 @@ type dnsCacheEntry struct {
 
 	// lookupDone is closed when the lookup in progress ends. It is nil if no
 	// lookup is in progress.
-	lookupDone chan struct{}
-	resolved   bool      // the host has addresses
-	err        error     // error of the last lookup
-	expiresAt  time.Time // when the last result expires
-	lastPicked time.Time
+	lookupDone   chan struct{}
+	hasAddresses bool      // the host has addresses
+	err          error     // error of the last lookup
+	expiresAt    time.Time // when the last result expires
+	lastUsedAt   time.Time
 }
 
 // pickHost returns the host for authority, and resolves the name if necessary.
@@ -81,11 +81,11 @@ func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	now := time.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	e, err := n.entryLocked(host, port)
+	e, err := n.getOrCreateEntryLocked(host, port)
 	if err != nil {
 		return nil, err
 	}
-	e.lastPicked = now
+	e.lastUsedAt = now
 	if now.Before(e.expiresAt) {
 		return e.hostOrError()
 	}
@@ -93,12 +93,12 @@ func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 		e.lookupDone = make(chan struct{})
 		go n.resolveEntry(e)
 	}
-	if e.resolved && now.Before(e.expiresAt.Add(n.cfg.MinRefresh)) {
+	if e.hasAddresses && now.Before(e.expiresAt.Add(n.cfg.MinRefresh)) {
 		return e.hostOrError()
 	}
 	if n.pendingRequests >= n.cfg.MaxPendingRequests {
 		return nil, &DNSNameError{
-			Name: host, IsOverflow: true,
+			Name: host, IsDNSCacheOverflow: true,
 			Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.pendingRequests),
 		}
 	}
@@ -112,7 +112,7 @@ func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 }
 
 func (e *dnsCacheEntry) hostOrError() (*Host, error) {
-	if !e.resolved {
+	if !e.hasAddresses {
 		return nil, &DNSNameError{Name: e.hostname, Err: e.err}
 	}
 	if e.Ejected() {
@@ -126,7 +126,7 @@ func (e *dnsCacheEntry) hostOrError() (*Host, error) {
 func (n *dnsCache) containsHost(h *Host) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	e := n.entries[h.Key]
+	e := n.entries[h.EndpointKey]
 	return e != nil && e.Host == h
 }
 
@@ -136,7 +136,7 @@ func (n *dnsCache) hosts() []*Host {
 	defer n.mu.Unlock()
 	hosts := make([]*Host, 0, len(n.entries))
 	for _, e := range n.entries {
-		if e.resolved {
+		if e.hasAddresses {
 			hosts = append(hosts, e.Host)
 		}
 	}
@@ -145,18 +145,18 @@ func (n *dnsCache) hosts() []*Host {
 
 // entryLocked returns the cache entry for host and port, creating it if
 // necessary. The caller must hold n.mu.
-func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error) {
+func (n *dnsCache) getOrCreateEntryLocked(host string, port uint16) (*dnsCacheEntry, error) {
 	key := host + ":" + strconv.Itoa(int(port))
 	if e := n.entries[key]; e != nil {
 		return e, nil
 	}
 	if len(n.entries) >= n.cfg.MaxNames && !n.evictOldestLocked() {
 		return nil, &DNSNameError{
-			Name: host, IsOverflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries)),
+			Name: host, IsDNSCacheOverflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries)),
 		}
 	}
 	e := &dnsCacheEntry{
-		Host: &Host{cluster: n.cluster, Key: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
+		Host: &Host{cluster: n.cluster, EndpointKey: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
 	}
 	n.entries[key] = e
 	return e, nil
@@ -168,7 +168,7 @@ func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error)
 func (n *dnsCache) evictOldestLocked() bool {
 	var oldest *dnsCacheEntry
 	for _, e := range n.entries {
-		if e.lookupDone == nil && e.InFlight() == 0 && (oldest == nil || e.lastPicked.Before(oldest.lastPicked)) {
+		if e.lookupDone == nil && e.InFlightCount() == 0 && (oldest == nil || e.lastUsedAt.Before(oldest.lastUsedAt)) {
 			oldest = e
 		}
 	}
@@ -180,7 +180,7 @@ func (n *dnsCache) evictOldestLocked() bool {
 }
 
 func (n *dnsCache) evictLocked(e *dnsCacheEntry) {
-	delete(n.entries, e.Key)
+	delete(n.entries, e.EndpointKey)
 	go e.close() // acquires the host's lock
 }
 
@@ -206,7 +206,7 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	validFor := n.cfg.Refresh
 	if err == nil {
 		e.setEndpoint(n.newEndpoint(e, addrs), false)
-		e.resolved = true
+		e.hasAddresses = true
 		if ttl > 0 {
 			validFor = max(ttl, n.cfg.MinRefresh)
 		}
@@ -230,7 +230,7 @@ func (n *dnsCache) newEndpoint(e *dnsCacheEntry, addrs []netip.Addr) *compiled.E
 		}
 	}
 	return &compiled.Endpoint{
-		Key: e.Key, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
+		Key: e.EndpointKey, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
 		Hostname: e.hostname,
 		Hops:     append([]compiled.Hop{dial}, n.cfg.Hops...),
 	}
@@ -251,14 +251,14 @@ func matchesWildcard(wildcard, host string) bool {
 
 // sweep closes idle connections and removes the DNS names that no client has
 // requested within the cache's configured expiry time.
-func (n *dnsCache) sweep(now time.Time, interval time.Duration) {
+func (n *dnsCache) removeIdleConnsAndEntries(now time.Time, interval time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range n.entries {
-		if e.lookupDone == nil && e.InFlight() == 0 && now.Sub(e.lastPicked) > n.cfg.HostTTL {
+		if e.lookupDone == nil && e.InFlightCount() == 0 && now.Sub(e.lastUsedAt) > n.cfg.HostTTL {
 			n.evictLocked(e)
-		} else if e.resolved {
-			e.Host.sweepIdleConns(now, interval)
+		} else if e.hasAddresses {
+			e.Host.closeExpiredIdleConns(now, interval)
 		}
 	}
 }
@@ -268,8 +268,8 @@ func (n *dnsCache) close(tightened bool) {
 	defer n.mu.Unlock()
 	n.closed = true
 	for _, e := range n.entries {
-		if e.resolved {
-			e.Host.retire(tightened)
+		if e.hasAddresses {
+			e.Host.closeForReplacement(tightened)
 		}
 	}
 }

@@ -17,19 +17,19 @@ import (
 // A fakeResolver is a Resolver with a fixed set of names that counts its
 // lookups.
 type fakeResolver struct {
-	mu           sync.Mutex
-	addrsByName  map[string][]string
-	ttl          time.Duration
-	lookupCounts map[string]int
-	lookupGate   chan struct{} // if non-nil, lookups wait for it
-	err          error         // if non-nil, all lookups fail
+	mu             sync.Mutex
+	addrsByName    map[string][]string
+	ttl            time.Duration
+	lookupCounts   map[string]int
+	unblockLookups chan struct{} // if non-nil, lookups wait for it
+	err            error         // if non-nil, all lookups fail
 }
 
 func (z *fakeResolver) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.Duration, error) {
 	z.mu.Lock()
 	host = strings.TrimSuffix(host, ".")
 	z.lookupCounts[host]++
-	slow, list, ttl, fails := z.lookupGate, z.addrsByName[host], z.ttl, z.err
+	slow, list, ttl, fails := z.unblockLookups, z.addrsByName[host], z.ttl, z.err
 	z.mu.Unlock()
 	if slow != nil {
 		select {
@@ -88,7 +88,8 @@ func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*c
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", DynamicDNS: d,
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
+			MaxRequests: noCircuitBreakerLimit,
 		}}}})
 	return m.Get("c")
 }
@@ -113,7 +114,7 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 		"":                    `name "": does not match *.example.com`,
 	} {
 		got := ""
-		h, err := c.Pick(&PickContext{DynamicHost: authority})
+		h, err := c.PickHost(&PickContext{DynamicDNSHost: authority})
 		if err != nil {
 			got = err.Error()
 		} else {
@@ -140,7 +141,7 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Refresh = 20 * time.Millisecond })
 	dial := func(name string) string {
 		time.Sleep(40 * time.Millisecond)
-		h, err := c.Pick(&PickContext{DynamicHost: name})
+		h, err := c.PickHost(&PickContext{DynamicDNSHost: name})
 		if err != nil {
 			return "nowhere"
 		}
@@ -174,23 +175,23 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
 	c := newWildcardCluster(t, z, Options{}, nil)
-	busy, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
+	busy, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	busy.BeginRequest()
 	for i := range 50 {
-		if _, err := c.Pick(&PickContext{DynamicHost: fmt.Sprintf("x%d.example.com", i)}); err == nil {
+		if _, err := c.PickHost(&PickContext{DynamicDNSHost: fmt.Sprintf("x%d.example.com", i)}); err == nil {
 			t.Fatal("a name that nobody has led somewhere")
 		}
 	}
 	if n := len(c.snapshot.Load().dnsCache.entries); n > 3 {
 		t.Errorf("%d names are remembered", n)
 	}
-	if h, err := c.Pick(&PickContext{DynamicHost: "a.example.com"}); h != busy || err != nil {
+	if h, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); h != busy || err != nil {
 		t.Errorf("the name in use has gone: %v", err)
 	}
-	if _, err := c.Pick(&PickContext{DynamicHost: "b.example.com"}); err != nil {
+	if _, err := c.PickHost(&PickContext{DynamicDNSHost: "b.example.com"}); err != nil {
 		t.Errorf("a real name is locked out: %v", err)
 	}
 }
@@ -199,12 +200,12 @@ func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
 // share a lookup, and that the circuit breaker limits how many may wait.
 func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
-	z.lookupGate = make(chan struct{})
+	z.unblockLookups = make(chan struct{})
 	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Timeout = time.Minute })
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
+			_, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
 			done <- err
 		}()
 	}
@@ -215,10 +216,11 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 		n.mu.Unlock()
 	}
 	var ne *DNSNameError
-	if _, err := c.Pick(&PickContext{DynamicHost: "a.example.com"}); !errors.As(err, &ne) || !ne.IsOverflow {
+	if _, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); !errors.As(err, &ne) ||
+		!ne.IsDNSCacheOverflow {
 		t.Errorf("the third one: %v", err)
 	}
-	close(z.lookupGate)
+	close(z.unblockLookups)
 	for range 2 {
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -273,7 +275,7 @@ func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 		d := &recordingDialer{reachableAddr: "198.51.100.2:80"}
 		c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": strings.Fields(e.addresses)}),
 			Options{Dialer: d, DialPolicy: own}, nil)
-		h, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
+		h, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -27,30 +27,31 @@ import (
 // A fakeNode simulates a Kubernetes node in memory, on a fake clock. Its pods
 // are reached through HBONE tunnels and serve both HTTP/1.1 and HTTP/2. It also
 // holds a cluster named "c" whose endpoints are these pods.
-type fakeNode struct {
+type fakeKubernetesNode struct {
 	t         *testing.T
 	manager   *Manager
 	cluster   *Cluster
 	startTime time.Time
 	done      chan struct{}
 
-	mu            sync.Mutex
-	tunnelDelay   time.Duration    // before responding to CONNECT
-	rejectTunnels bool             // respond to CONNECT with 503
-	serverConns   []*h2.Conn       // the node's ends of HBONE connections
-	clientConns   []*blackholeConn // the proxy's ends of HBONE connections
-	tunnels       []*podTunnel
+	mu                   sync.Mutex
+	connectResponseDelay time.Duration    // before responding to CONNECT
+	rejectTunnels        bool             // respond to CONNECT with 503
+	serverConns          []*h2.Conn       // the node's ends of HBONE connections
+	clientConns          []*blackholeConn // the proxy's ends of HBONE connections
+	tunnels              []*podTunnel
 }
 
 // A podTunnel is a tunnel to a pod, as seen by the fakeNode.
 type podTunnel struct {
 	message.Conn
-	request          message.Head // the CONNECT request
+	connectRequest   message.Head // the CONNECT request
 	closeDescription string       // how and when; empty while open
 }
 
-var unlimitedBreakers = compiled.CircuitBreakers{
-	MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
+var unlimitedCircuitBreakers = compiled.CircuitBreakers{
+	MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit, MaxRequests: noCircuitBreakerLimit,
+	MaxRetries: noCircuitBreakerLimit,
 }
 
 // podEndpoint returns the endpoint of the fakeNode's nth pod, with extraHops as
@@ -64,10 +65,10 @@ func podEndpoint(n int, extraHops ...compiled.Hop) *compiled.Endpoint {
 // withFakeNode calls the given function with a fakeNode whose cluster has the
 // configuration cfg, and one pod by default. Afterward, it verifies that no
 // connection is still counted.
-func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
+func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesNode, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeNode{t: t, startTime: time.Now(), done: make(chan struct{})}
+		f := &fakeKubernetesNode{t: t, startTime: time.Now(), done: make(chan struct{})}
 		f.manager = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler),
 			ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnectionOptions) (*tls.Config, error) {
 				if c.Key == "none" {
@@ -79,7 +80,7 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 			cfg.Endpoints = []*compiled.Endpoint{podEndpoint(1)}
 		}
 		if cfg.Name = "c"; cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
-			cfg.CircuitBreakers = unlimitedBreakers
+			cfg.CircuitBreakers = unlimitedCircuitBreakers
 		}
 		f.manager.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		f.cluster = f.manager.Get("c")
@@ -111,7 +112,7 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 
 // pushConfig applies change to a copy of the cluster's configuration and
 // updates the cluster.
-func (f *fakeNode) pushConfig(change func(*compiled.Cluster)) {
+func (f *fakeKubernetesNode) pushConfig(change func(*compiled.Cluster)) {
 	next := *f.cluster.Config()
 	change(&next)
 	f.manager.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &next}})
@@ -119,13 +120,13 @@ func (f *fakeNode) pushConfig(change func(*compiled.Cluster)) {
 
 // setTunnelBehavior sets how long the node takes to respond to later CONNECT
 // requests, and whether it rejects them.
-func (f *fakeNode) setTunnelBehavior(delay time.Duration, reject bool) {
+func (f *fakeKubernetesNode) setTunnelBehavior(delay time.Duration, reject bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.tunnelDelay, f.rejectTunnels = delay, reject
+	f.connectResponseDelay, f.rejectTunnels = delay, reject
 }
 
-func (f *fakeNode) DialContext(_ context.Context, _, address string) (net.Conn, error) {
+func (f *fakeKubernetesNode) DialContext(_ context.Context, _, address string) (net.Conn, error) {
 	if address != "node" {
 		return nil, errors.New("connection refused")
 	}
@@ -138,16 +139,17 @@ func (f *fakeNode) DialContext(_ context.Context, _, address string) (net.Conn, 
 	return p, nil
 }
 
-func (f *fakeNode) acceptTunnel(s *h2.Stream) {
+func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
 	v := &podTunnel{Conn: s.Tunnel()}
-	if _, err := s.ReadHead(&v.request); err != nil {
+	if _, err := s.ReadHead(&v.connectRequest); err != nil {
 		return
 	}
 	f.mu.Lock()
-	delay, response := f.tunnelDelay, message.Head{Status: map[bool]int{false: 200, true: 503}[f.rejectTunnels]}
+	delay, response := f.connectResponseDelay,
+		message.Head{Status: map[bool]int{false: 200, true: 503}[f.rejectTunnels]}
 	f.mu.Unlock()
 	time.Sleep(delay)
-	response.Fields.AppendID(header.Baggage, "pod at "+v.request.Authority)
+	response.Fields.AppendByID(header.Baggage, "pod at "+v.connectRequest.Authority)
 	if response.Status != 200 {
 		_, _ = s.WriteHead(&response, true), s.Flush() // the client may have timed out
 		return
@@ -169,11 +171,11 @@ func (f *fakeNode) acceptTunnel(s *h2.Stream) {
 
 // paddingByPath holds a header value that makes the response headers large, by
 // request path.
-var paddingByPath = map[string]string{"/long": strings.Repeat("x", 20000)}
+var responseHeaderPaddingByPath = map[string]string{"/long": strings.Repeat("x", 20000)}
 
 // servePod serves HTTP on the tunnel v. Each response carries the connection's
 // number. Over HTTP/2, a request for /slow takes a minute.
-func (f *fakeNode) servePod(v *podTunnel, number int) error {
+func (f *fakeKubernetesNode) servePod(v *podTunnel, number int) error {
 	in := bufio.NewReader(v)
 	first, err := in.Peek(3)
 	if err != nil {
@@ -195,7 +197,8 @@ func (f *fakeNode) servePod(v *podTunnel, number int) error {
 				}
 			}
 			_ = s.WriteHead(&message.Head{
-				Status: 200, Fields: *makeHeaders("x-connection", fmt.Sprint(number), "x-more", paddingByPath[q.Path]),
+				Status: 200, Fields: *makeHeaders("x-connection", fmt.Sprint(number), "x-more",
+					responseHeaderPaddingByPath[q.Path]),
 			}, true)
 		}).Serve()
 		return nil
@@ -206,17 +209,17 @@ func (f *fakeNode) servePod(v *podTunnel, number int) error {
 			return err
 		}
 		fmt.Fprintf(v, "HTTP/1.1 200 OK\r\nx-connection: %d\r\nx-more: %s\r\ncontent-length: 0\r\n\r\n", number,
-			paddingByPath[q.URL.Path])
+			responseHeaderPaddingByPath[q.URL.Path])
 	}
 }
 
 // acquireLease acquires a stream to h for a downstream HTTP/1.1 request.
-func (f *fakeNode) acquireLease(h *Host, b *ConnBinding) *StreamLease {
+func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnReuseConstraint) *StreamLease {
 	f.t.Helper()
-	l, ok := h.TryAcquire(message.HTTP11, b)
+	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
 		var err error
-		if l, err = h.Acquire(context.Background(), message.HTTP11, b); err != nil {
+		if l, err = h.AcquireStream(context.Background(), message.HTTP11, b); err != nil {
 			f.t.Fatal(err)
 		}
 	}
@@ -226,7 +229,7 @@ func (f *fakeNode) acquireLease(h *Host, b *ConnBinding) *StreamLease {
 // sendAndRelease sends a request for path on the upstream stream l and then
 // releases the stream. It returns the sequence number that the fake pod gave
 // the connection, or the error text.
-func sendAndRelease(l *StreamLease, path string) string {
+func sendRequestAndReleaseStream(l *StreamLease, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
 	err := l.Stream.WriteHead(head, true)
@@ -246,9 +249,9 @@ func sendAndRelease(l *StreamLease, path string) string {
 
 // checkRequestOnConn sends a request and verifies that it uses the connection
 // with the number want.
-func (f *fakeNode) checkRequestOnConn(h *Host, b *ConnBinding, want string) {
+func (f *fakeKubernetesNode) checkRequestOnConn(h *Host, b *ConnReuseConstraint, want string) {
 	f.t.Helper()
-	if got := sendAndRelease(f.acquireLease(h, b), "/"); got != want {
+	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
 		f.t.Errorf("a request went on connection %s, want %s", got, want)
 	}
 	synctest.Wait()
@@ -257,7 +260,7 @@ func (f *fakeNode) checkRequestOnConn(h *Host, b *ConnBinding, want string) {
 // checkConnectionStates verifies the state of every connection that the pods
 // have seen, which is "open" or a description of how it ended. It also verifies
 // the counts of open connections.
-func (f *fakeNode) checkConnectionStates(h *Host, want ...string) {
+func (f *fakeKubernetesNode) checkConnectionStates(h *Host, want ...string) {
 	f.t.Helper()
 	synctest.Wait()
 	f.mu.Lock()
@@ -284,7 +287,7 @@ func (f *fakeNode) checkConnectionStates(h *Host, want ...string) {
 
 // withBothHTTPVersions calls the given function twice: once with HTTP/1.1 and
 // once with HTTP/2 as the upstream protocol.
-func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
+func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesNode, h *Host)) {
 	t.Helper()
 	for name, protocol := range map[string]compiled.Protocol{
 		"HTTP1": compiled.UpstreamHTTP1, "HTTP2": compiled.UpstreamHTTP2,

@@ -20,11 +20,13 @@ import (
 //
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
-func (h *Host) Tunnel(ctx context.Context, b *ConnBinding, t *compiled.ConnectRequest) (message.Conn, error) {
+func (h *Host) OpenForwardProxyTunnel(
+	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
+) (message.Conn, error) {
 	h.lastUsedNanos.Store(time.Now().UnixNano())
-	open := h.tunnelHTTP1
+	open := h.openHTTP1Tunnel
 	if h.usesHTTP2(message.HTTP2) {
-		open = h.tunnelHTTP2
+		open = h.openHTTP2Tunnel
 	}
 	conn, err := open(ctx, b, t)
 	if _, ok := errors.AsType[*ConnectError](err); ok || err == nil || errors.Is(err, ErrHostUnreachable) {
@@ -36,18 +38,20 @@ func (h *Host) Tunnel(ctx context.Context, b *ConnBinding, t *compiled.ConnectRe
 		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
 	}
 	return nil, &ConnectError{
-		FailedHop: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
+		FailedStep: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
 	}
 }
 
 // tunnelHTTP2 opens the tunnel as a stream of a pooled connection.
-func (h *Host) tunnelHTTP2(ctx context.Context, b *ConnBinding, t *compiled.ConnectRequest) (message.Conn, error) {
+func (h *Host) openHTTP2Tunnel(
+	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
+) (message.Conn, error) {
 	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.Conn, error) {
-		return h.connect(ctx, dialParams{binding: b, alpnProtocol: "h2"})
+		return h.connect(ctx, dialParams{reuseConstraint: b, alpnProtocol: "h2"})
 	}
 	for {
-		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.Key+b.poolKey(), dial, poolConfig{
+		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+b.poolKey(), dial, poolConfig{
 			http2: cfg.HTTP2, headerOptions: cfg.Headers, idleTimeout: cfg.IdleTimeout,
 			maxRequests: cfg.MaxRequests, maxAge: cfg.MaxConnectionDuration,
 		})
@@ -64,16 +68,18 @@ func (h *Host) tunnelHTTP2(ctx context.Context, b *ConnBinding, t *compiled.Conn
 }
 
 // tunnelHTTP1 opens the tunnel on a new connection.
-func (h *Host) tunnelHTTP1(ctx context.Context, b *ConnBinding, t *compiled.ConnectRequest) (message.Conn, error) {
-	conn, err := h.connect(ctx, dialParams{binding: b, alpnProtocol: "http/1.1"})
+func (h *Host) openHTTP1Tunnel(
+	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
+) (message.Conn, error) {
+	conn, err := h.connect(ctx, dialParams{reuseConstraint: b, alpnProtocol: "http/1.1"})
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.cluster.ConnectTimeout())
 	defer cancel()
-	stream := h1.NewClientConn(conn, h1.Options{}).Stream()
+	stream := h1.NewClientConn(conn, h1.Options{}).NewStream()
 	stop := context.AfterFunc(ctx, func() { stream.Reset(message.Cancel) })
-	err = requestTunnel(stream, t)
+	err = sendTunnelRequest(stream, t)
 	if !stop() {
 		err = context.Cause(ctx)
 	}
@@ -86,7 +92,7 @@ func (h *Host) tunnelHTTP1(ctx context.Context, b *ConnBinding, t *compiled.Conn
 
 // requestTunnel sends the request that opens a tunnel and reads the response
 // headers.
-func requestTunnel(s message.Stream, t *compiled.ConnectRequest) error {
+func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 	head := message.Head{Method: http.MethodConnect, Authority: t.Authority}
 	if t.UsePost {
 		head.Method, head.Path = http.MethodPost, "/"

@@ -13,19 +13,19 @@ import (
 // directClusters holds the clusters for servers that filters specify by address
 // (google_grpc) instead of by cluster name. They are kept separate from the
 // configured clusters, so that no route or script can refer to them.
-type directClusters struct {
+type googleGRPCClusterSet struct {
 	mu       sync.Mutex
-	byTarget map[DirectTarget]*directCluster
+	byTarget map[GoogleGRPCTarget]*googleGRPCCluster
 	closed   bool
 }
 
 // A DirectTarget is the address of a plaintext HTTP/2 server.
-type DirectTarget struct {
+type GoogleGRPCTarget struct {
 	Host string // a DNS name or an IP address
 	Port uint16
 }
 
-type directCluster struct {
+type googleGRPCCluster struct {
 	*Cluster
 	usedSinceSweep bool
 	idleTime       time.Duration
@@ -34,24 +34,24 @@ type directCluster struct {
 // directClusterTTL is how long the proxy keeps an unused cluster that it
 // created for a filter's google_grpc address. The cluster must expire because
 // the filter may have been removed. Its DNS name is refreshed until then.
-const directClusterTTL = 5 * time.Minute
+const googleGRPCClusterTTL = 5 * time.Minute
 
 // DirectCluster returns the cluster for a server that the configuration
 // specifies by address, creating it if necessary. Like a gRPC channel, the
 // cluster has no circuit breakers. name is used in logs.
-func (m *Manager) DirectCluster(name string, to DirectTarget) *Cluster {
-	d := &m.directClusters
+func (m *Manager) GoogleGRPCCluster(name string, to GoogleGRPCTarget) *Cluster {
+	d := &m.googleGRPCClusters
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.byTarget[to]
 	if c == nil {
-		c = &directCluster{Cluster: m.newCluster(name)}
+		c = &googleGRPCCluster{Cluster: m.newCluster(name)}
 		if d.closed {
 			return c.Cluster // a cluster without endpoints
 		}
 		c.applyConfig(to.clusterConfig(name))
 		if d.byTarget == nil {
-			d.byTarget = map[DirectTarget]*directCluster{}
+			d.byTarget = map[GoogleGRPCTarget]*googleGRPCCluster{}
 		}
 		d.byTarget[to] = c
 	}
@@ -59,11 +59,12 @@ func (m *Manager) DirectCluster(name string, to DirectTarget) *Cluster {
 	return c.Cluster
 }
 
-func (t DirectTarget) clusterConfig(name string) *compiled.Cluster {
+func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 	c := &compiled.Cluster{
 		Name: name, Protocol: compiled.UpstreamHTTP2, LB: compiled.LBConfig{Policy: compiled.RoundRobin},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
+			MaxRequests: noCircuitBreakerLimit,
 		},
 		Warm: true, // expects no endpoints from istiod
 	}
@@ -78,22 +79,22 @@ func (t DirectTarget) clusterConfig(name string) *compiled.Cluster {
 
 // sweep closes idle connections and removes the clusters that have been unused
 // for directClusterTTL. It is called once per interval.
-func (d *directClusters) sweep(now time.Time, interval time.Duration) {
+func (d *googleGRPCClusterSet) removeIdleConnsAndClusters(now time.Time, interval time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for to, c := range d.byTarget {
-		c.sweepIdleConns(now, interval)
-		if c.idleTime += interval; c.usedSinceSweep || c.isBusy() {
+		c.closeExpiredIdleConns(now, interval)
+		if c.idleTime += interval; c.usedSinceSweep || c.hasRequestsOrDialsInFlight() {
 			c.usedSinceSweep, c.idleTime = false, 0
 		}
-		if c.idleTime >= directClusterTTL {
+		if c.idleTime >= googleGRPCClusterTTL {
 			delete(d.byTarget, to)
 			c.close()
 		}
 	}
 }
 
-func (d *directClusters) close() {
+func (d *googleGRPCClusterSet) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range d.byTarget {

@@ -17,8 +17,8 @@ func TestDirectClusterLifetime(t *testing.T) {
 		defer m.Close()
 		pick := func(want string) *Cluster {
 			t.Helper()
-			c := m.DirectCluster("opa:9191", DirectTarget{"opa", 9191})
-			if h, err := c.Pick(&PickContext{}); err != nil || h.Key != want {
+			c := m.GoogleGRPCCluster("opa:9191", GoogleGRPCTarget{"opa", 9191})
+			if h, err := c.PickHost(&PickContext{}); err != nil || h.EndpointKey != want {
 				t.Fatalf("%v, %v; want %s", h, err, want)
 			}
 			return c
@@ -32,12 +32,12 @@ func TestDirectClusterLifetime(t *testing.T) {
 		first := pick("192.0.2.1:9191")
 		z.setAddrs("opa", "192.0.2.2")
 		for range 3 {
-			time.Sleep(directClusterTTL - time.Minute)
+			time.Sleep(googleGRPCClusterTTL - time.Minute)
 			if pick("192.0.2.2:9191") != first {
 				t.Fatal("it was forgotten while it was in use")
 			}
 		}
-		time.Sleep(directClusterTTL + time.Minute)
+		time.Sleep(googleGRPCClusterTTL + time.Minute)
 		before := lookups()
 		time.Sleep(time.Hour)
 		if n := lookups() - before; n > 0 {
@@ -47,7 +47,7 @@ func TestDirectClusterLifetime(t *testing.T) {
 
 		m.Close()
 		before = lookups()
-		_, err := m.DirectCluster("opa:9191", DirectTarget{"opa", 9191}).Pick(&PickContext{})
+		_, err := m.GoogleGRPCCluster("opa:9191", GoogleGRPCTarget{"opa", 9191}).PickHost(&PickContext{})
 		time.Sleep(time.Hour)
 		if n := lookups() - before; err == nil || n > 0 {
 			t.Errorf("after Close: %d look-ups, %v", n, err)

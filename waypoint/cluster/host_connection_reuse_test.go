@@ -22,21 +22,21 @@ func TestConnectionsAreReused(t *testing.T) {
 	withPeerInfo := podEndpoint(1)
 	withPeerInfo.Hops[1].Connect.WantsPeerInfo = true
 	withBothHTTPVersions(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{withPeerInfo}},
-		func(f *fakeNode, h *Host) {
-			if _, ok := h.TryAcquire(message.HTTP11, nil); ok || !h.LastConnected().IsZero() {
+		func(f *fakeKubernetesNode, h *Host) {
+			if _, ok := h.TryAcquireStream(message.HTTP11, nil); ok || !h.LastConnected().IsZero() {
 				f.t.Error("a connection before the first request")
 			}
 			for i, fresh := range []bool{true, false, false} {
-				l := f.acquireLease(h, nil)
+				l := f.acquireUpstreamStream(h, nil)
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
 					l.ConnTelemetry.LocalText != internalClientAddress ||
-					l.ConnTelemetry.TLS != nil || !l.DialGeneration().isCurrent() {
+					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isCurrent() {
 					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
 					f.t.Errorf("request %d: the node has told %+v", i, info)
 				}
-				sendAndRelease(l, "/")
+				sendRequestAndReleaseStream(l, "/")
 				time.Sleep(time.Second)
 			}
 			f.checkConnectionStates(h, "open")
@@ -53,9 +53,11 @@ func TestConnectionsAreReused(t *testing.T) {
 // reused in LIFO order, so that surplus ones time out. A connection that the
 // endpoint has closed is skipped.
 func TestMostRecentIdleConnectionIsReused(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-		for _, l := range []*StreamLease{f.acquireLease(h, nil), f.acquireLease(h, nil), f.acquireLease(h, nil)} {
-			sendAndRelease(l, "/")
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		for _, l := range []*StreamLease{
+			f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil),
+		} {
+			sendRequestAndReleaseStream(l, "/")
 		}
 		f.checkRequestOnConn(h, nil, "3")
 		_ = f.tunnels[2].CloseWrite()
@@ -72,8 +74,8 @@ func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 // TestUnfinishedRequestEndsItsConnection verifies that the response to an
 // abandoned request cannot be mistaken for the response to the next request.
 func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-		l := f.acquireLease(h, nil)
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		l := f.acquireUpstreamStream(h, nil)
 		if err := l.Stream.WriteHead(&message.Head{Method: "GET", Authority: "a", Path: "/"}, true); err != nil {
 			f.t.Error(err)
 		}
@@ -95,14 +97,14 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		{125 * time.Second, "2m0s"},
 		{0, "1h0m0s"},
 	} {
-		withFakeNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeNode, h *Host) {
+		withFakeNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeKubernetesNode, h *Host) {
 			time.Sleep(time.Second / 2)
 			f.checkRequestOnConn(h, nil, "1")
 			time.Sleep(61 * time.Minute)
 			f.checkConnectionStates(h, "closed at "+c.want)
 		})
 	}
-	withBothHTTPVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *fakeKubernetesNode, h *Host) {
 		for range 4 { // each request restarts the idle timer
 			f.checkRequestOnConn(h, nil, "1")
 			time.Sleep(3100 * time.Millisecond)
@@ -117,10 +119,11 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // frequent check must stop when the timeout becomes long or the cluster is
 // removed.
 func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeNode, _ *Host) {
-		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
+	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
+		for _, idle := range []time.Duration{0, maxIdleTimeoutForFastSweep, maxIdleTimeoutForFastSweep + 1, 1} {
 			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
-			if want := idle == shortIdleTimeout || idle == 1; f.manager.shortIdleTimeoutClusters[f.cluster] != want ||
+			if want := idle == maxIdleTimeoutForFastSweep ||
+				idle == 1; f.manager.shortIdleTimeoutClusters[f.cluster] != want ||
 				len(f.manager.shortIdleTimeoutClusters) > 0 != want {
 				f.t.Errorf("idle timeout %v: looked at each second: %v", idle, !want)
 			}
@@ -134,37 +137,38 @@ func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 
 // A grownWindowConn simulates a tunnel whose receive window has grown for a
 // large body.
-type grownWindowConn struct{ message.Conn }
+type enlargedReceiveWindowConn struct{ message.Conn }
 
-func (grownWindowConn) Grown() int64 { return 1 }
+func (enlargedReceiveWindowConn) WindowGrowthBytes() int64 { return 1 }
 
 // TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel is closed
 // early if its HTTP/2 receive window has grown, so that other streams can use
 // the memory reserved for that window.
 func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-		large, usual := f.acquireLease(h, nil), f.acquireLease(h, nil)
-		large.http1Conn.conn = grownWindowConn{large.http1Conn.conn}
-		sendAndRelease(large, "/")
-		sendAndRelease(usual, "/")
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		large, usual := f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil)
+		large.http1Conn.conn = enlargedReceiveWindowConn{large.http1Conn.conn}
+		sendRequestAndReleaseStream(large, "/")
+		sendRequestAndReleaseStream(usual, "/")
 		time.Sleep(time.Minute)
 		f.checkConnectionStates(h, "closed at 20s", "open")
 	})
 }
 
 func TestMaxConnectionDuration(t *testing.T) {
-	withBothHTTPVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second}, func(f *fakeNode, h *Host) {
-		f.checkRequestOnConn(h, nil, "1")
-		time.Sleep(4 * time.Second)
-		f.checkRequestOnConn(h, nil, "1")
-		l := f.acquireLease(h, nil)
-		if l.http1Conn != nil { // HTTP/1.1 checks the age on Release
-			time.Sleep(time.Second)
-		}
-		sendAndRelease(l, "/")
-		time.Sleep(2 * time.Second)
-		f.checkRequestOnConn(h, nil, "2")
-	})
+	withBothHTTPVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second},
+		func(f *fakeKubernetesNode, h *Host) {
+			f.checkRequestOnConn(h, nil, "1")
+			time.Sleep(4 * time.Second)
+			f.checkRequestOnConn(h, nil, "1")
+			l := f.acquireUpstreamStream(h, nil)
+			if l.http1Conn != nil { // HTTP/1.1 checks the age on Release
+				time.Sleep(time.Second)
+			}
+			sendRequestAndReleaseStream(l, "/")
+			time.Sleep(2 * time.Second)
+			f.checkRequestOnConn(h, nil, "2")
+		})
 }
 
 // TestDialSettingsChangeReplacesConnections verifies that a push that changes
@@ -186,11 +190,12 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 		"other heads":       {func(c *compiled.Cluster) { c.Headers.MaxCount = 50 }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-				busy := f.acquireLease(h, nil)
+			withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+				busy := f.acquireUpstreamStream(h, nil)
 				f.checkRequestOnConn(h, nil, "2")
 				f.pushConfig(c.change)
-				if got := sendAndRelease(busy, "/"); got != "1" || !busy.DialGeneration().AllowsLongLivedStreams() {
+				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
+					!busy.ConnSettingsVersion().AllowsLongLivedStreams() {
 					f.t.Errorf("the request that was under way: %s", got)
 				}
 				if c.kept {
@@ -202,7 +207,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.pushConfig(func(*compiled.Cluster) {})
 				f.checkRequestOnConn(h, nil, "3")
 			})
-			withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
+			withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
 				f.checkRequestOnConn(h, nil, "1")
 				f.pushConfig(c.change)
 				f.checkRequestOnConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
@@ -218,7 +223,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 // TestDialSettingsChangeDuringDial verifies that a connection whose settings
 // changed while it was being dialed carries no request.
 func TestDialSettingsChangeDuringDial(t *testing.T) {
-	withBothHTTPVersions(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+	withBothHTTPVersions(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(500*time.Millisecond, false)
 		time.AfterFunc(100*time.Millisecond, func() {
 			f.pushConfig(func(c *compiled.Cluster) {
@@ -229,7 +234,7 @@ func TestDialSettingsChangeDuringDial(t *testing.T) {
 		f.checkRequestOnConn(h, nil, "2")
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if to := f.tunnels[1].request.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
+		if to := f.tunnels[1].connectRequest.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
 			f.t.Errorf("to %s, with %d connections", to, h.Stats.ConnectActive.Load())
 		}
 	})
@@ -267,10 +272,10 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 		for kind, set := range kinds {
 			var cfg compiled.Cluster
 			set(&cfg, c.before)
-			withFakeNode(t, cfg, func(f *fakeNode, _ *Host) {
+			withFakeNode(t, cfg, func(f *fakeKubernetesNode, _ *Host) {
 				pick := func() *Host {
-					h, err := f.cluster.Pick(&PickContext{
-						DynamicHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80"),
+					h, err := f.cluster.PickHost(&PickContext{
+						DynamicDNSHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80"),
 					})
 					if err != nil {
 						f.t.Fatal(err)
@@ -278,13 +283,13 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 					return h
 				}
 				old := pick()
-				gen := old.DialGeneration()
+				gen := old.ConnSettingsVersion()
 				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
 					f.t.Errorf("%s: a push that changes nothing forgets the host", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.AllowsLongLivedStreams() != c.holds || !now.DialGeneration().AllowsLongLivedStreams() ||
+				if gen.AllowsLongLivedStreams() != c.holds || !now.ConnSettingsVersion().AllowsLongLivedStreams() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
 						gen.AllowsLongLivedStreams(), old.closed)
@@ -292,7 +297,7 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 			})
 		}
 	}
-	if !(DialGeneration{}).AllowsLongLivedStreams() {
+	if !(ConnSettingsVersion{}).AllowsLongLivedStreams() {
 		t.Error("what has no connection yet has to end")
 	}
 }
@@ -301,11 +306,11 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 // removed, alone or with its cluster, keeps no connections after its in-flight
 // requests finish.
 func TestRemovedEndpointClosesConnections(t *testing.T) {
-	for name, remove := range map[string]func(*fakeNode){
-		"alone": func(f *fakeNode) {
+	for name, remove := range map[string]func(*fakeKubernetesNode){
+		"alone": func(f *fakeKubernetesNode) {
 			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{podEndpoint(2)} })
 		},
-		"pruned": func(f *fakeNode) {
+		"pruned": func(f *fakeKubernetesNode) {
 			f.manager.Update(&compiled.Config{
 				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
 			})
@@ -315,22 +320,22 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-				busy := f.acquireLease(h, nil)
+			withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+				busy := f.acquireUpstreamStream(h, nil)
 				f.checkRequestOnConn(h, nil, "2")
 				remove(f)
 				f.checkConnectionStates(h, "open", "closed at 0s")
-				sendAndRelease(busy, "/")
+				sendRequestAndReleaseStream(busy, "/")
 				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
-				if f.cluster.hosts[h.Key] != nil {
+				if f.cluster.hosts[h.EndpointKey] != nil {
 					f.t.Error("it is remembered")
 				}
 			})
 		})
 	}
-	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
 		f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
-		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil ||
+		if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
 			f.manager.TunnelConnCount() != 0 {
 			f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
 		}
@@ -347,41 +352,51 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name  string
-		do    func(*fakeNode, *Host)
+		do    func(*fakeKubernetesNode, *Host)
 		stays time.Duration
 	}{
-		{"a session", func(f *fakeNode, h *Host) { _, _ = h.Connect(context.Background(), nil) }, 70 * time.Second},
 		{
-			"a connection that has ended", func(f *fakeNode, h *Host) { f.acquireLease(h, nil).Release() },
+			"a session", func(f *fakeKubernetesNode, h *Host) { _, _ = h.Connect(context.Background(), nil) },
 			70 * time.Second,
 		},
 		{
-			"an idle connection", func(f *fakeNode, h *Host) { sendAndRelease(f.acquireLease(h, nil), "/") },
+			"a connection that has ended",
+			func(f *fakeKubernetesNode, h *Host) { f.acquireUpstreamStream(h, nil).Release() },
+			70 * time.Second,
+		},
+		{
+			"an idle connection", func(f *fakeKubernetesNode, h *Host) {
+				sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil), "/")
+			},
 			5 * time.Minute,
 		},
 		{
-			"a request", func(_ *fakeNode, h *Host) { h.BeginRequest(); time.AfterFunc(175*time.Second, h.EndRequest) },
+			"a request", func(_ *fakeKubernetesNode, h *Host) {
+				h.BeginRequest()
+				time.AfterFunc(175*time.Second, h.EndRequest)
+			},
 			3 * time.Minute,
 		},
 	} {
-		withFakeNode(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute}, func(f *fakeNode, _ *Host) {
-			pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
-			h, _ := f.cluster.Pick(pick)
-			if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" ||
-				e.Address != pick.OriginalDst || e.Weight != 1 {
-				f.t.Errorf("%+v", e)
-			}
-			c.do(f, h)
-			time.Sleep(c.stays - time.Second)
-			if again, _ := f.cluster.Pick(pick); again != h {
-				f.t.Errorf("%s: forgotten before %v", c.name, c.stays)
-			}
-			time.Sleep(2 * time.Second)
-			synctest.Wait()
-			if again, _ := f.cluster.Pick(pick); again == h || !h.closed {
-				f.t.Errorf("%s: remembered after %v", c.name, c.stays)
-			}
-		})
+		withFakeNode(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute},
+			func(f *fakeKubernetesNode, _ *Host) {
+				pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
+				h, _ := f.cluster.PickHost(pick)
+				if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" ||
+					e.Address != pick.OriginalDst || e.Weight != 1 {
+					f.t.Errorf("%+v", e)
+				}
+				c.do(f, h)
+				time.Sleep(c.stays - time.Second)
+				if again, _ := f.cluster.PickHost(pick); again != h {
+					f.t.Errorf("%s: forgotten before %v", c.name, c.stays)
+				}
+				time.Sleep(2 * time.Second)
+				synctest.Wait()
+				if again, _ := f.cluster.PickHost(pick); again == h || !h.closed {
+					f.t.Errorf("%s: remembered after %v", c.name, c.stays)
+				}
+			})
 	}
 }
 
@@ -389,29 +404,29 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 // for one server name or client address. It verifies that the oldest one is
 // closed when the limit on such connections or max_connections is reached.
 func TestOldestBoundConnectionIsEvicted(t *testing.T) {
-	name := func(i int) *ConnBinding { return &ConnBinding{ServerName: fmt.Sprint(i)} }
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-		for i := 1; i <= maxIdleRestrictedConns+1; i++ {
+	name := func(i int) *ConnReuseConstraint { return &ConnReuseConstraint{ServerName: fmt.Sprint(i)} }
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		for i := 1; i <= maxIdleDedicatedConns+1; i++ {
 			f.checkRequestOnConn(h, name(i), fmt.Sprint(i))
 		}
 		f.checkConnectionStates(h,
-			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleRestrictedConns)...)...)
+			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleDedicatedConns)...)...)
 		f.checkRequestOnConn(h, name(2), "2")
 	})
 	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
-		func(f *fakeNode, h *Host) {
+		func(f *fakeKubernetesNode, h *Host) {
 			f.checkRequestOnConn(h, name(1), "1")
-			busy := f.acquireLease(h, name(2))
+			busy := f.acquireUpstreamStream(h, name(2))
 			f.checkConnectionStates(h, "closed at 0s", "open")
-			if _, err := h.Acquire(context.Background(), message.HTTP11,
+			if _, err := h.AcquireStream(context.Background(), message.HTTP11,
 				name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
 				f.t.Errorf("when the only one is busy: %v", err)
 			}
 			busy.Release()
 		})
-	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
-		for i := 1; i < maxIdleRestrictedConns; i++ {
-			go sendAndRelease(f.acquireLease(h, name(i)), "/slow")
+	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
+		for i := 1; i < maxIdleDedicatedConns; i++ {
+			go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
 			synctest.Wait()
 		}
 		f.checkRequestOnConn(h, name(100), "100")
@@ -419,7 +434,7 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 		f.checkRequestOnConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
-		if n := h.Stats.ConnectActive.Load(); n != maxIdleRestrictedConns || f.tunnels[99].closeDescription == "" {
+		if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConns || f.tunnels[99].closeDescription == "" {
 			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
 		}
 	})
@@ -427,8 +442,9 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 
 func TestResponseHeaderLimits(t *testing.T) {
 	for _, heads := range []compiled.UpstreamHeaderOptions{{MaxCount: 1}, {MaxBytes: 1024}} {
-		withBothHTTPVersions(t, compiled.Cluster{Headers: heads}, func(f *fakeNode, h *Host) {
-			if got := sendAndRelease(f.acquireLease(h, nil), "/long"); !strings.Contains(got, "head") {
+		withBothHTTPVersions(t, compiled.Cluster{Headers: heads}, func(f *fakeKubernetesNode, h *Host) {
+			if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil),
+				"/long"); !strings.Contains(got, "head") {
 				f.t.Errorf("%+v: %s", heads, got)
 			}
 		})
@@ -440,13 +456,13 @@ func TestUpstreamHTTPVersion(t *testing.T) {
 	for protocol, want := range map[compiled.Protocol][2]message.Version{
 		compiled.UpstreamHTTP1: {one, one}, compiled.UpstreamHTTP2: {two, two}, compiled.UseDownstream: {one, two},
 	} {
-		withFakeNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeNode, h *Host) {
+		withFakeNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeKubernetesNode, h *Host) {
 			for i, client := range []message.Version{one, two} {
-				l, err := h.Acquire(context.Background(), client, nil)
+				l, err := h.AcquireStream(context.Background(), client, nil)
 				if err != nil || l.Stream.Version() != want[i] || l.PeerInfo() != nil {
 					f.t.Fatalf("protocol %d for a client of %v: %+v, %v", protocol, client, l, err)
 				}
-				sendAndRelease(&l, "/")
+				sendRequestAndReleaseStream(&l, "/")
 			}
 		})
 	}

@@ -30,8 +30,9 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	cfg.Name = "c"
 	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
-			MaxRetries: noBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
+			MaxRequests: noCircuitBreakerLimit,
+			MaxRetries:  noCircuitBreakerLimit,
 		}
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
@@ -44,11 +45,11 @@ func pickFractionsByHost(t *testing.T, c *Cluster, n int) map[string]float64 {
 	t.Helper()
 	got := map[string]float64{}
 	for range n {
-		h, err := c.Pick(&PickContext{})
+		h, err := c.PickHost(&PickContext{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		got[h.Key] += 1 / float64(n)
+		got[h.EndpointKey] += 1 / float64(n)
 	}
 	return got
 }
@@ -92,8 +93,8 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 		busy.BeginRequest()
 	}
 	// Picked only if both choices select it.
-	if s := pickFractionsByHost(t, c, 4000); !approxEqual(s[busy.Key], 0.25) {
-		t.Errorf("the busy one gets %.2f", s[busy.Key])
+	if s := pickFractionsByHost(t, c, 4000); !approxEqual(s[busy.EndpointKey], 0.25) {
+		t.Errorf("the busy one gets %.2f", s[busy.EndpointKey])
 	}
 }
 
@@ -110,14 +111,14 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
 	})
-	if _, err := c.Pick(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
+	if _, err := c.PickHost(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
 		t.Errorf("panic threshold 0: %v", err)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
 		LB:        compiled.LBConfig{PanicThreshold: 50},
 	})
-	if _, err := c.Pick(&PickContext{}); err != nil {
+	if _, err := c.PickHost(&PickContext{}); err != nil {
 		t.Errorf("panic threshold 50: %v", err)
 	}
 	// Half of priority 0 is healthy, so it keeps 1.4 × 0.5 of the traffic and
@@ -140,7 +141,7 @@ func TestPreviousHostsAreSkipped(t *testing.T) {
 	first := c.Hosts()[0]
 	same := 0
 	for range 1000 {
-		h, err := c.Pick(&PickContext{SkipHosts: []*Host{first}, SkipAttempts: 5})
+		h, err := c.PickHost(&PickContext{PreviouslyTriedHosts: []*Host{first}, SkipAttempts: 5})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,7 +164,7 @@ func TestHostStateSurvivesPush(t *testing.T) {
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}},
 	})
-	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.InFlight() != 1 {
+	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.InFlightCount() != 1 {
 		t.Error("the host's state was lost")
 	}
 	empty := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
@@ -183,15 +184,15 @@ func TestOriginalDestination(t *testing.T) {
 			return []compiled.Hop{{Dial: netip.AddrPortFrom(d.Addr(), 15008).String()}}
 		}}})
 	dst := netip.MustParseAddrPort("10.244.0.7:8080")
-	h1, err := c.Pick(&PickContext{OriginalDst: dst})
+	h1, err := c.PickHost(&PickContext{OriginalDst: dst})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h2, _ := c.Pick(&PickContext{OriginalDst: dst})
+	h2, _ := c.PickHost(&PickContext{OriginalDst: dst})
 	if h1 != h2 || h1.Endpoint().Hops[0].Dial != "10.244.0.7:15008" {
 		t.Errorf("%v %v", h1.Endpoint(), h2.Endpoint())
 	}
-	if _, err := c.Pick(&PickContext{}); err == nil {
+	if _, err := c.PickHost(&PickContext{}); err == nil {
 		t.Error("no destination, and yet a host")
 	}
 }
@@ -234,7 +235,7 @@ func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns 
 // TestHTTP2PoolSharesConnections verifies that 250 concurrent requests use
 // about three connections of 100 streams, not one connection each.
 func TestHTTP2PoolSharesConnections(t *testing.T) {
-	if n := countConnsFor250Requests(t, noBreakerLimit); n < 3 || n > 5 {
+	if n := countConnsFor250Requests(t, noCircuitBreakerLimit); n < 3 || n > 5 {
 		t.Errorf("%d connections for 250 streams", n)
 	}
 }
@@ -254,7 +255,7 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2,
 		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: limit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+			MaxConnections: limit, MaxPending: noCircuitBreakerLimit, MaxRequests: noCircuitBreakerLimit,
 		}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
@@ -265,10 +266,10 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 		go func() {
 			defer wg.Done()
 			failed <- func() error {
-				l, ok := h.TryAcquire(message.HTTP11, nil)
+				l, ok := h.TryAcquireStream(message.HTTP11, nil)
 				var err error
 				if !ok {
-					l, err = h.Acquire(context.Background(), message.HTTP11, nil)
+					l, err = h.AcquireStream(context.Background(), message.HTTP11, nil)
 				}
 				if placed.Add(1); err != nil {
 					return err
@@ -316,9 +317,9 @@ func TestConnectErrorNamesFailedHop(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("127.0.0.1:1", 1, 0, 0)},
 	})
-	_, err := c.Hosts()[0].Acquire(context.Background(), message.HTTP11, nil)
+	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
-	if !errors.As(err, &ce) || ce.FailedHop != "dial 127.0.0.1:1" {
+	if !errors.As(err, &ce) || ce.FailedStep != "dial 127.0.0.1:1" {
 		t.Errorf("%v", err)
 	}
 }

@@ -16,9 +16,9 @@ type hostSet struct {
 	weightGCD         uint64   // greatest common divisor of the weights
 	// newestHostAt is the time at which the most recent host joined the
 	// cluster.
-	newestHostAt time.Time
+	newestHostAddedAt time.Time
 	// loadWeights is set only if the cluster balances by load reports.
-	loadWeights *loadWeights
+	loadReportWeights *loadReportWeightCache
 }
 
 func (g *hostSet) add(h *Host) {
@@ -27,8 +27,8 @@ func (g *hostSet) add(h *Host) {
 	g.totalWeight += share
 	g.cumulativeWeights = append(g.cumulativeWeights, g.totalWeight)
 	g.weightGCD = gcd(g.weightGCD, share)
-	if h.createdAt.After(g.newestHostAt) {
-		g.newestHostAt = h.createdAt
+	if h.createdAt.After(g.newestHostAddedAt) {
+		g.newestHostAddedAt = h.createdAt
 	}
 }
 
@@ -40,14 +40,14 @@ func (g *hostSet) pickRandom() *Host {
 	if g.hasEqualWeights() {
 		return g.hosts[rand.IntN(len(g.hosts))]
 	}
-	return g.hostAtWeight(rand.Uint64N(g.totalWeight))
+	return g.hostAtCumulativeWeight(rand.Uint64N(g.totalWeight))
 }
 
 // hostAtWeight maps x to a host for weighted selection. The numbers from 0 to
 // g.totalWeight-1 are divided into consecutive ranges, one per host and as long
 // as its weight. It returns the host whose range contains x, which must be less
 // than g.totalWeight.
-func (g *hostSet) hostAtWeight(x uint64) *Host {
+func (g *hostSet) hostAtCumulativeWeight(x uint64) *Host {
 	i, found := slices.BinarySearch(g.cumulativeWeights, x)
 	if found { // x is the start of the next host's range
 		i++
@@ -61,7 +61,7 @@ func (g *hostSet) hostAtWeight(x uint64) *Host {
 func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
 	turns := g.totalWeight / g.weightGCD
 	high, low := bits.Mul64(n%turns, goldenRatioStride(turns))
-	return g.hostAtWeight(bits.Rem64(high, low, turns) * g.weightGCD)
+	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
 // goldenRatioStride returns a step size that visits all n positions of a cycle

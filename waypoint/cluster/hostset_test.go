@@ -10,8 +10,8 @@ import (
 func newWeightedHostSet(weights ...uint32) *hostSet {
 	g := &hostSet{}
 	for i, w := range weights {
-		h := &Host{Key: fmt.Sprint(i)}
-		h.setEndpoint(&compiled.Endpoint{Key: h.Key, Weight: w}, false)
+		h := &Host{EndpointKey: fmt.Sprint(i)}
+		h.setEndpoint(&compiled.Endpoint{Key: h.EndpointKey, Weight: w}, false)
 		g.add(h)
 	}
 	return g
@@ -44,7 +44,7 @@ func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 				last, row = h, 0
 			}
 			if row++; row > c.longest {
-				t.Errorf("%v: host %s has %d turns in a row", c.weights, h.Key, row)
+				t.Errorf("%v: host %s has %d turns in a row", c.weights, h.EndpointKey, row)
 			}
 		}
 		for i, h := range g.hosts {

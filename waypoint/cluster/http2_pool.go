@@ -30,10 +30,10 @@ type HTTP2Pool struct {
 	// evicts an idle group. Zero means no limit.
 	maxConnGroups int
 
-	mu          sync.Mutex
-	connGroups  map[string]*connGroup
-	pingedConns []*poolConn // awaiting a PING acknowledgment
-	closed      bool
+	mu                   sync.Mutex
+	connGroupsByPoolKey  map[string]*connGroup
+	connsAwaitingPingAck []*poolConn // awaiting a PING acknowledgment
+	closed               bool
 }
 
 type connGroup struct {
@@ -59,33 +59,34 @@ type poolConn struct {
 // is 500 in Envoy and in this proxy), which fails all requests on it. A client
 // that constantly cancels requests must not be able to cause that on a shared
 // connection.
-const maxExcessResets = 200
+const maxResetsOverCompletedStreams = 200
 
 // A streamResetTracker estimates the peer's count of the streams that were
 // reset locally on a connection. Each reset adds one and each completed stream
 // subtracts one, as in package h2.
 type streamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
-	excessResets                   int64
+	resetsOverCompletedStreams     int64
 	exceededResetLimit             bool // exceeded maxExcessResets; now draining
 }
 
 // updateAndCheckLimit records the new totals of reset and completed streams,
 // and reports whether resets exceed completions by more than maxExcessResets.
-func (w *streamResetTracker) updateAndCheckLimit(resets, completed int64) bool {
-	w.excessResets = max(0, w.excessResets+resets-w.resetStreams-(completed-w.completedStreams))
+func (w *streamResetTracker) updateAndCheckResetLimit(resets, completed int64) bool {
+	w.resetsOverCompletedStreams = max(0,
+		w.resetsOverCompletedStreams+resets-w.resetStreams-(completed-w.completedStreams))
 	w.resetStreams, w.completedStreams = resets, completed
-	return w.excessResets > maxExcessResets
+	return w.resetsOverCompletedStreams > maxResetsOverCompletedStreams
 }
 
 // retireIfTooManyResets reports whether the connection has had too many resets
 // and, if so, starts draining it. active is its number of open streams.
-func (c *poolConn) retireIfTooManyResets(active int) bool {
+func (c *poolConn) drainIfTooManyResets(active int) bool {
 	if c.resetTracker.exceededResetLimit {
 		return true
 	}
 	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
-	if c.resetTracker.updateAndCheckLimit(resets, max(ended, resets)-resets) {
+	if c.resetTracker.updateAndCheckResetLimit(resets, max(ended, resets)-resets) {
 		c.resetTracker.exceededResetLimit = true
 		// Shutdown removes the connection from the pool, whose lock is held
 		// here.
@@ -135,7 +136,7 @@ func (c *poolConfig) streamLimit() int {
 }
 
 func newPool(m *Manager) *HTTP2Pool {
-	return &HTTP2Pool{manager: m, connGroups: map[string]*connGroup{}}
+	return &HTTP2Pool{manager: m, connGroupsByPoolKey: map[string]*connGroup{}}
 }
 
 // tryOpenStream opens a stream on an existing connection for key. It returns
@@ -143,7 +144,7 @@ func newPool(m *Manager) *HTTP2Pool {
 func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if g := p.connGroups[key]; g != nil {
+	if g := p.connGroupsByPoolKey[key]; g != nil {
 		return g.tryOpenStreamLocked()
 	}
 	return nil, nil
@@ -153,7 +154,7 @@ func (g *connGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) 
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
 		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() ||
-			c.retireIfTooManyResets(active) {
+			c.drainIfTooManyResets(active) {
 			continue
 		}
 		if s, err := c.openStream(); err == nil {
@@ -172,15 +173,15 @@ func (p *HTTP2Pool) openStream(
 		p.mu.Lock()
 		if p.closed {
 			p.mu.Unlock()
-			return nil, nil, &ConnectError{FailedHop: "pool", Err: errors.New("shut down")}
+			return nil, nil, &ConnectError{FailedStep: "pool", Err: errors.New("shut down")}
 		}
-		g := p.connGroups[key]
+		g := p.connGroupsByPoolKey[key]
 		if g == nil {
-			if p.maxConnGroups > 0 && len(p.connGroups) >= p.maxConnGroups {
+			if p.maxConnGroups > 0 && len(p.connGroupsByPoolKey) >= p.maxConnGroups {
 				p.evictIdleGroupLocked()
 			}
 			g = &connGroup{}
-			p.connGroups[key] = g
+			p.connGroupsByPoolKey[key] = g
 		}
 		if s, link := g.tryOpenStreamLocked(); s != nil {
 			p.mu.Unlock()
@@ -197,7 +198,7 @@ func (p *HTTP2Pool) openStream(
 				continue
 			case <-ctx.Done():
 				return nil, nil, &ConnectError{
-					FailedHop: "pool", Err: context.Cause(ctx),
+					FailedStep: "pool", Err: context.Cause(ctx),
 					TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 				}
 			}
@@ -211,19 +212,19 @@ func (p *HTTP2Pool) openStream(
 		g.pendingDials--
 		if err == nil {
 			if p.closed {
-				err = &ConnectError{FailedHop: "pool", Err: errors.New("shut down")}
+				err = &ConnectError{FailedStep: "pool", Err: errors.New("shut down")}
 			} else if s, err = c.openStream(); err == nil {
 				// Add the connection only if it is still usable. If it has
 				// already ended, nothing would remove it again.
 				g.conns = append(g.conns, c)
-				if p.connGroups[key] != g { // drained because dial settings changed
+				if p.connGroupsByPoolKey[key] != g { // drained because dial settings changed
 					go c.Shutdown(drainGracePeriod)
 				}
 			}
 		}
 		waiters := g.waiters
 		g.waiters = nil
-		p.removeIfEmptyLocked(key, g)
+		p.removeGroupIfEmptyLocked(key, g)
 		p.mu.Unlock()
 		for _, w := range waiters {
 			// The waiter retries. It uses the new connection, or dials by
@@ -243,7 +244,7 @@ func (p *HTTP2Pool) openStream(
 // evictIdleGroupLocked shuts down the connections of one pool key that has no
 // open streams, pending dials or waiting callers. The caller must hold p.mu.
 func (p *HTTP2Pool) evictIdleGroupLocked() {
-	for key, g := range p.connGroups {
+	for key, g := range p.connGroupsByPoolKey {
 		busy := g.pendingDials > 0 || len(g.waiters) > 0
 		for _, c := range g.conns {
 			busy = busy || c.ActiveStreams() > 0
@@ -251,7 +252,7 @@ func (p *HTTP2Pool) evictIdleGroupLocked() {
 		if busy {
 			continue
 		}
-		delete(p.connGroups, key)
+		delete(p.connGroupsByPoolKey, key)
 		for _, c := range g.conns {
 			go c.Shutdown(0) // Shutdown acquires the pool's lock
 		}
@@ -267,10 +268,10 @@ func (p *HTTP2Pool) connect(
 	if err != nil {
 		return nil, err
 	}
-	o := p.manager.opts.H2
+	o := p.manager.opts.HTTP2Options
 	cfg.http2.ApplyTo(&o)
 	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(cfg.headerOptions.MaxBytes), cfg.headerOptions.MaxCount
-	o.IdleTimeout, o.MaxAge = cmp.Or(cfg.idleTimeout, defaultIdleTimeout), cfg.maxAge
+	o.IdleTimeout, o.MaxConnectionAge = cmp.Or(cfg.idleTimeout, defaultIdleTimeout), cfg.maxAge
 	c := &poolConn{cfg: cfg}
 	if cfg.newConnTelemetry != nil {
 		c.connTelemetry = cfg.newConnTelemetry(conn)
@@ -290,20 +291,20 @@ func (p *HTTP2Pool) connect(
 func (p *HTTP2Pool) removeConn(key string, c *poolConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := p.connGroups[key]
+	g := p.connGroupsByPoolKey[key]
 	if g == nil {
 		return
 	}
 	g.conns = slices.DeleteFunc(g.conns, func(e *poolConn) bool { return e == c })
-	p.removeIfEmptyLocked(key, g)
+	p.removeGroupIfEmptyLocked(key, g)
 }
 
 // removeIfEmptyLocked removes g from the pool if it has no connections, dials
 // or waiters. No periodic sweep is needed, because idle connections close on
 // their own timeout. The caller must hold p.mu.
-func (p *HTTP2Pool) removeIfEmptyLocked(key string, g *connGroup) {
-	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.connGroups[key] == g {
-		delete(p.connGroups, key)
+func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *connGroup) {
+	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.connGroupsByPoolKey[key] == g {
+		delete(p.connGroupsByPoolKey, key)
 	}
 }
 
@@ -311,8 +312,8 @@ func (p *HTTP2Pool) removeIfEmptyLocked(key string, g *connGroup) {
 // so that their open streams can finish.
 func (p *HTTP2Pool) drain() {
 	p.mu.Lock()
-	groups := p.connGroups
-	p.connGroups = map[string]*connGroup{}
+	groups := p.connGroupsByPoolKey
+	p.connGroupsByPoolKey = map[string]*connGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.conns {
@@ -330,8 +331,8 @@ const drainGracePeriod = time.Hour
 func (p *HTTP2Pool) close() {
 	p.mu.Lock()
 	p.closed = true
-	groups := p.connGroups
-	p.connGroups = map[string]*connGroup{}
+	groups := p.connGroupsByPoolKey
+	p.connGroupsByPoolKey = map[string]*connGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.conns {
@@ -346,7 +347,7 @@ func (p *HTTP2Pool) NumConns() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
-	for _, g := range p.connGroups {
+	for _, g := range p.connGroupsByPoolKey {
 		n += len(g.conns)
 	}
 	return n
@@ -357,17 +358,17 @@ func (p *HTTP2Pool) NumConns() int {
 type pingState struct {
 	awaitingAck     bool // any received data counts as an ack
 	bytesReadAtPing int64
-	ticksWaited     int
+	ticksSincePing  int
 }
 
 // isStalled reports whether the peer has sent nothing for one second since the
 // PING. A stalled connection gets no new streams.
-func (p *pingState) isStalled() bool { return p.ticksWaited >= ticksPerSecond }
+func (p *pingState) isStalled() bool { return p.ticksSincePing >= livenessTicksPerSecond }
 
 // pingTimeoutTicks is how long a connection may stay unresponsive after a PING
 // before it is closed, in ticks of the liveness check (250 ms each). It matches
 // the 20 s that istiod sets for downstream HBONE connections.
-const pingTimeoutTicks = 20 * ticksPerSecond
+const pingTimeoutTicks = 20 * livenessTicksPerSecond
 
 var errPingTimeout = errors.New("peer did not respond to PING")
 
@@ -378,31 +379,31 @@ var errPingTimeout = errors.New("peer did not respond to PING")
 func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := p.connGroups[key]
+	g := p.connGroupsByPoolKey[key]
 	if g == nil {
 		return false
 	}
 	for _, c := range g.conns {
 		if !c.pingState.awaitingAck {
 			c.pingState = pingState{awaitingAck: true, bytesReadAtPing: c.Stats().BytesRead}
-			p.pingedConns = append(p.pingedConns, c)
+			p.connsAwaitingPingAck = append(p.connsAwaitingPingAck, c)
 			go c.Ping() // may wait for the output lock
 		}
 	}
-	return g.isStalled()
+	return g.allConnsIgnorePings()
 }
 
 // isGroupStalled reports whether the pool has connections with the given key,
 // and none of them has received any data in the second or more since it was
 // sent a PING.
-func (p *HTTP2Pool) isGroupStalled(key string) bool {
+func (p *HTTP2Pool) allConnsIgnorePings(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := p.connGroups[key]
-	return g != nil && g.isStalled()
+	g := p.connGroupsByPoolKey[key]
+	return g != nil && g.allConnsIgnorePings()
 }
 
-func (g *connGroup) isStalled() bool {
+func (g *connGroup) allConnsIgnorePings() bool {
 	for _, c := range g.conns {
 		if !c.pingState.isStalled() {
 			return false
@@ -414,10 +415,10 @@ func (g *connGroup) isStalled() bool {
 // checkPings runs on every liveness tick and closes connections that have not
 // responded to a PING within pingTimeoutTicks. Any received data counts as a
 // response, because the acknowledgment may be queued behind a large download.
-func (p *HTTP2Pool) checkPings() {
+func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 	p.mu.Lock()
 	var timedOut []*poolConn
-	p.pingedConns = slices.DeleteFunc(p.pingedConns, func(c *poolConn) bool {
+	p.connsAwaitingPingAck = slices.DeleteFunc(p.connsAwaitingPingAck, func(c *poolConn) bool {
 		select {
 		case <-c.Done():
 			return true
@@ -426,10 +427,10 @@ func (p *HTTP2Pool) checkPings() {
 		switch {
 		case c.Stats().BytesRead != c.pingState.bytesReadAtPing:
 			c.pingState = pingState{}
-		case c.pingState.ticksWaited >= pingTimeoutTicks:
+		case c.pingState.ticksSincePing >= pingTimeoutTicks:
 			timedOut = append(timedOut, c)
 		default:
-			c.pingState.ticksWaited++
+			c.pingState.ticksSincePing++
 			return false
 		}
 		return true

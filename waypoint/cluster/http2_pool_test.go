@@ -13,7 +13,7 @@ import (
 )
 
 // openTunnel opens a tunnel to h.
-func (f *fakeNode) openTunnel(h *Host) message.Conn {
+func (f *fakeKubernetesNode) openTunnel(h *Host) message.Conn {
 	conn, err := h.Connect(context.Background(), nil)
 	if err != nil {
 		f.t.Error(err)
@@ -23,7 +23,7 @@ func (f *fakeNode) openTunnel(h *Host) message.Conn {
 
 // checkHBONEConnCounts verifies how many connections to the node were made in
 // total, are still open, and are in the pool.
-func (f *fakeNode) checkHBONEConnCounts(made, open, pooled int) {
+func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 	f.t.Helper()
 	synctest.Wait()
 	f.mu.Lock()
@@ -40,17 +40,17 @@ func (f *fakeNode) checkHBONEConnCounts(made, open, pooled int) {
 		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n,
 			f.manager.TunnelConnCount(), made, open, pooled)
 	}
-	if f.manager.tunnelPool.mu.Lock(); pooled == 0 && len(f.manager.tunnelPool.connGroups) > 0 {
+	if f.manager.hboneConnPool.mu.Lock(); pooled == 0 && len(f.manager.hboneConnPool.connGroupsByPoolKey) > 0 {
 		f.t.Error("a group without connections is remembered")
 	}
-	f.manager.tunnelPool.mu.Unlock()
+	f.manager.hboneConnPool.mu.Unlock()
 }
 
 // TestTunnelsShareAConnection verifies that up to 100 tunnels to the pods of
 // one node share a connection.
 func TestTunnelsShareAConnection(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}},
-		func(f *fakeNode, _ *Host) {
+		func(f *fakeKubernetesNode, _ *Host) {
 			for i := range maxStreamsPerConn {
 				f.openTunnel(f.cluster.Hosts()[i%2])
 			}
@@ -59,7 +59,7 @@ func TestTunnelsShareAConnection(t *testing.T) {
 			f.checkHBONEConnCounts(2, 2, 2)
 			f.manager.Close()
 			f.checkHBONEConnCounts(2, 0, 0)
-			if _, err := f.cluster.manager.connectHops(context.Background(), podEndpoint(1).Hops,
+			if _, err := f.cluster.manager.establishConnectionLayers(context.Background(), podEndpoint(1).Hops,
 				dialParams{}); err == nil {
 				f.t.Error("a tunnel after the end")
 			}
@@ -73,7 +73,7 @@ func TestTunnelsShareAConnection(t *testing.T) {
 func TestTunnelConnectionCloseConditions(t *testing.T) {
 	limited := podEndpoint(1)
 	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *fakeKubernetesNode, h *Host) {
 		first, second := f.openTunnel(h), f.openTunnel(h)
 		time.Sleep(time.Minute)
 		f.checkHBONEConnCounts(1, 1, 0)
@@ -84,7 +84,7 @@ func TestTunnelConnectionCloseConditions(t *testing.T) {
 		time.Sleep(7 * time.Minute)
 		f.checkHBONEConnCounts(2, 0, 0)
 	})
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		old := f.openTunnel(h)
 		go f.serverConns[0].Shutdown(0)
 		time.Sleep(time.Minute)
@@ -100,7 +100,7 @@ func TestTunnelConnectionCloseConditions(t *testing.T) {
 // when a client keeps resetting tunnels, before the peer would close it and
 // fail the other tunnels.
 func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		lasting := f.openTunnel(h)
 		reset := func(n int) {
 			for range n {
@@ -108,7 +108,7 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		reset(maxExcessResets + 1)
+		reset(maxResetsOverCompletedStreams + 1)
 		f.checkHBONEConnCounts(1, 1, 1)
 		reset(1)
 		time.Sleep(time.Minute)
@@ -122,7 +122,9 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 // slowDial returns a dial function that connects to the fake node after one
 // second. The argument failures is the number of initial calls that fail
 // instead. The returned function count reports the number of dials so far.
-func (f *fakeNode) slowDial(failures int) (dial func(context.Context) (message.Conn, error), count func() int) {
+func (f *fakeKubernetesNode) slowDial(
+	failures int,
+) (dial func(context.Context) (message.Conn, error), count func() int) {
 	var mu sync.Mutex
 	n := 0
 	count = func() int { mu.Lock(); defer mu.Unlock(); return n }
@@ -134,7 +136,7 @@ func (f *fakeNode) slowDial(failures int) (dial func(context.Context) (message.C
 		if time.Sleep(time.Second); fails {
 			return nil, errors.New("refused")
 		}
-		return f.manager.connectHops(ctx, podEndpoint(1).Hops[:1], dialParams{})
+		return f.manager.establishConnectionLayers(ctx, podEndpoint(1).Hops[:1], dialParams{})
 	}, count
 }
 
@@ -147,12 +149,12 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		maxRequests       uint32
 		concurrent, total int
 	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 2}, {3, 0, 1, 3, 3}} {
-		withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
+		withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 			dial, count := f.slowDial(c.failures)
 			results := make(chan error, c.callers)
 			for range c.callers {
 				go func() {
-					_, _, err := f.manager.tunnelPool.openStream(context.Background(), "k", dial,
+					_, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial,
 						poolConfig{maxRequests: c.maxRequests})
 					results <- err
 				}()
@@ -169,13 +171,13 @@ func TestCallersShareAPendingDial(t *testing.T) {
 			}
 		})
 	}
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 		dial, _ := f.slowDial(1)
-		go func() { _, _, _ = f.manager.tunnelPool.openStream(context.Background(), "k", dial, poolConfig{}) }()
+		go func() { _, _, _ = f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}) }()
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
 		defer cancel()
-		_, _, err := f.manager.tunnelPool.openStream(ctx, "k", dial, poolConfig{})
+		_, _, err := f.manager.hboneConnPool.openStream(ctx, "k", dial, poolConfig{})
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
 			f.t.Errorf("one who cannot wait: %v", err)
 		}
@@ -187,10 +189,10 @@ func TestCallersShareAPendingDial(t *testing.T) {
 // TestPoolClosesWhileConnecting verifies that a connection whose dial completes
 // after the pool was closed is closed too.
 func TestPoolClosesWhileConnecting(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 		dial, _ := f.slowDial(0)
-		time.AfterFunc(time.Second/2, f.manager.tunnelPool.close)
-		if _, _, err := f.manager.tunnelPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
+		time.AfterFunc(time.Second/2, f.manager.hboneConnPool.close)
+		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
 			f.t.Error("a stream of a pool that is closed")
 		}
 		f.checkHBONEConnCounts(1, 0, 0)
@@ -202,33 +204,34 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 // it receives data in the meantime.
 func TestPingDetectsStalledConnection(t *testing.T) {
 	for _, responds := range []bool{true, false} {
-		withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 			f.openTunnel(h)
 			// Wait until the liveness check stops, because this test runs the
 			// ticks itself.
 			time.Sleep(time.Minute)
-			p, key := f.manager.tunnelPool, poolKeyForHops(podEndpoint(1).Hops[:1])
+			p, key := f.manager.hboneConnPool, poolKeyForConnectionLayers(podEndpoint(1).Hops[:1])
 			advanceTicks := func(n int) {
 				for range n {
 					synctest.Wait()
-					p.checkPings()
+					p.closeConnsOnPingTimeout()
 				}
 			}
-			f.clientConns[0].dropping.Store(!responds)
-			if p.pingConnGroup("other") || p.isGroupStalled("other") || p.pingConnGroup(key) || p.pingConnGroup(key) ||
-				len(p.pingedConns) != 1 {
-				f.t.Errorf("silent before it was waited for; %d are asked", len(p.pingedConns))
+			f.clientConns[0].dropsWrites.Store(!responds)
+			if p.pingConnGroup("other") || p.allConnsIgnorePings("other") || p.pingConnGroup(key) ||
+				p.pingConnGroup(key) ||
+				len(p.connsAwaitingPingAck) != 1 {
+				f.t.Errorf("silent before it was waited for; %d are asked", len(p.connsAwaitingPingAck))
 			}
-			if advanceTicks(ticksPerSecond - 1); p.isGroupStalled(key) {
+			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsIgnorePings(key) {
 				f.t.Error("silent before a second")
 			}
-			if advanceTicks(1); p.isGroupStalled(key) == responds {
+			if advanceTicks(1); p.allConnsIgnorePings(key) == responds {
 				f.t.Errorf("it answers: %v, and is silent: %v", responds, responds)
 			}
 			if !responds && !p.pingConnGroup(key) {
 				f.t.Error("asked again, it is not known to be silent")
 			}
-			advanceTicks(pingTimeoutTicks - ticksPerSecond)
+			advanceTicks(pingTimeoutTicks - livenessTicksPerSecond)
 			f.checkHBONEConnCounts(1, 1, 1)
 			advanceTicks(1)
 			if responds {
@@ -236,7 +239,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			} else {
 				f.checkHBONEConnCounts(1, 0, 0)
 			}
-			if len(p.pingedConns) > 0 {
+			if len(p.connsAwaitingPingAck) > 0 {
 				f.t.Error("it is still waited for")
 			}
 		})

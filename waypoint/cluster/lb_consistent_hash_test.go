@@ -18,21 +18,21 @@ func makeEndpoints(n int) []*compiled.Endpoint {
 
 // pickByHashes picks a host for each of n hashes and returns the host keys by
 // hash.
-func pickByHashes(t *testing.T, c *Cluster, n int) map[uint64]string {
+func pickHostForEachHash(t *testing.T, c *Cluster, n int) map[uint64]string {
 	t.Helper()
 	out := map[uint64]string{}
 	for i := range n {
 		hash := uint64(i) * 0x9e3779b97f4a7c15 // spread over all 64 bits
-		h, err := c.Pick(&PickContext{Hash: hash, HasHash: true})
+		h, err := c.PickHost(&PickContext{Hash: hash, HasHash: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		out[hash] = h.Key
+		out[hash] = h.EndpointKey
 	}
 	return out
 }
 
-var hashPolicies = map[string]compiled.LBConfig{
+var consistentHashLBConfigs = map[string]compiled.LBConfig{
 	"ring":   {Policy: compiled.RingHash, MinRingSize: 1024},
 	"maglev": {Policy: compiled.Maglev, MaglevTableSize: 65537},
 }
@@ -41,11 +41,11 @@ var hashPolicies = map[string]compiled.LBConfig{
 // hosts get even shares. Adding a host must move hashes mainly to that host,
 // not among the existing ones.
 func TestConsistentHashing(t *testing.T) {
-	for name, lb := range hashPolicies {
+	for name, lb := range consistentHashLBConfigs {
 		t.Run(name, func(t *testing.T) {
 			m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(5), LB: lb})
-			before := pickByHashes(t, c, 5000)
-			if !maps.Equal(before, pickByHashes(t, c, 5000)) {
+			before := pickHostForEachHash(t, c, 5000)
+			if !maps.Equal(before, pickHostForEachHash(t, c, 5000)) {
 				t.Error("the same hashes went elsewhere")
 			}
 			shares := map[string]float64{}
@@ -53,15 +53,15 @@ func TestConsistentHashing(t *testing.T) {
 				shares[k] += 1.0 / 5000
 			}
 			for _, h := range c.Hosts() {
-				if s := shares[h.Key]; s < 0.1 || s > 0.3 {
-					t.Errorf("%s gets %.2f of the hashes", h.Key, s)
+				if s := shares[h.EndpointKey]; s < 0.1 || s > 0.3 {
+					t.Errorf("%s gets %.2f of the hashes", h.EndpointKey, s)
 				}
 			}
 			m.Update(&compiled.Config{
 				Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(6), LB: lb}},
 			})
 			moved, strayed := 0, 0
-			for hash, k := range pickByHashes(t, c, 5000) {
+			for hash, k := range pickHostForEachHash(t, c, 5000) {
 				if k != before[hash] {
 					moved++
 					if k != "10.0.0.6:80" {
@@ -79,14 +79,14 @@ func TestConsistentHashing(t *testing.T) {
 }
 
 func TestHashingFollowsWeightAndHealth(t *testing.T) {
-	for name, lb := range hashPolicies {
+	for name, lb := range consistentHashLBConfigs {
 		eps := []*compiled.Endpoint{
 			newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 3, 0, 0),
 			newTestEndpoint("10.0.0.3:80", 4, 0, compiled.Unhealthy),
 		}
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: eps, LB: lb})
 		shares := map[string]float64{}
-		for _, k := range pickByHashes(t, c, 20000) {
+		for _, k := range pickHostForEachHash(t, c, 20000) {
 			shares[k] += 1.0 / 20000
 		}
 		if shares["10.0.0.3:80"] != 0 || !approxEqual(shares["10.0.0.2:80"], 0.75) {
@@ -98,17 +98,17 @@ func TestHashingFollowsWeightAndHealth(t *testing.T) {
 // TestHashingRetriesAndWithoutHash verifies that a retry goes to a different
 // host, and that requests without a hash are spread over all hosts.
 func TestHashingRetriesAndWithoutHash(t *testing.T) {
-	for name, lb := range hashPolicies {
+	for name, lb := range consistentHashLBConfigs {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(4), LB: lb})
 		stuck := 0
 		for i := range 200 {
 			p := PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true}
-			first, err := c.Pick(&p)
+			first, err := c.PickHost(&p)
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.SkipHosts, p.SkipAttempts = []*Host{first}, 5
-			if second, _ := c.Pick(&p); second == first {
+			p.PreviouslyTriedHosts, p.SkipAttempts = []*Host{first}, 5
+			if second, _ := c.PickHost(&p); second == first {
 				stuck++
 			}
 		}
@@ -127,7 +127,7 @@ func TestHashRingLookup(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
 	})
-	r, ok := c.snapshot.Load().priorityLevels[0].hashTable().(hashRing)
+	r, ok := c.snapshot.Load().priorityLevels[0].lazyConsistentHashTable().(hashRing)
 	if !ok || len(r) != 4 {
 		t.Fatalf("a ring of %d points, want 4", len(r))
 	}
@@ -138,10 +138,10 @@ func TestHashRingLookup(t *testing.T) {
 	}
 	for i, p := range r {
 		if got := r.hostFor(p.hash, 0); got != p.host {
-			t.Errorf("point %d itself leads to %s", i, got.Key)
+			t.Errorf("point %d itself leads to %s", i, got.EndpointKey)
 		}
 		if got := r.hostFor(p.hash+1, 0); got != r[(i+1)%4].host {
-			t.Errorf("behind point %d comes %s", i, got.Key)
+			t.Errorf("behind point %d comes %s", i, got.EndpointKey)
 		}
 	}
 	if got := maglevTableSize(10); got != 11 {

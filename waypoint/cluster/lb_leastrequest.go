@@ -21,7 +21,7 @@ const maxWeightedPickCandidates = 32
 // each host gets traffic in proportion to weight / (active requests + 1).
 func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
 	slowStart := lb.SlowStart
-	if slowStart != nil && time.Since(g.newestHostAt) >= slowStart.Window {
+	if slowStart != nil && time.Since(g.newestHostAddedAt) >= slowStart.Window {
 		slowStart = nil
 	}
 	if slowStart != nil || !g.hasEqualWeights() {
@@ -29,7 +29,7 @@ func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *
 	}
 	best := g.pickRandom()
 	for range max(lb.ChoiceCount, 2) - 1 {
-		if h := g.pickRandom(); h.InFlight() < best.InFlight() {
+		if h := g.pickRandom(); h.InFlightCount() < best.InFlightCount() {
 			best = h
 		}
 	}
@@ -54,7 +54,7 @@ func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint
 		if slowStart != nil {
 			weight *= h.slowStartFactor(slowStart)
 		}
-		sum += weight / float64(h.InFlight()+1)
+		sum += weight / float64(h.InFlightCount()+1)
 		candidates[i], upTo[i] = h, sum
 	}
 	// Multiples of the golden ratio cover [0, 1) evenly. Even a short run of

@@ -76,7 +76,7 @@ func (r *hostLoadWeight) validWeight(now int64, cfg *compiled.LoadReportConfig) 
 
 // loadWeights caches the load-based weights of the hosts in a hostSet. The
 // first pick after nextUpdateAt recomputes them.
-type loadWeights struct {
+type loadReportWeightCache struct {
 	nextUpdateAt atomic.Int64
 	weights      atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
@@ -86,13 +86,13 @@ type loadWeights struct {
 // spread fraction of its turns that equals its weight divided by the highest
 // weight. The host with the highest weight accepts every turn, so a pick
 // examines each host at most once.
-func (l *hostSet) pickByLoad(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
+func (l *hostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
-	if due := l.loadWeights.nextUpdateAt.Load(); now >= due &&
-		l.loadWeights.nextUpdateAt.CompareAndSwap(due, now+int64(cfg.Update)) {
-		l.loadWeights.weights.Store(computeLoadWeights(l.hosts, now, cfg))
+	if due := l.loadReportWeights.nextUpdateAt.Load(); now >= due &&
+		l.loadReportWeights.nextUpdateAt.CompareAndSwap(due, now+int64(cfg.Update)) {
+		l.loadReportWeights.weights.Store(computeLoadWeights(l.hosts, now, cfg))
 	}
-	weights := l.loadWeights.weights.Load()
+	weights := l.loadReportWeights.weights.Load()
 	for n := uint64(len(l.hosts)); ; {
 		turn := counter.Add(1)
 		i, round := turn%n, turn/n

@@ -90,7 +90,7 @@ func TestPicksFollowLoadReports(t *testing.T) {
 			t.Helper()
 			got := pickFractionsByHost(t, c, 20000)
 			for i, h := range c.Hosts() {
-				if s := got[h.Key]; s < want[i]-0.002 || s > want[i]+0.002 {
+				if s := got[h.EndpointKey]; s < want[i]-0.002 || s > want[i]+0.002 {
 					t.Errorf("%s: host %d gets %.4f, want %.4f", when, i, s, want[i])
 				}
 			}
@@ -131,16 +131,16 @@ func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
 	}
 	last := map[*Host]int{}
 	for i := range 6000 {
-		h, err := c.Pick(&PickContext{})
+		h, err := c.PickHost(&PickContext{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if before, ok := last[h]; ok && i-before > 9 {
-			t.Fatalf("pick %d: %s has waited for %d", i, h.Key, i-before)
+			t.Fatalf("pick %d: %s has waited for %d", i, h.EndpointKey, i-before)
 		}
 		last[h] = i
 	}
-	if n := testing.AllocsPerRun(1000, func() { _, _ = c.Pick(&PickContext{}) }); n > 0 {
+	if n := testing.AllocsPerRun(1000, func() { _, _ = c.PickHost(&PickContext{}) }); n > 0 {
 		t.Errorf("%v allocations per pick", n)
 	}
 }

@@ -51,19 +51,19 @@ var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoint
 // MaxHostRepicks is the number of times that a request should pick another host
 // after [ErrHostUnreachable]. If half of the endpoints are unreachable, one
 // request in a thousand reaches this limit.
-const MaxHostRepicks = 10
+const MaxHostReselections = 10
 
 // livenessState holds the data with which the proxy detects that one host has
 // stopped responding, and later that it has recovered.
 type livenessState struct {
 	liveness    atomic.Int32
-	avoidedByLB atomic.Bool // changed while holding Cluster.mu
+	skippedByLB atomic.Bool // changed while holding Cluster.mu
 
-	pendingDials     dialTracker
-	connectSucceeded atomic.Bool         // a dial succeeded since the last tick
-	tickHistory      livenessObservation // used only by the liveness check
+	pendingDials            dialTracker
+	connectedSinceLastCheck atomic.Bool         // a dial succeeded since the last tick
+	previousObservation     livenessObservation // used only by the liveness check
 	// probe is used only by the liveness check, except for its atomic fields.
-	probe recoveryProbe
+	recoveryProbe recoveryProbe
 }
 
 // Liveness returns the host's current liveness state.
@@ -71,16 +71,16 @@ func (h *Host) Liveness() Liveness { return Liveness(h.liveness.liveness.Load())
 
 // IsAvoidedByLB reports whether the load balancer skips the host because it is
 // unreachable or unresponsive.
-func (h *Host) IsAvoidedByLB() bool { return h.liveness.avoidedByLB.Load() }
+func (h *Host) IsSkippedByLB() bool { return h.liveness.skippedByLB.Load() }
 
 // MarkAlive records that the host sent a response or a reset, which shows the
 // liveness check that it is alive.
-func (h *Host) MarkAlive() { h.requestsAtLastResponse.Store(h.Stats.RequestsTotal.Load()) }
+func (h *Host) MarkAlive() { h.requestCountAtLastResponse.Store(h.Stats.RequestsTotal.Load()) }
 
 // shouldSkipDial reports whether a request should pick another host instead of
 // dialing this one. That is the case if the host does not accept connections
 // and the load balancer is skipping it.
-func (h *Host) shouldSkipDial() bool { return h.IsAvoidedByLB() && h.Liveness() == Unreachable }
+func (h *Host) shouldSkipDial() bool { return h.IsSkippedByLB() && h.Liveness() == Unreachable }
 
 // A livenessChange pairs a host with the new liveness state that the periodic
 // liveness check has determined for it.
@@ -105,10 +105,10 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 			h.MarkAlive() // earlier requests are no longer evidence
 			recovered = true
 		} else {
-			h.liveness.probe.start(h.Host, was)
+			h.liveness.recoveryProbe.start(h.Host, was)
 		}
 	}
-	c.rebuildLevelsLocked()
+	c.rebuildPriorityLevelsLocked()
 	hosts := c.snapshot.Load().hosts
 	c.mu.Unlock()
 	for _, h := range changes {
@@ -124,7 +124,7 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	}
 	for _, h := range hosts {
 		if h.Liveness() == Unreachable {
-			h.liveness.probe.resetBackoff()
+			h.liveness.recoveryProbe.resetBackoff()
 		}
 	}
 }
@@ -135,21 +135,21 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 // outlier detection together must stay within it; the argument ejected is the
 // number of the latter. If no responsive host remains, no host is skipped,
 // because a heuristic must not cause requests to be rejected.
-func markAvoidedHosts(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
+func markHostsSkippedByLB(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, hasResponsiveHost := len(hosts), false
 	if o != nil && o.LimitsUnresponsive {
 		allowed = int(min(o.MaxEjectionPercent, 100))*len(hosts)/100 - ejected
 	}
 	for _, h := range hosts {
-		hasResponsiveHost = hasResponsiveHost || h.isAvailable() && h.Liveness() == Responsive
+		hasResponsiveHost = hasResponsiveHost || h.isHealthyAndNotEjected() && h.Liveness() == Responsive
 	}
 	for _, h := range hosts {
-		avoid := h.Liveness() != Responsive && hasResponsiveHost && allowed > 0 && h.isAvailable()
+		avoid := h.Liveness() != Responsive && hasResponsiveHost && allowed > 0 && h.isHealthyAndNotEjected()
 		if avoid {
 			allowed--
 		}
-		if h.IsAvoidedByLB() != avoid {
-			h.liveness.avoidedByLB.Store(avoid)
+		if h.IsSkippedByLB() != avoid {
+			h.liveness.skippedByLB.Store(avoid)
 		}
 	}
 }
@@ -157,9 +157,9 @@ func markAvoidedHosts(hosts []*Host, ejected int, o *compiled.OutlierDetection) 
 // A dialTracker tracks the connection attempts to a host that are in progress.
 // No other lock is acquired while its lock is held.
 type dialTracker struct {
-	mu       sync.Mutex
-	attempts []*dialAttempt
-	timedOut bool // a dial got no response since last tick
+	mu              sync.Mutex
+	attempts        []*dialAttempt
+	anyDialTimedOut bool // a dial got no response since last tick
 }
 
 // A dialAttempt is one connection attempt in a dialTracker.
@@ -190,7 +190,7 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attempts = slices.DeleteFunc(l.attempts, func(e *dialAttempt) bool { return e == c })
-	l.timedOut = l.timedOut || timedOut && c.cancelCause == nil
+	l.anyDialTimedOut = l.anyDialTimedOut || timedOut && c.cancelCause == nil
 	return c.cancelCause
 }
 
@@ -198,10 +198,10 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 // pending connection attempt. It reports whether the host looks unreachable: an
 // attempt has been pending for more than graceTicks, or has failed without a
 // response since the last tick.
-func (l *dialTracker) ageAttempts(graceTicks int) (unreachable bool) {
+func (l *dialTracker) incrementAttemptAges(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	unreachable, l.timedOut = l.timedOut, false
+	unreachable, l.anyDialTimedOut = l.anyDialTimedOut, false
 	for _, c := range l.attempts {
 		c.ageTicks++
 		unreachable = unreachable || c.ageTicks > graceTicks
@@ -229,9 +229,9 @@ func (l *dialTracker) cancelAll(cause error) {
 type livenessLog struct {
 	manager *Manager
 
-	mu          sync.Mutex
-	windowStart time.Time
-	lineCount   int // includes suppressed lines
+	mu                   sync.Mutex
+	rateLimitWindowStart time.Time
+	lineCount            int // includes suppressed lines
 }
 
 const maxLivenessLogLines = 20
@@ -240,8 +240,8 @@ func (r *livenessLog) logChange(h *Host, s Liveness) {
 	r.mu.Lock()
 	now := time.Now()
 	suppressed := 0
-	if now.Sub(r.windowStart) > time.Minute {
-		suppressed, r.windowStart, r.lineCount = max(r.lineCount-maxLivenessLogLines, 0), now, 0
+	if now.Sub(r.rateLimitWindowStart) > time.Minute {
+		suppressed, r.rateLimitWindowStart, r.lineCount = max(r.lineCount-maxLivenessLogLines, 0), now, 0
 	}
 	r.lineCount++
 	shouldLog := r.lineCount <= maxLivenessLogLines
@@ -256,7 +256,7 @@ func (r *livenessLog) logChange(h *Host, s Liveness) {
 	switch {
 	case s == Responsive:
 		r.manager.opts.Logger.Info("endpoint is responding again", args...)
-	case h.IsAvoidedByLB():
+	case h.IsSkippedByLB():
 		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
 			append(args, "because_it", s.String())...)
 	default:

@@ -29,19 +29,19 @@ import (
 //     that requests are distributed at random. It is not used with hashing
 //     policies, where one client's requests may all be slow.
 const (
-	livenessTickInterval = 250 * time.Millisecond
-	ticksPerSecond       = int(time.Second / livenessTickInterval)
-	ticksPerMinute       = 60 * ticksPerSecond
+	livenessTickInterval   = 250 * time.Millisecond
+	livenessTicksPerSecond = int(time.Second / livenessTickInterval)
+	livenessTicksPerMinute = 60 * livenessTicksPerSecond
 
 	// lnFalsePositiveRate is the natural logarithm of the accepted probability,
 	// per tick, that a healthy host is marked as unresponsive.
 	lnFalsePositiveRate = -14
 	// maxResponseGraceTicks caps the extra time that a host gets before it is
 	// marked as unresponsive again after it turned out to be merely slow.
-	maxResponseGraceTicks = 5 * ticksPerSecond
+	maxResponseGraceTicks = 5 * livenessTicksPerSecond
 	// minIgnoredRequests is the minimum number of requests without a response
 	// before a host can be marked as unresponsive.
-	minIgnoredRequests = 3
+	minRequestsWithoutResponse = 3
 )
 
 // A livenessChecker holds the clusters that the liveness check visits on each
@@ -82,7 +82,7 @@ func (m *Manager) checkLiveness() {
 	r.clusters = nil
 	r.mu.Unlock()
 
-	m.tunnelPool.checkPings()
+	m.hboneConnPool.closeConnsOnPingTimeout()
 	busy := all[:0]
 	for _, c := range all {
 		if c.checkLiveness() {
@@ -92,7 +92,7 @@ func (m *Manager) checkLiveness() {
 		c.livenessCheckRegistered.Store(false)
 		// A request may have started since the check above. Any later request
 		// sees that livenessCheckRegistered is false.
-		if c.isBusy() {
+		if c.hasRequestsOrDialsInFlight() {
 			c.startLivenessCheck()
 		}
 	}
@@ -107,7 +107,9 @@ func (m *Manager) checkLiveness() {
 
 // isBusy reports whether the cluster has requests or connection attempts in
 // flight.
-func (c *Cluster) isBusy() bool { return c.Stats.RequestsActive.Load() > 0 || c.activeDials.Load() > 0 }
+func (c *Cluster) hasRequestsOrDialsInFlight() bool {
+	return c.Stats.RequestsActive.Load() > 0 || c.activeDials.Load() > 0
+}
 
 // requestCounts holds the number of requests that were started and the number
 // that received a response.
@@ -121,13 +123,13 @@ func (f requestCounts) sub(g requestCounts) requestCounts {
 // earlier runs of the periodic liveness check. Each run compares the host's
 // current counters with them to detect that the host has stopped responding.
 type livenessObservation struct {
-	requestCounts                                     // at the last tick
-	activeRequests         int64                      // requests in flight at the last tick
-	startedRequestsByTick  [ticksPerSecond + 1]uint64 // started count per tick, latest first
-	initialized            bool                       // at least one tick has run
-	requestsAtLastResponse uint64                     // the Host's value at the last tick
-	respondedInLastTick    bool                       // responded between the last two ticks
-	ticksSinceResponse     int
+	requestCounts                                                 // at the last tick
+	activeRequests             int64                              // requests in flight at the last tick
+	startedRequestsByTick      [livenessTicksPerSecond + 1]uint64 // started count per tick, latest first
+	initialized                bool                               // at least one tick has run
+	requestCountAtLastResponse uint64                             // the Host's value at the last tick
+	respondedInLastTick        bool                               // responded between the last two ticks
+	ticksSinceResponse         int
 	// responseGraceTicks is the minimum ticksSinceResponse before the host can
 	// be marked as unresponsive. Zero means the default of one second.
 	responseGraceTicks       int
@@ -135,8 +137,8 @@ type livenessObservation struct {
 		own, all        requestCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	tunnelConnsStalled   bool // its tunnel connections ignore PINGs
-	ticksWithoutResponse int  // ticks with requests but no response
+	hboneConnsIgnorePings bool // its tunnel connections ignore PINGs
+	ticksWithoutResponse  int  // ticks with requests but no response
 	// nextPingTick is the value of ticksWithoutResponse after which a PING is
 	// sent or its result is checked.
 	nextPingTick int
@@ -148,34 +150,35 @@ type livenessObservation struct {
 // reports whether it needs to be called again.
 func (c *Cluster) checkLiveness() (keepWatching bool) {
 	v := c.snapshot.Load()
-	keepWatching = c.isBusy()
+	keepWatching = c.hasRequestsOrDialsInFlight()
 	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose the host; no alternative
 		return keepWatching
 	}
 	was, active := c.livenessRequestTotals, int64(0)
 	for _, h := range v.hosts {
-		e := &h.liveness.tickHistory
-		atLastResponse := h.requestsAtLastResponse.Load()
+		e := &h.liveness.previousObservation
+		atLastResponse := h.requestCountAtLastResponse.Load()
 		now := requestCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
-		if e.respondedInLastTick = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.respondedInLastTick {
-			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
+		if e.respondedInLastTick = atLastResponse != e.requestCountAtLastResponse ||
+			!e.initialized; e.respondedInLastTick {
+			e.initialized, e.requestCountAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
 			e.countsBeforeLastResponse.own, e.countsBeforeLastResponse.all = e.requestCounts, was.requestCounts
 			e.countsBeforeLastResponse.activeElsewhere = was.active - e.activeRequests
 		}
 		more := now.sub(e.requestCounts)
 		c.livenessRequestTotals.startedRequests += more.startedRequests
 		c.livenessRequestTotals.respondedRequests += more.respondedRequests
-		e.requestCounts, e.activeRequests = now, h.InFlight()
+		e.requestCounts, e.activeRequests = now, h.InFlightCount()
 		active += e.activeRequests
 		copy(e.startedRequestsByTick[1:], e.startedRequestsByTick[:])
 		e.startedRequestsByTick[0] = now.startedRequests
 	}
 	c.livenessRequestTotals.active = active
-	if c.livenessRequestTotals.ticks++; c.livenessRequestTotals.ticks%ticksPerMinute == 0 {
-		c.halveGracePeriods(v)
+	if c.livenessRequestTotals.ticks++; c.livenessRequestTotals.ticks%livenessTicksPerMinute == 0 {
+		c.halveLivenessGracePeriods(v)
 	}
 	var changes []livenessChange
 	for _, h := range v.hosts {
@@ -188,7 +191,7 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		switch s := &h.liveness; {
 		case h.shouldSkipDial():
 			s.pendingDials.cancelAll(ErrHostUnreachable)
-		case s.tickHistory.tunnelConnsStalled:
+		case s.previousObservation.hboneConnsIgnorePings:
 			s.pendingDials.cancelAll(errTunnelStalled)
 		}
 		keepWatching = keepWatching || h.Liveness() != Responsive
@@ -199,12 +202,12 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 // halveGracePeriods halves the extra time that the liveness check allows for
 // responses and dials after it has found them to be slow. It is called once a
 // minute.
-func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
-	if n := c.dialGraceTicks.Load(); n > 0 {
-		c.dialGraceTicks.Store(n / 2)
+func (c *Cluster) halveLivenessGracePeriods(v *clusterSnapshot) {
+	if n := c.dialTimeAllowanceTicks.Load(); n > 0 {
+		c.dialTimeAllowanceTicks.Store(n / 2)
 	}
 	for _, h := range v.hosts {
-		h.liveness.tickHistory.responseGraceTicks /= 2
+		h.liveness.previousObservation.responseGraceTicks /= 2
 	}
 }
 
@@ -213,29 +216,30 @@ func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
 // recovery probes.
 func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	s := &h.liveness
-	dialGrace := max(int(c.dialGraceTicks.Load()), ticksPerSecond)
-	s.tickHistory.tunnelConnsStalled = c.pingTunnelConns(h)
-	unreachable := s.pendingDials.ageAttempts(dialGrace) || s.tickHistory.tunnelConnsStalled
-	connected := s.connectSucceeded.Swap(false)
+	dialGrace := max(int(c.dialTimeAllowanceTicks.Load()), livenessTicksPerSecond)
+	s.previousObservation.hboneConnsIgnorePings = c.pingTunnelConns(h)
+	unreachable := s.pendingDials.incrementAttemptAges(dialGrace) || s.previousObservation.hboneConnsIgnorePings
+	connected := s.connectedSinceLastCheck.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
-		return s.probe.stateAfterConnect
-	case was == Unreachable && s.tickHistory.respondedInLastTick && s.probe.blockedByConnLimit.Load():
+		return s.recoveryProbe.livenessAfterConnect
+	case was == Unreachable && s.previousObservation.respondedInLastTick && s.recoveryProbe.blockedByConnLimit.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
 	case was == Unreachable:
-		s.probe.tick(h)
+		s.recoveryProbe.probeIfDue(h)
 		return was
 	case unreachable:
 		return Unreachable
-	case was == Unresponsive && s.tickHistory.respondedInLastTick:
+	case was == Unresponsive && s.previousObservation.respondedInLastTick:
 		// The host may always be this slow.
-		s.tickHistory.responseGraceTicks = min(max(2*s.tickHistory.responseGraceTicks, 2*ticksPerSecond),
+		s.previousObservation.responseGraceTicks = min(max(2*s.previousObservation.responseGraceTicks,
+			2*livenessTicksPerSecond),
 			maxResponseGraceTicks)
 		return Responsive
 	case was == Unresponsive:
-		s.probe.tick(h)
+		s.recoveryProbe.probeIfDue(h)
 		return was
 	case len(v.hosts) > 1 && v.cfg.LB.Policy != compiled.RingHash && v.cfg.LB.Policy != compiled.Maglev &&
 		c.isUnresponsive(h):
@@ -248,9 +252,9 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 // case if the requests sent since its last response are all still waiting, and
 // the other hosts' response rate makes that too unlikely to be a coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
-	e := &h.liveness.tickHistory
-	old := e.startedRequestsByTick[ticksPerSecond] // only requests at least a second old
-	if old < e.requestsAtLastResponse+minIgnoredRequests || e.ticksSinceResponse < e.responseGraceTicks {
+	e := &h.liveness.previousObservation
+	old := e.startedRequestsByTick[livenessTicksPerSecond] // only requests at least a second old
+	if old < e.requestCountAtLastResponse+minRequestsWithoutResponse || e.ticksSinceResponse < e.responseGraceTicks {
 		return false
 	}
 	all, own := c.livenessRequestTotals.sub(e.countsBeforeLastResponse.all),
@@ -258,7 +262,7 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	others := float64(all.startedRequests - own.startedRequests +
 		uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
-	return float64(old-e.requestsAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalsePositiveRate
+	return float64(old-e.requestCountAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalsePositiveRate
 }
 
 // pingTunnelConns sends PINGs on the connections that carry the tunnels of h
@@ -266,10 +270,10 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 // connections are stalled. The interval between PINGs grows to a minute,
 // because sessions and streams may legitimately be idle for hours.
 func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
-	e := &h.liveness.tickHistory
+	e := &h.liveness.previousObservation
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
-	if e.startedRequestsByTick[1] <= e.requestsAtLastResponse {
+	if e.startedRequestsByTick[1] <= e.requestCountAtLastResponse {
 		e.ticksWithoutResponse, e.nextPingTick, e.pingSent = 0, 0, false
 		return false
 	}
@@ -279,9 +283,10 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 		return false
 	}
 	if e.pingSent = !e.pingSent; e.pingSent {
-		e.nextPingTick = e.ticksWithoutResponse + ticksPerSecond
-		return c.manager.tunnelPool.pingConnGroup(poolKeyForHops(hops[:len(hops)-1]))
+		e.nextPingTick = e.ticksWithoutResponse + livenessTicksPerSecond
+		return c.manager.hboneConnPool.pingConnGroup(poolKeyForConnectionLayers(hops[:len(hops)-1]))
 	}
-	e.nextPingTick = e.ticksWithoutResponse + min(max(2*e.ticksWithoutResponse, 5*ticksPerSecond), ticksPerMinute)
-	return c.manager.tunnelPool.isGroupStalled(poolKeyForHops(hops[:len(hops)-1]))
+	e.nextPingTick = e.ticksWithoutResponse +
+		min(max(2*e.ticksWithoutResponse, 5*livenessTicksPerSecond), livenessTicksPerMinute)
+	return c.manager.hboneConnPool.allConnsIgnorePings(poolKeyForConnectionLayers(hops[:len(hops)-1]))
 }

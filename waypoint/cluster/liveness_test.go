@@ -38,7 +38,9 @@ type fakePods struct {
 	responseDelay   func(path string) time.Duration // nil means one millisecond
 }
 
-func (p *fakePods) setBehavior(h *Host, m fakePodBehavior) { p.behaviorsByAddr[h.Key].Store(int32(m)) }
+func (p *fakePods) setBehavior(h *Host, m fakePodBehavior) {
+	p.behaviorsByAddr[h.EndpointKey].Store(int32(m))
+}
 
 func (p *fakePods) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	p.dialCounts[address].Add(1)
@@ -82,8 +84,9 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 		p := &fakePods{behaviorsByAddr: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
 		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
-			MaxRetries: noBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
+			MaxRequests: noCircuitBreakerLimit,
+			MaxRetries:  noCircuitBreakerLimit,
 		}
 		for _, e := range cfg.Endpoints {
 			p.behaviorsByAddr[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
@@ -101,18 +104,18 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 
 // sendPickedRequest picks a host and sends it a request, as package exchange
 // does. The request times out after 20 seconds.
-func sendPickedRequest(c *Cluster, path string) (*Host, error) {
+func pickHostAndSendRequest(c *Cluster, path string) (*Host, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	for {
-		h, err := c.Pick(&PickContext{})
+		h, err := c.PickHost(&PickContext{})
 		if err != nil {
 			return nil, err
 		}
 		h.BeginRequest()
-		l, ok := h.TryAcquire(message.HTTP11, nil)
+		l, ok := h.TryAcquireStream(message.HTTP11, nil)
 		if !ok {
-			l, err = h.Acquire(ctx, message.HTTP11, nil)
+			l, err = h.AcquireStream(ctx, message.HTTP11, nil)
 		}
 		if err != nil {
 			h.EndRequest()
@@ -146,7 +149,7 @@ func generateLoad(c *Cluster, duration, every time.Duration, path string) (serve
 	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(every) {
 		wg.Go(func() {
 			start := time.Now()
-			h, err := sendPickedRequest(c, path)
+			h, err := pickHostAndSendRequest(c, path)
 			mu.Lock()
 			defer mu.Unlock()
 			served[h]++
@@ -180,18 +183,18 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				t.Logf("clients of the first two seconds were done after %v", time.Since(begin))
 				for i, h := range hosts {
 					if want := map[fakePodBehavior]Liveness{podDead: Unreachable,
-						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsAvoidedByLB() {
-						t.Errorf("%s: %v, avoided %v, want: %v", h.Key, h.Liveness(), h.IsAvoidedByLB(), want)
+						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsSkippedByLB() {
+						t.Errorf("%s: %v, avoided %v, want: %v", h.EndpointKey, h.Liveness(), h.IsSkippedByLB(), want)
 					}
-					p.dialCounts[h.Key].Store(0)
+					p.dialCounts[h.EndpointKey].Store(0)
 				}
 				served, slow := generateLoad(c, 30*time.Second, 10*time.Millisecond, "/")
 				if slow > 3000/200 {
 					t.Errorf("%d of 3000 requests are slow", slow)
 				}
 				for _, h := range hosts {
-					if n := served[h] + int(p.dialCounts[h.Key].Load()); n > 10 {
-						t.Errorf("%s was asked %d times in half a minute", h.Key, n)
+					if n := served[h] + int(p.dialCounts[h.EndpointKey].Load()); n > 10 {
+						t.Errorf("%s was asked %d times in half a minute", h.EndpointKey, n)
 					}
 					p.setBehavior(h, podHealthy)
 				}
@@ -201,7 +204,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				}
 				for _, h := range hosts {
 					if served[h] < 150 {
-						t.Errorf("%s is responding again, and serves %d of 1000 requests", h.Key, served[h])
+						t.Errorf("%s is responding again, and serves %d of 1000 requests", h.EndpointKey, served[h])
 					}
 				}
 			})
@@ -219,7 +222,7 @@ func TestPendingDialMovesToAnotherHost(t *testing.T) {
 		}
 		start := time.Now()
 		for range 20 {
-			if _, err := sendPickedRequest(c, "/"); err != nil {
+			if _, err := pickHostAndSendRequest(c, "/"); err != nil {
 				t.Error(err)
 			}
 		}
@@ -279,8 +282,8 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 			}
 		}
 		for _, h := range c.Hosts() {
-			if h.Liveness() != Unreachable || h.IsAvoidedByLB() {
-				t.Errorf("%s: %v, avoided: %v", h.Key, h.Liveness(), h.IsAvoidedByLB())
+			if h.Liveness() != Unreachable || h.IsSkippedByLB() {
+				t.Errorf("%s: %v, avoided: %v", h.EndpointKey, h.Liveness(), h.IsSkippedByLB())
 			}
 		}
 	})
@@ -297,7 +300,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		for _, h := range c.Hosts() {
 			if h.Liveness() != Unreachable {
-				t.Errorf("%s: %v", h.Key, h.Liveness())
+				t.Errorf("%s: %v", h.EndpointKey, h.Liveness())
 			}
 			p.setBehavior(h, podHealthy)
 		}
@@ -330,7 +333,7 @@ func TestConfigLimitsAvoidedHosts(t *testing.T) {
 				generateLoad(c, 5*time.Second, 10*time.Millisecond, "/")
 				avoided := 0
 				for _, h := range c.Hosts() {
-					if h.IsAvoidedByLB() {
+					if h.IsSkippedByLB() {
 						avoided++
 					}
 				}

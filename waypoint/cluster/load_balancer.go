@@ -21,16 +21,16 @@ type PickContext struct {
 	// request's authority or the session's SNI. It is used by clusters whose
 	// endpoints are DNS names chosen by clients. DynamicPort applies if
 	// DynamicHost has no port; zero means the cluster's configured port.
-	DynamicHost string
-	DynamicPort uint16
+	DynamicDNSHost string
+	DynamicDNSPort uint16
 	// SkipHosts lists the hosts used by earlier attempts of the same request
 	// (the previous_hosts retry predicate). Pick chooses again up to
 	// SkipAttempts times to avoid them, and then accepts any host.
-	SkipHosts    []*Host
-	SkipAttempts int
+	PreviouslyTriedHosts []*Host
+	SkipAttempts         int
 	// SkipPriorities is a bit mask of priorities to exclude, as long as another
 	// priority has a usable host (the previous_priorities retry priority).
-	SkipPriorities uint16
+	ExcludedPriorityMask uint16
 	// Hash is the request's hash (route.Forward.Hash) for RING_HASH and MAGLEV.
 	// If HasHash is false, these policies pick at random.
 	Hash    uint64
@@ -54,26 +54,26 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 //
 // Pick may wait for a DNS lookup, or for the first endpoints of a new cluster.
 // An error is either [ErrNoHealthyHost] or a *DNSNameError.
-func (c *Cluster) Pick(p *PickContext) (*Host, error) {
+func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	v := c.snapshot.Load()
-	if v.warming != nil {
-		v.warming.wait()
+	if v.warmingState != nil {
+		v.warmingState.wait()
 		v = c.snapshot.Load()
 	}
 	if v.originalDstHosts != nil {
 		return c.pickOriginalDst(v, p)
 	}
 	if v.dnsCache != nil {
-		return v.dnsCache.pickHost(p.DynamicHost, p.DynamicPort)
+		return v.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
 	}
-	if c.recoveryTrialHost.Load() != nil {
-		if h := c.recoveryTrialHost.Swap(nil); h != nil && h.IsAvoidedByLB() && h.Liveness() == Unresponsive {
+	if c.hostAwaitingTrialRequest.Load() != nil {
+		if h := c.hostAwaitingTrialRequest.Swap(nil); h != nil && h.IsSkippedByLB() && h.Liveness() == Unresponsive {
 			return h, nil
 		}
 	}
 	for attempt := 0; ; attempt++ {
 		h := c.pickNonEjectedHost(v, p, attempt)
-		if h == nil && c.waitForFirstLookup() {
+		if h == nil && c.waitForFirstDNSLookup() {
 			v = c.snapshot.Load()
 			h = c.pickNonEjectedHost(v, p, attempt)
 		}
@@ -81,7 +81,7 @@ func (c *Cluster) Pick(p *PickContext) (*Host, error) {
 			c.Stats.NoHealthyHostErrors.Add(1)
 			return nil, ErrNoHealthyHost
 		}
-		if attempt >= p.SkipAttempts || !slices.Contains(p.SkipHosts, h) {
+		if attempt >= p.SkipAttempts || !slices.Contains(p.PreviouslyTriedHosts, h) {
 			return h, nil
 		}
 	}
@@ -101,9 +101,9 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 	if o.DisplayName != nil {
 		display = o.DisplayName(dst)
 	}
-	h := &Host{cluster: c, Key: dst.String()}
+	h := &Host{cluster: c, EndpointKey: dst.String()}
 	h.setEndpoint(&compiled.Endpoint{
-		Key: h.Key, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst),
+		Key: h.EndpointKey, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst),
 	}, false)
 	got, _ := v.originalDstHosts.LoadOrStore(dst, h)
 	return got.(*Host), nil
@@ -123,7 +123,7 @@ func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *
 	n := min(len(v.priorityLevels), len(health))
 	for i := range n {
 		if skipMask&(1<<i) == 0 {
-			health[i] = v.priorityLevels[i].trafficCapacity
+			health[i] = v.priorityLevels[i].maxTrafficFraction
 			total += health[i]
 		}
 	}
@@ -153,12 +153,12 @@ func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *
 // pickByPolicy picks a host from the priority levels of v with the cluster's
 // load balancing policy. The host may have been ejected since the levels were
 // built. It returns nil if there is no host.
-func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickHostByLBPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RingHash, compiled.Maglev:
 		return v.pickHostByHash(p, attempt)
 	}
-	chosen := v.choosePriority(rand.Float64(), p.SkipPriorities)
+	chosen := v.choosePriority(rand.Float64(), p.ExcludedPriorityMask)
 	if chosen == nil || len(chosen.hosts) == 0 {
 		return nil
 	}
@@ -168,7 +168,7 @@ func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) 
 	}
 	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random &&
 		lb.Policy != compiled.ClientSideWRR {
-		return l.pickLeastRequest(lb, &c.pickCounter)
+		return l.pickLeastRequest(lb, &c.roundRobinCounter)
 	}
 	h := c.pickFromHostSet(v, l)
 	if s := v.cfg.LB.SlowStart; s != nil {
@@ -206,11 +206,11 @@ func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RoundRobin:
 		if l.hasEqualWeights() {
-			return l.hosts[c.pickCounter.Add(1)%uint64(len(l.hosts))]
+			return l.hosts[c.roundRobinCounter.Add(1)%uint64(len(l.hosts))]
 		}
-		return l.pickWeightedRoundRobin(c.pickCounter.Add(1))
+		return l.pickWeightedRoundRobin(c.roundRobinCounter.Add(1))
 	case compiled.ClientSideWRR:
-		return l.pickByLoad(&c.pickCounter, v.cfg.LB.LoadReports)
+		return l.pickByLoadReportWeight(&c.roundRobinCounter, v.cfg.LB.LoadReports)
 	default:
 		return l.hosts[rand.IntN(len(l.hosts))]
 	}
@@ -223,9 +223,9 @@ func (v *clusterSnapshot) pickHostByHash(p *PickContext, attempt int) *Host {
 	if !p.HasHash {
 		hash = rand.Uint64()
 	}
-	l := v.choosePriority(float64(hash%100)/100, p.SkipPriorities)
+	l := v.choosePriority(float64(hash%100)/100, p.ExcludedPriorityMask)
 	if l == nil || len(l.hosts) == 0 {
 		return nil
 	}
-	return l.hashTable().hostFor(hash, attempt)
+	return l.lazyConsistentHashTable().hostFor(hash, attempt)
 }

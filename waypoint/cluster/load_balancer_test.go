@@ -18,7 +18,7 @@ import (
 // which has one space-separated word per priority level. In a word, "+" is a
 // healthy endpoint, "-" an unhealthy one and "d" a degraded one. "." is an
 // empty priority level.
-func endpointsFromLayout(priorities string) (all []*compiled.Endpoint) {
+func endpointsFromHealthPattern(priorities string) (all []*compiled.Endpoint) {
 	for p, word := range strings.Fields(priorities) {
 		for i, c := range strings.Trim(word, ".") {
 			health := map[rune]compiled.Health{'-': compiled.Unhealthy, 'd': compiled.Degraded}[c]
@@ -52,12 +52,12 @@ func TestPriorityTrafficShares(t *testing.T) {
 	} {
 		for _, policy := range []compiled.LBPolicy{compiled.RingHash, compiled.Maglev} {
 			_, cluster := newSingleCluster(t, &compiled.Cluster{
-				Endpoints: endpointsFromLayout(c.priorities),
+				Endpoints: endpointsFromHealthPattern(c.priorities),
 				LB:        compiled.LBConfig{Policy: policy, MaglevTableSize: 7, PanicThreshold: c.threshold},
 			})
 			got, none := map[uint32]int{}, uint64(0)
 			for hash := range uint64(100) {
-				if h, err := cluster.Pick(&PickContext{Hash: 700 + hash, HasHash: true}); err == nil {
+				if h, err := cluster.PickHost(&PickContext{Hash: 700 + hash, HasHash: true}); err == nil {
 					got[h.Endpoint().Priority]++
 				} else {
 					none++
@@ -74,7 +74,7 @@ func TestPriorityTrafficShares(t *testing.T) {
 // picked addresses.
 func pickedHostSequence(c *Cluster, n int, p PickContext) (s string) {
 	for range n {
-		if h, err := c.Pick(&p); err == nil {
+		if h, err := c.PickHost(&p); err == nil {
 			s += fmt.Sprint(h.Endpoint().Address.Addr().As4()[3])
 		}
 	}
@@ -94,8 +94,8 @@ func TestRoundRobinOrder(t *testing.T) {
 	}{
 		{"one after the other", makeEndpoints(4), robin, "23412341"},
 		{"an address that comes twice counts once", append(makeEndpoints(2), makeEndpoints(1)...), robin, "21212121"},
-		{"at the threshold of panic", endpointsFromLayout("++--"), panics(50), "21212121"},
-		{"below it", endpointsFromLayout("++--"), panics(50.1), "23412341"},
+		{"at the threshold of panic", endpointsFromHealthPattern("++--"), panics(50), "21212121"},
+		{"below it", endpointsFromHealthPattern("++--"), panics(50.1), "23412341"},
 		{
 			"by weight", []*compiled.Endpoint{
 				newTestEndpoint("10.0.0.1:80", 2, 0, 0), newTestEndpoint("10.0.0.2:80", 6, 0, 0),
@@ -115,7 +115,8 @@ func TestRoundRobinOrder(t *testing.T) {
 	// Times that previous hosts are skipped.
 	for attempts, want := range []string{"2", "3", "1", "1"} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3), LB: robin})
-		if got := pickedHostSequence(c, 1, PickContext{SkipHosts: c.Hosts()[1:], SkipAttempts: attempts}); got != want {
+		if got := pickedHostSequence(c, 1,
+			PickContext{PreviouslyTriedHosts: c.Hosts()[1:], SkipAttempts: attempts}); got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
 		}
 	}
@@ -168,7 +169,7 @@ func TestLeastRequestInLargeCluster(t *testing.T) {
 // its hosts in the same priority, and that these hosts divide it by their
 // weights.
 func TestLocalityTrafficShares(t *testing.T) {
-	all := endpointsFromLayout("+++-+- +")
+	all := endpointsFromHealthPattern("+++-+- +")
 	for i, zone := range "aabbcda" {
 		all[i].Locality.Zone, all[i].LocalityWeight = string(zone), uint32(zone-'a'+1)
 	}
@@ -180,8 +181,8 @@ func TestLocalityTrafficShares(t *testing.T) {
 	})
 	l := &c.snapshot.Load().priorityLevels[0]
 	got := ""
-	for _, p := range l.hashFractions() {
-		got += fmt.Sprintf("%s %.0f/24, ", p.host.Key, p.fraction*24)
+	for _, p := range l.hashTableFractionsByHost() {
+		got += fmt.Sprintf("%s %.0f/24, ", p.host.EndpointKey, p.fraction*24)
 	}
 	if got != "10.0.0.1:80 1/24, 10.0.0.2:80 3/24, 10.0.0.3:80 8/24, 10.0.0.5:80 12/24, " {
 		t.Errorf("in a table: %s", got)
@@ -198,7 +199,7 @@ func TestLocalityTrafficShares(t *testing.T) {
 func TestHashTablesMatchEnvoy(t *testing.T) {
 	hosts := func(weights ...float64) (all []hostHashFraction) {
 		for i, w := range weights {
-			h := &Host{Key: fmt.Sprint(i)}
+			h := &Host{EndpointKey: fmt.Sprint(i)}
 			h.setEndpoint(&compiled.Endpoint{DisplayName: fmt.Sprint("127.0.0.1:", 90+i)}, false)
 			all = append(all, hostHashFraction{h, w})
 		}
@@ -206,7 +207,7 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	}
 	places := func(n int, at func(int) *Host) (s string) {
 		for i := range n {
-			s += at(i).Key
+			s += at(i).EndpointKey
 		}
 		return s
 	}
@@ -222,7 +223,7 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 		}
 		for attempt := 1; attempt < 4; attempt++ {
 			if m.hostFor(0, attempt) != m[(math.MaxUint64-uint64(attempt)+1)%c.size] {
-				t.Errorf("a table of %d, attempt %d: %s", c.size, attempt, m.hostFor(0, attempt).Key)
+				t.Errorf("a table of %d, attempt %d: %s", c.size, attempt, m.hostFor(0, attempt).EndpointKey)
 			}
 		}
 	}
@@ -289,7 +290,10 @@ func TestEjectionLifecycle(t *testing.T) {
 	o.MaxEjectionPercent, o.SplitLocalOrigin, o.EnforceGatewayFailure = 25, true, 100
 	withFourHostCluster(t, o, func(m *Manager, c *Cluster) {
 		a, b := c.Hosts()[0], c.Hosts()[1]
-		fail := func(h *Host) bool { reportOutcomes(h, ServerError, ServerError, ServerError); return h.Ejected() }
+		fail := func(h *Host) bool {
+			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
+			return h.Ejected()
+		}
 		out := func(h *Host) (d time.Duration) {
 			for ; h.Ejected() && d < time.Hour; synctest.Wait() {
 				time.Sleep(time.Second)
@@ -305,18 +309,18 @@ func TestEjectionLifecycle(t *testing.T) {
 			t.Error("a push makes room for another ejection")
 		}
 		// Results of requests already in flight.
-		reportOutcomes(a, ServerError, GatewayError, ConnectFailed)
-		if d := out(a); d != 30*time.Second || pickFractionsByHost(t, c, 200)[a.Key] == 0 {
+		reportOutcomes(a, OutcomeServerError, OutcomeGatewayError, OutcomeConnectFailed)
+		if d := out(a); d != 30*time.Second || pickFractionsByHost(t, c, 200)[a.EndpointKey] == 0 {
 			t.Errorf("it is out for %v", d)
 		}
-		if reportOutcomes(a, ConnectFailed, GatewayError, ServerError); a.Ejected() {
+		if reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError); a.Ejected() {
 			t.Error("failures from before count")
 		}
 		var lasts []time.Duration
 		for _, pause := range []time.Duration{0, 0, 0, 20 * time.Second, 30 * time.Second} {
 			time.Sleep(pause)
 			synctest.Wait()
-			reportOutcomes(a, Succeeded)
+			reportOutcomes(a, OutcomeSucceeded)
 			fail(a)
 			lasts = append(lasts, out(a))
 		}
@@ -368,9 +372,10 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0,
 		0, true, 100, time.Hour
 	o.FailurePercentage = &compiled.FailurePercentage{Threshold: 50, MinHosts: 2, Enforce: 100, EnforceLocal: 100}
-	outcomes := map[rune]Outcome{
-		'a': Succeeded, 'E': ServerError, 'G': GatewayError, 'c': Connected, 's': SessionConnected,
-		'F': ConnectFailed, 'T': TimedOut,
+	outcomes := map[rune]OutlierOutcome{
+		'a': OutcomeSucceeded, 'E': OutcomeServerError, 'G': OutcomeGatewayError, 'c': OutcomeConnected,
+		's': OutcomeTCPSessionConnected,
+		'F': OutcomeConnectFailed, 'T': OutcomeTimedOut,
 	}
 	for intervals, want := range map[string]string{
 		"aaE aaE aaE aaE | aaE aE aG a": ".ee.",
@@ -410,9 +415,9 @@ func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 		m, c := newEjectableCluster(largeClusterSize, compiled.Random)
 		defer m.Close()
 		for i, h := range c.Hosts()[:3] {
-			reportOutcomes(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 			before := c.snapshot.Load().priorityLevels[0].healthyHostCount
-			time.Sleep(levelRebuildDelay)
+			time.Sleep(priorityLevelRebuildDelay)
 			if synctest.Wait(); before != largeClusterSize-i ||
 				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 ||
 				c.pendingEjections.Load() != 0 {

@@ -22,19 +22,19 @@ func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 			defer m.Close()
 			all := c.Hosts()
 			for i, h := range all[:1900] {
-				reportOutcomes(h, ServerError, ServerError, ServerError)
-				got, err := c.Pick(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
+				reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
+				got, err := c.PickHost(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
 				if err != nil || got.Ejected() {
 					t.Fatalf("policy %d, %d are out: picked %v, %v", policy, i+1, got, err)
 				}
 			}
 			served := map[string]float64{}
 			for i := range 20000 {
-				got, err := c.Pick(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
+				got, err := c.PickHost(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
 				if err != nil {
 					t.Fatal(err)
 				}
-				served[got.Key]++
+				served[got.EndpointKey]++
 			}
 			if len(served) != 100 {
 				t.Errorf("policy %d: %d endpoints serve, want the 100 that are left", policy, len(served))
@@ -51,12 +51,12 @@ func TestLargeClusterRebuildsLevelsAfterDelay(t *testing.T) {
 		m, c := newEjectableCluster(2000, compiled.LeastRequest)
 		defer m.Close()
 		for _, h := range c.Hosts()[:50] {
-			reportOutcomes(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 		}
 		if n := c.snapshot.Load().priorityLevels[0].healthyHostCount; n != 2000 {
 			t.Errorf("levels were made anew for fifty of 2,000: %d", n)
 		}
-		time.Sleep(levelRebuildDelay)
+		time.Sleep(priorityLevelRebuildDelay)
 		synctest.Wait()
 		if n := c.snapshot.Load().priorityLevels[0].healthyHostCount; n != 1950 {
 			t.Errorf("%d are healthy, want 1950", n)
@@ -89,8 +89,8 @@ func BenchmarkSequentialEjections(b *testing.B) {
 			for b.Loop() {
 				m, c := newEjectableCluster(n, compiled.LeastRequest)
 				for _, h := range c.Hosts() {
-					reportOutcomes(h, ServerError, ServerError, ServerError)
-					_, _ = c.Pick(&PickContext{})
+					reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
+					_, _ = c.PickHost(&PickContext{})
 				}
 				m.Close()
 			}

@@ -11,42 +11,42 @@ import (
 
 // An Outcome is the result of a request, or of connecting a TCP session, as
 // seen by outlier detection.
-type Outcome uint8
+type OutlierOutcome uint8
 
 // These are the values of [Outcome]. Succeeded, ServerError and GatewayError
 // describe a response from the endpoint. The others describe events that the
 // proxy observed on the connection, which Envoy calls local origin.
 const (
 	// Succeeded is a response with a status below 500.
-	Succeeded Outcome = iota
+	OutcomeSucceeded OutlierOutcome = iota
 	// ServerError is a response with a status of 500 or above that is not a
 	// GatewayError.
-	ServerError
+	OutcomeServerError
 	// GatewayError is a response with the status 502, 503 or 504.
-	GatewayError
+	OutcomeGatewayError
 	// Connected means that a connection for an HTTP request was established and
 	// the response is pending.
-	Connected
+	OutcomeConnected
 	// SessionConnected means that a connection for a TCP session was
 	// established. No further outcome follows.
-	SessionConnected
+	OutcomeTCPSessionConnected
 	// ConnectFailed means that no connection was established, or that it was
 	// reset before the response.
-	ConnectFailed
+	OutcomeConnectFailed
 	// TimedOut means that no response arrived in time.
-	TimedOut
+	OutcomeTimedOut
 )
 
 // OutcomeForStatus returns the outcome of a response with the given HTTP
 // status.
-func OutcomeForStatus(status int) Outcome {
+func OutcomeForStatus(status int) OutlierOutcome {
 	switch {
 	case status == 502, status == 503, status == 504:
-		return GatewayError
+		return OutcomeGatewayError
 	case status >= 500:
-		return ServerError
+		return OutcomeServerError
 	}
-	return Succeeded
+	return OutcomeSucceeded
 }
 
 // ReportResponse reports a response with the given status to the liveness check
@@ -60,9 +60,9 @@ func (h *Host) ReportResponse(status int) {
 	case cfg.ErrorStatuses == nil:
 		h.ReportOutcome(OutcomeForStatus(status))
 	case slices.Contains(cfg.ErrorStatuses, status):
-		h.ReportOutcome(ServerError)
+		h.ReportOutcome(OutcomeServerError)
 	default:
-		h.ReportOutcome(Succeeded)
+		h.ReportOutcome(OutcomeSucceeded)
 	}
 }
 
@@ -98,39 +98,41 @@ type outlierState struct {
 //
 // ORIGINAL_DST clusters never eject hosts, because a request for one address
 // cannot be sent to another.
-func (h *Host) ReportOutcome(o Outcome) {
+func (h *Host) ReportOutcome(o OutlierOutcome) {
 	cfg := h.cluster.Config().Outlier
 	if cfg == nil {
 		return
 	}
 	if !cfg.SplitLocalOrigin {
 		switch o {
-		case Connected:
+		case OutcomeConnected:
 			return // the response will be reported later
-		case SessionConnected:
-			o = Succeeded
-		case ConnectFailed, TimedOut:
-			o = GatewayError
+		case OutcomeTCPSessionConnected:
+			o = OutcomeSucceeded
+		case OutcomeConnectFailed, OutcomeTimedOut:
+			o = OutcomeGatewayError
 		}
 	}
-	s := &h.outlier
+	s := &h.outlierState
 	if cfg.FailurePercentage != nil {
-		h.countOutcome(o)
+		h.countForFailurePercentage(o)
 	}
 	switch o {
-	case Succeeded:
+	case OutcomeSucceeded:
 		resetCounter(&s.consecutiveServerErrors)
 		resetCounter(&s.consecutiveGatewayErrors)
-	case ServerError:
+	case OutcomeServerError:
 		resetCounter(&s.consecutiveGatewayErrors)
-		h.recordFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
-	case GatewayError:
-		h.recordFailure(&s.consecutiveGatewayErrors, cfg.ConsecutiveGatewayFailure, cfg.EnforceGatewayFailure)
-		h.recordFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
-	case Connected, SessionConnected:
+		h.recordConsecutiveFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+	case OutcomeGatewayError:
+		h.recordConsecutiveFailure(&s.consecutiveGatewayErrors, cfg.ConsecutiveGatewayFailure,
+			cfg.EnforceGatewayFailure)
+		h.recordConsecutiveFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+	case OutcomeConnected, OutcomeTCPSessionConnected:
 		resetCounter(&s.consecutiveLocalFailures)
-	case ConnectFailed, TimedOut:
-		h.recordFailure(&s.consecutiveLocalFailures, cfg.ConsecutiveLocalOriginFailure, cfg.EnforceLocalOrigin)
+	case OutcomeConnectFailed, OutcomeTimedOut:
+		h.recordConsecutiveFailure(&s.consecutiveLocalFailures, cfg.ConsecutiveLocalOriginFailure,
+			cfg.EnforceLocalOrigin)
 	}
 }
 
@@ -145,7 +147,7 @@ func resetCounter(n *atomic.Uint32) {
 // recordFailure increments the consecutive failure counter n. When n reaches
 // limit, it ejects the host with the probability enforcePercent. A limit of 0
 // disables the check.
-func (h *Host) recordFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
+func (h *Host) recordConsecutiveFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
 	if limit == 0 || n.Add(1) != limit {
 		return
 	}
@@ -156,13 +158,13 @@ func (h *Host) recordFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
 }
 
 // Ejected reports whether outlier detection has ejected the host.
-func (h *Host) Ejected() bool { return h.outlier.ejected.Load() }
+func (h *Host) Ejected() bool { return h.outlierState.ejected.Load() }
 
 func (c *Cluster) eject(h *Host) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v := c.snapshot.Load()
-	if c.containsHostLocked(v, h) && c.ejectLocked(v, h, len(c.outlierHostsLocked(v))) {
+	if c.containsHostLocked(v, h) && c.ejectLocked(v, h, len(c.outlierDetectionHostsLocked(v))) {
 		c.onEjectedLocked(v)
 		c.scheduleOutlierCheckLocked(v.cfg.Outlier)
 	}
@@ -173,13 +175,13 @@ func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 	if v.dnsCache != nil {
 		return v.dnsCache.containsHost(h)
 	}
-	return c.hosts[h.Key] == h
+	return c.hosts[h.EndpointKey] == h
 }
 
 // outlierHostsLocked returns the hosts that outlier detection applies to. The
 // names of a DYNAMIC_DNS cluster are added and removed without a new snapshot,
 // so for such a cluster it also recounts the ejected hosts.
-func (c *Cluster) outlierHostsLocked(v *clusterSnapshot) []*Host {
+func (c *Cluster) outlierDetectionHostsLocked(v *clusterSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
 	}
@@ -206,7 +208,7 @@ func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, hostCount int) bool {
 		c.Stats.EjectionsOverflow.Add(1)
 		return false
 	}
-	s := &h.outlier
+	s := &h.outlierState
 	longest := max(cfg.MaxEjectionTime, cfg.BaseEjectionTime)
 	if cfg.BaseEjectionTime*time.Duration(s.ejectionMultiplier) < longest {
 		s.ejectionMultiplier++
@@ -255,9 +257,9 @@ func (c *Cluster) checkOutliers() {
 		return
 	}
 	now, changed, reschedule := time.Now(), false, false
-	hosts := c.outlierHostsLocked(v)
+	hosts := c.outlierDetectionHostsLocked(v)
 	for _, h := range hosts {
-		switch s := &h.outlier; {
+		switch s := &h.outlierState; {
 		case h.Ejected() && !now.Before(s.ejectedUntil):
 			s.uneject()
 			c.ejectedHostCount--
@@ -270,10 +272,10 @@ func (c *Cluster) checkOutliers() {
 		reschedule = c.ejectByFailurePercentage(v, hosts, &changed)
 	}
 	for _, h := range hosts {
-		reschedule = reschedule || h.Ejected() || h.outlier.ejectionMultiplier > 0
+		reschedule = reschedule || h.Ejected() || h.outlierState.ejectionMultiplier > 0
 	}
 	if changed {
-		c.rebuildLevelsLocked()
+		c.rebuildPriorityLevelsLocked()
 	}
 	if c.outlierCheckPending.Store(reschedule); reschedule {
 		time.AfterFunc(outlierInterval(cfg), c.checkOutliers)
@@ -293,19 +295,19 @@ func (t *outcomeCounts) add(failed bool) {
 // countOutcome records o for failure percentage ejection. With
 // split_external_local_origin_errors, connection attempts are counted
 // separately from responses.
-func (h *Host) countOutcome(o Outcome) {
+func (h *Host) countForFailurePercentage(o OutlierOutcome) {
 	if h.cluster.snapshot.Load().originalDstHosts != nil {
 		return // ORIGINAL_DST hosts are never ejected
 	}
-	s := &h.outlier
+	s := &h.outlierState
 	switch o {
-	case Succeeded:
+	case OutcomeSucceeded:
 		s.responseCounts.add(false)
-	case ServerError, GatewayError:
+	case OutcomeServerError, OutcomeGatewayError:
 		s.responseCounts.add(true)
-	case Connected, SessionConnected:
+	case OutcomeConnected, OutcomeTCPSessionConnected:
 		s.connectAttempts.add(false)
-	case ConnectFailed, TimedOut:
+	case OutcomeConnectFailed, OutcomeTimedOut:
 		s.connectAttempts.add(true)
 	}
 	if c := h.cluster; !c.outlierCheckPending.Load() {
@@ -331,7 +333,7 @@ func (c *Cluster) ejectByFailurePercentage(v *clusterSnapshot, hosts []*Host, ch
 		eligibleHosts := uint32(0)
 		var failing []*Host
 		for _, h := range hosts {
-			t := kind.of(&h.outlier)
+			t := kind.of(&h.outlierState)
 			n, failed := t.total.Swap(0), t.failed.Swap(0) // start the next interval
 			busy = busy || n > 0
 			if n == 0 || n < cfg.MinRequests {

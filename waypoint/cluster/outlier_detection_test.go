@@ -35,7 +35,7 @@ func fourHostConfig(o *compiled.OutlierDetection) *compiled.Config {
 	}
 }
 
-func reportOutcomes(h *Host, outcomes ...Outcome) {
+func reportOutcomes(h *Host, outcomes ...OutlierOutcome) {
 	for _, o := range outcomes {
 		h.ReportOutcome(o)
 	}
@@ -48,33 +48,62 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		cfg      *compiled.OutlierDetection
-		outcomes []Outcome
+		outcomes []OutlierOutcome
 		want     bool
 	}{
-		{"three in a row", testOutlierConfig(), []Outcome{ServerError, GatewayError, ServerError}, true},
+		{
+			"three in a row", testOutlierConfig(),
+			[]OutlierOutcome{OutcomeServerError, OutcomeGatewayError, OutcomeServerError}, true,
+		},
 		{
 			"two, and a good one, and two", testOutlierConfig(),
-			[]Outcome{ServerError, ServerError, Succeeded, ServerError, ServerError}, false,
+			[]OutlierOutcome{
+				OutcomeServerError, OutcomeServerError, OutcomeSucceeded, OutcomeServerError, OutcomeServerError,
+			}, false,
 		},
-		{"failures to connect are 503", testOutlierConfig(), []Outcome{ConnectFailed, TimedOut, ServerError}, true},
+		{
+			"failures to connect are 503", testOutlierConfig(),
+			[]OutlierOutcome{OutcomeConnectFailed, OutcomeTimedOut, OutcomeServerError}, true,
+		},
 		{
 			"a connection is no answer", testOutlierConfig(),
-			[]Outcome{ServerError, Connected, ServerError, Connected, ServerError}, true,
+			[]OutlierOutcome{
+				OutcomeServerError, OutcomeConnected, OutcomeServerError, OutcomeConnected, OutcomeServerError,
+			}, true,
 		},
 		{
 			"a session is one", testOutlierConfig(),
-			[]Outcome{ConnectFailed, ConnectFailed, SessionConnected, ConnectFailed}, false,
+			[]OutlierOutcome{
+				OutcomeConnectFailed, OutcomeConnectFailed, OutcomeTCPSessionConnected, OutcomeConnectFailed,
+			}, false,
 		},
-		{"gateway errors alone", gateway, []Outcome{GatewayError, TimedOut}, true},
+		{"gateway errors alone", gateway, []OutlierOutcome{OutcomeGatewayError, OutcomeTimedOut}, true},
 		{
 			"gateway errors, interrupted", gateway,
-			[]Outcome{GatewayError, ServerError, GatewayError, ServerError, ServerError}, false,
+			[]OutlierOutcome{
+				OutcomeGatewayError, OutcomeServerError, OutcomeGatewayError, OutcomeServerError, OutcomeServerError,
+			}, false,
 		},
-		{"not enforced", gateway, []Outcome{ServerError, ServerError, ServerError, ServerError}, false},
-		{"split: local failures", split, []Outcome{ConnectFailed, Succeeded, TimedOut}, true},
-		{"split: a connection in between", split, []Outcome{ConnectFailed, Connected, TimedOut}, false},
-		{"split: two local, two of the endpoint", split, []Outcome{ConnectFailed, ServerError, ServerError}, false},
-		{"none configured", nil, []Outcome{ServerError, ServerError, ServerError, ServerError}, false},
+		{
+			"not enforced", gateway,
+			[]OutlierOutcome{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
+		},
+		{
+			"split: local failures", split,
+			[]OutlierOutcome{OutcomeConnectFailed, OutcomeSucceeded, OutcomeTimedOut}, true,
+		},
+		{
+			"split: a connection in between", split,
+			[]OutlierOutcome{OutcomeConnectFailed, OutcomeConnected, OutcomeTimedOut}, false,
+		},
+		{
+			"split: two local, two of the endpoint", split,
+			[]OutlierOutcome{OutcomeConnectFailed, OutcomeServerError, OutcomeServerError}, false,
+		},
+		{
+			"none configured", nil,
+			[]OutlierOutcome{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			withFourHostCluster(t, tt.cfg, func(_ *Manager, c *Cluster) {
@@ -83,7 +112,7 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 				if h.Ejected() != tt.want {
 					t.Errorf("ejected: %v", h.Ejected())
 				}
-				if s := pickFractionsByHost(t, c, 200)[h.Key]; (s == 0) != tt.want {
+				if s := pickFractionsByHost(t, c, 200)[h.EndpointKey]; (s == 0) != tt.want {
 					t.Errorf("picked: %.2f", s)
 				}
 			})
@@ -109,9 +138,10 @@ func TestListedStatusesAreErrors(t *testing.T) {
 }
 
 func TestOutcomeOf(t *testing.T) {
-	for status, want := range map[int]Outcome{200: Succeeded, 404: Succeeded, 499: Succeeded, 500: ServerError,
-		501: ServerError,
-		502: GatewayError, 503: GatewayError, 504: GatewayError, 599: ServerError} {
+	for status, want := range map[int]OutlierOutcome{200: OutcomeSucceeded, 404: OutcomeSucceeded,
+		499: OutcomeSucceeded, 500: OutcomeServerError,
+		501: OutcomeServerError,
+		502: OutcomeGatewayError, 503: OutcomeGatewayError, 504: OutcomeGatewayError, 599: OutcomeServerError} {
 		if got := OutcomeForStatus(status); got != want {
 			t.Errorf("%d: %d", status, got)
 		}
@@ -125,7 +155,7 @@ func TestEjectionTimeGrows(t *testing.T) {
 	withFourHostCluster(t, testOutlierConfig(), func(_ *Manager, c *Cluster) {
 		h := c.Hosts()[0]
 		ejectedFor := func() time.Duration {
-			reportOutcomes(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 			start := time.Now()
 			for h.Ejected() {
 				time.Sleep(time.Second)
@@ -149,7 +179,7 @@ func TestMaxEjectionPercent(t *testing.T) {
 	withFourHostCluster(t, testOutlierConfig(), func(_ *Manager, c *Cluster) {
 		n := 0
 		for _, h := range c.Hosts() {
-			reportOutcomes(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 			if h.Ejected() {
 				n++
 			}
@@ -165,18 +195,18 @@ func TestMaxEjectionPercent(t *testing.T) {
 func TestEjectionSurvivesPush(t *testing.T) {
 	withFourHostCluster(t, testOutlierConfig(), func(m *Manager, c *Cluster) {
 		h, other := c.Hosts()[0], c.Hosts()[1]
-		reportOutcomes(h, ServerError, ServerError, ServerError)
-		reportOutcomes(other, ServerError, ServerError)
+		reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
+		reportOutcomes(other, OutcomeServerError, OutcomeServerError)
 		m.Update(fourHostConfig(testOutlierConfig()))
-		if c.Hosts()[0] != h || !h.Ejected() || pickFractionsByHost(t, c, 200)[h.Key] != 0 {
+		if c.Hosts()[0] != h || !h.Ejected() || pickFractionsByHost(t, c, 200)[h.EndpointKey] != 0 {
 			t.Error("the push brought it back")
 		}
-		reportOutcomes(other, ServerError)
+		reportOutcomes(other, OutcomeServerError)
 		if !other.Ejected() {
 			t.Error("the push forgot what had failed")
 		}
 		m.Update(fourHostConfig(nil))
-		if h.Ejected() || pickFractionsByHost(t, c, 200)[h.Key] == 0 {
+		if h.Ejected() || pickFractionsByHost(t, c, 200)[h.EndpointKey] == 0 {
 			t.Error("ejected without outlier detection")
 		}
 		time.Sleep(time.Hour) // let the pending timer fire

@@ -43,9 +43,9 @@ func TestFailurePercentage(t *testing.T) {
 			for i, h := range c.Hosts() {
 				for k := range tt.requests {
 					if i == 0 && k%2 == 1 && k/2 < tt.failing {
-						h.ReportOutcome(ServerError)
+						h.ReportOutcome(OutcomeServerError)
 					} else {
-						h.ReportOutcome(Succeeded)
+						h.ReportOutcome(OutcomeSucceeded)
 					}
 				}
 			}
@@ -58,7 +58,7 @@ func TestFailurePercentage(t *testing.T) {
 					t.Errorf("%s: host %d ejected: %v", tt.name, i, h.Ejected())
 				}
 			}
-			if s := pickFractionsByHost(t, c, 200)[c.Hosts()[0].Key]; (s == 0) != tt.want {
+			if s := pickFractionsByHost(t, c, 200)[c.Hosts()[0].EndpointKey]; (s == 0) != tt.want {
 				t.Errorf("%s: picked: %.2f", tt.name, s)
 			}
 			time.Sleep(time.Minute)
@@ -88,7 +88,7 @@ func TestLocalOriginFailurePercentage(t *testing.T) {
 		c := m.Get("c")
 		for _, h := range c.Hosts() {
 			for range 10 {
-				h.ReportOutcome(ConnectFailed)
+				h.ReportOutcome(OutcomeConnectFailed)
 			}
 		}
 		time.Sleep(11 * time.Second)

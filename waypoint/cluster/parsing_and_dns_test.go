@@ -117,7 +117,7 @@ func TestDNSRefreshDelay(t *testing.T) {
 		ttl         time.Duration
 		least, most time.Duration
 	}{
-		{compiled.DNS{}, time.Minute, defaultDNSRefresh, defaultDNSRefresh},
+		{compiled.DNS{}, time.Minute, defaultDNSRefreshRate, defaultDNSRefreshRate},
 		{compiled.DNS{RefreshRate: time.Minute}, time.Second, time.Minute, time.Minute},
 		{compiled.DNS{RefreshRate: time.Minute, RespectTTL: true}, time.Second, time.Second, time.Second},
 		{compiled.DNS{RefreshRate: time.Minute, RespectTTL: true}, 0, time.Minute, time.Minute},
@@ -156,13 +156,13 @@ func TestSplitAuthority(t *testing.T) {
 func TestFailureReason(t *testing.T) {
 	for want, err := range map[string]error{
 		"delayed connect error: Connection refused": &ConnectError{
-			FailedHop: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, dialedDirectly: true,
+			FailedStep: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, dialedDirectly: true,
 		},
 		"dial 10.0.0.1:15008: connection refused": &ConnectError{
-			FailedHop: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED,
+			FailedStep: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED,
 		},
 		"TLS: no certificate": &ConnectError{
-			FailedHop: "TLS", Err: errors.New("no certificate"), dialedDirectly: true,
+			FailedStep: "TLS", Err: errors.New("no certificate"), dialedDirectly: true,
 		},
 		"overflow": errors.New("overflow"),
 	} {

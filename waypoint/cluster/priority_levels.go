@@ -17,7 +17,7 @@ type priorityLevel struct {
 	drainingHostCount int // not counted in total, because they have not failed
 	inPanicMode       bool
 	// trafficCapacity is the fraction of all traffic that the level can accept.
-	trafficCapacity float64
+	maxTrafficFraction float64
 	// localities is set if a locality is picked before a host
 	// (LB.LocalityWeighted). totalLocalityWeight is the sum of their effective
 	// weights.
@@ -25,7 +25,7 @@ type priorityLevel struct {
 	totalLocalityWeight float64
 	// hashTable is set for the hashing policies. It builds the table on its
 	// first call.
-	hashTable func() consistentHashTable
+	lazyConsistentHashTable func() consistentHashTable
 }
 
 // localityHosts holds the usable hosts of one locality within a priority level.
@@ -44,9 +44,9 @@ const overprovisioningFactor = 1.4
 
 // buildLevelsLocked groups hosts by priority and omits those that must not be
 // picked. The caller must hold c.mu.
-func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []priorityLevel {
+func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []priorityLevel {
 	c.pendingEjections.Store(0)
-	markAvoidedHosts(hosts, c.ejectedHostCount, cfg.Outlier)
+	markHostsSkippedByLB(hosts, c.ejectedHostCount, cfg.Outlier)
 	lb := &cfg.LB
 	var ls []priorityLevel
 	for _, h := range hosts {
@@ -59,7 +59,7 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 		} else {
 			ls[p].hostCount++
 		}
-		if h.isUsable() {
+		if h.isEligibleForLB() {
 			ls[p].healthyHostCount++
 			ls[p].add(h)
 		}
@@ -71,7 +71,7 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 			l.hostSet = hostSet{}
 			for _, h := range hosts {
 				if int(h.Endpoint().Priority) == i {
-					h.liveness.avoidedByLB.Store(false)
+					h.liveness.skippedByLB.Store(false)
 					l.add(h)
 				}
 			}
@@ -80,18 +80,18 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 			l.splitByLocality(hosts, uint32(i))
 		}
 		if lb.Policy == compiled.ClientSideWRR {
-			l.loadWeights = &loadWeights{}
+			l.loadReportWeights = &loadReportWeightCache{}
 			for k := range l.localities {
-				l.localities[k].loadWeights = &loadWeights{}
+				l.localities[k].loadReportWeights = &loadReportWeightCache{}
 			}
 		}
-		switch shares := l.hashFractions; lb.Policy {
+		switch shares := l.hashTableFractionsByHost; lb.Policy {
 		case compiled.RingHash:
 			all, size := shares(), lb.MinRingSize
-			l.hashTable = sync.OnceValue(func() consistentHashTable { return newHashRing(all, size) })
+			l.lazyConsistentHashTable = sync.OnceValue(func() consistentHashTable { return newHashRing(all, size) })
 		case compiled.Maglev:
 			all, size := shares(), lb.MaglevTableSize
-			l.hashTable = sync.OnceValue(func() consistentHashTable { return newMaglevTable(all, size) })
+			l.lazyConsistentHashTable = sync.OnceValue(func() consistentHashTable { return newMaglevTable(all, size) })
 		}
 	}
 	return ls
@@ -108,8 +108,8 @@ func setCapacityAndPanicMode(levels []priorityLevel, panicThreshold float64) {
 	capacity, hosts := 0.0, 0
 	for i := range levels {
 		l := &levels[i]
-		l.trafficCapacity = min(1, overprovisioningFactor*float64(l.healthyHostCount)/float64(max(l.hostCount, 1)))
-		capacity += l.trafficCapacity
+		l.maxTrafficFraction = min(1, overprovisioningFactor*float64(l.healthyHostCount)/float64(max(l.hostCount, 1)))
+		capacity += l.maxTrafficFraction
 		hosts += l.hostCount + l.drainingHostCount
 	}
 	if capacity >= 1 || hosts == 0 {
@@ -123,7 +123,7 @@ func setCapacityAndPanicMode(levels []priorityLevel, panicThreshold float64) {
 	}
 	if all {
 		for i := range levels {
-			levels[i].trafficCapacity = float64(levels[i].hostCount+levels[i].drainingHostCount) / float64(hosts)
+			levels[i].maxTrafficFraction = float64(levels[i].hostCount+levels[i].drainingHostCount) / float64(hosts)
 		}
 	}
 }
@@ -148,7 +148,7 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 		if ep.Health != compiled.Draining {
 			all[i].hostCount++
 		}
-		if h.isUsable() {
+		if h.isEligibleForLB() {
 			all[i].add(h)
 		}
 	}
@@ -168,7 +168,7 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 // divided among the localities and then among their hosts. As in Envoy, a
 // locality's fraction does not shrink when its hosts fail; its remaining hosts
 // take over their part.
-func (l *priorityLevel) hashFractions() []hostHashFraction {
+func (l *priorityLevel) hashTableFractionsByHost() []hostHashFraction {
 	if len(l.localities) == 0 {
 		return l.appendHashFractions(nil, 1)
 	}
@@ -216,8 +216,8 @@ func (l *priorityLevel) pickLocality() *hostSet {
 // levelRebuildDelay. In the meantime, a pick that hits an ejected host draws
 // again, and forces a rebuild if that keeps happening.
 const (
-	largeClusterSize  = 500 // in hosts
-	levelRebuildDelay = 100 * time.Millisecond
+	largeClusterSize          = 500 // in hosts
+	priorityLevelRebuildDelay = 100 * time.Millisecond
 )
 
 // onEjectedLocked updates the priority levels after a host was ejected. It
@@ -225,9 +225,9 @@ const (
 // a large one. The caller must hold c.mu.
 func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
-		c.rebuildLevelsLocked()
+		c.rebuildPriorityLevelsLocked()
 	} else if n == 1 {
-		time.AfterFunc(levelRebuildDelay, c.rebuildLevelsIfStale)
+		time.AfterFunc(priorityLevelRebuildDelay, c.rebuildPriorityLevelsIfStale)
 	}
 }
 
@@ -237,31 +237,31 @@ func (c *Cluster) pickNonEjectedHost(v *clusterSnapshot, p *PickContext, attempt
 	// At most one draw in four hits an ejected host, so this many draws rarely
 	// force a rebuild.
 	const draws = 8
-	h := c.pickByPolicy(v, p, attempt)
+	h := c.pickHostByLBPolicy(v, p, attempt)
 	for i := 1; h != nil && h.Ejected() && c.pendingEjections.Load() > 0; i++ {
 		if i == draws {
-			c.rebuildLevelsIfStale()
+			c.rebuildPriorityLevelsIfStale()
 			v = c.snapshot.Load()
 		}
-		h = c.pickByPolicy(v, p, attempt+i)
+		h = c.pickHostByLBPolicy(v, p, attempt+i)
 	}
 	return h
 }
 
 // rebuildLevelsIfStale rebuilds the load balancer's priority levels if outlier
 // detection has ejected hosts since they were last built.
-func (c *Cluster) rebuildLevelsIfStale() {
+func (c *Cluster) rebuildPriorityLevelsIfStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pendingEjections.Load() > 0 {
-		c.rebuildLevelsLocked()
+		c.rebuildPriorityLevelsLocked()
 	}
 }
 
 // rebuildLevelsLocked installs a snapshot whose priority levels reflect the
 // hosts' current health. The caller must hold c.mu.
-func (c *Cluster) rebuildLevelsLocked() {
+func (c *Cluster) rebuildPriorityLevelsLocked() {
 	v := *c.snapshot.Load()
-	v.priorityLevels = c.buildLevelsLocked(v.hosts, v.cfg)
+	v.priorityLevels = c.buildPriorityLevelsLocked(v.hosts, v.cfg)
 	c.snapshot.Store(&v)
 }

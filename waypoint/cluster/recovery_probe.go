@@ -20,11 +20,11 @@ import (
 type recoveryProbe struct {
 	// ticksUntilNext counts down to the next probe, and backoffTicks is the
 	// delay between that probe and the one after it.
-	ticksUntilNext, backoffTicks int
+	ticksUntilNextProbe, backoffTicks int
 	// stateAfterConnect is the state to which the host returns when it accepts
 	// a connection. That is not always Responsive, because a hung process
 	// accepts connections until its backlog is full.
-	stateAfterConnect Liveness
+	livenessAfterConnect Liveness
 
 	inFlight atomic.Bool
 	cancel   atomic.Pointer[context.CancelFunc] // cancels the probe's dial
@@ -36,41 +36,41 @@ type recoveryProbe struct {
 // maxProbeBackoffTicks. Trial requests are sent every maxProbeBackoffTicks. All
 // values are in liveness ticks.
 const (
-	minProbeBackoffTicks = 1 * ticksPerSecond
-	maxProbeBackoffTicks = 8 * ticksPerSecond
+	minProbeBackoffTicks = 1 * livenessTicksPerSecond
+	maxProbeBackoffTicks = 8 * livenessTicksPerSecond
 	// busyHostTrialDelayTicks is the additional delay before a trial request
 	// while another request is pending at the host. The pending request may be
 	// a long poll or an open stream.
-	busyHostTrialDelayTicks = ticksPerMinute
+	busyHostTrialDelayTicks = livenessTicksPerMinute
 )
 
 // start begins probing the host h, which has just gone down. prevState is the
 // host's previous liveness state.
 func (p *recoveryProbe) start(h *Host, prevState Liveness) {
-	p.ticksUntilNext, p.backoffTicks, p.stateAfterConnect = 0, minProbeBackoffTicks, prevState
+	p.ticksUntilNextProbe, p.backoffTicks, p.livenessAfterConnect = 0, minProbeBackoffTicks, prevState
 	if h.Liveness() == Unresponsive {
-		p.ticksUntilNext = maxProbeBackoffTicks
+		p.ticksUntilNextProbe = maxProbeBackoffTicks
 	}
 	p.blockedByConnLimit.Store(false)
-	p.tick(h)
+	p.probeIfDue(h)
 }
 
-func (p *recoveryProbe) tick(h *Host) {
+func (p *recoveryProbe) probeIfDue(h *Host) {
 	if p.inFlight.Load() {
 		return
 	}
-	if p.ticksUntilNext--; p.ticksUntilNext > 0 {
+	if p.ticksUntilNextProbe--; p.ticksUntilNextProbe > 0 {
 		return
 	}
 	if h.Liveness() == Unresponsive {
-		if h.InFlight() > 0 && p.ticksUntilNext > -busyHostTrialDelayTicks {
+		if h.InFlightCount() > 0 && p.ticksUntilNextProbe > -busyHostTrialDelayTicks {
 			return
 		}
-		p.ticksUntilNext = maxProbeBackoffTicks
-		h.cluster.recoveryTrialHost.Store(h)
+		p.ticksUntilNextProbe = maxProbeBackoffTicks
+		h.cluster.hostAwaitingTrialRequest.Store(h)
 		return
 	}
-	p.ticksUntilNext, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
+	p.ticksUntilNextProbe, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
 	p.inFlight.Store(true)
 	go func() {
 		defer p.inFlight.Store(false)
@@ -88,7 +88,7 @@ func (p *recoveryProbe) tick(h *Host) {
 // SYN.
 func (p *recoveryProbe) resetBackoff() {
 	if p.backoffTicks > minProbeBackoffTicks {
-		p.ticksUntilNext, p.backoffTicks = 1, minProbeBackoffTicks
+		p.ticksUntilNextProbe, p.backoffTicks = 1, minProbeBackoffTicks
 		if cancel := p.cancel.Load(); cancel != nil {
 			(*cancel)()
 		}
@@ -100,7 +100,7 @@ func (p *recoveryProbe) resetBackoff() {
 // host to load balancing.
 func (h *Host) recordConnectSuccess() {
 	if h.Liveness() == Unreachable {
-		h.liveness.connectSucceeded.Store(true)
+		h.liveness.connectedSinceLastCheck.Store(true)
 	}
 }
 
@@ -117,11 +117,11 @@ func (h *Host) probeConnect() bool {
 			return false
 		}
 		ticks := int32(time.Since(start) / livenessTickInterval)
-		if ticks < int32(ticksPerSecond) {
+		if ticks < int32(livenessTicksPerSecond) {
 			return true
 		}
 		if retried {
-			c.dialGraceTicks.Store(max(c.dialGraceTicks.Load(), 3*ticks))
+			c.dialTimeAllowanceTicks.Store(max(c.dialTimeAllowanceTicks.Load(), 3*ticks))
 			return true
 		}
 	}
@@ -130,16 +130,18 @@ func (h *Host) probeConnect() bool {
 func (h *Host) probeConnectOnce() bool {
 	ctx, cancel := context.WithTimeout(h.cluster.manager.ctx, h.cluster.ConnectTimeout())
 	defer cancel()
-	h.liveness.probe.cancel.Store(&cancel)
+	h.liveness.recoveryProbe.cancel.Store(&cancel)
 	full := !h.reserveConnection()
-	h.liveness.probe.blockedByConnLimit.Store(full)
+	h.liveness.recoveryProbe.blockedByConnLimit.Store(full)
 	if full {
 		return false
 	}
 	// Do not keep the reservation. A probe may wait for seconds, and sessions
 	// to other endpoints would be rejected in the meantime.
 	h.releaseConnection()
-	conn, err := h.dialHops(ctx, dialParams{binding: h.cluster.BindingForSession(netip.AddrPort{}, netip.AddrPort{})})
+	conn, err := h.dialConnectionLayers(ctx, dialParams{
+		reuseConstraint: h.cluster.ReuseConstraintForTCPSession(netip.AddrPort{}, netip.AddrPort{}),
+	})
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}

@@ -22,8 +22,8 @@ import (
 // dials.
 type livenessFixture struct {
 	*Cluster
-	controlledHost, healthyHost *Host
-	startTime                   time.Time
+	hostUnderTest, healthyHost *Host
+	startTime                  time.Time
 
 	mu        sync.Mutex
 	dialDelay time.Duration
@@ -39,11 +39,11 @@ func withLivenessFixture(t *testing.T, cfg compiled.Cluster, do func(w *liveness
 		m := NewManager(Options{Dialer: w, Logger: slog.New(slog.NewTextHandler(w, nil))})
 		defer m.Close()
 		if cfg.Endpoints = makeEndpoints(2); cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
-			cfg.CircuitBreakers = unlimitedBreakers
+			cfg.CircuitBreakers = unlimitedCircuitBreakers
 		}
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		w.Cluster = m.Get("c")
-		w.controlledHost, w.healthyHost = w.Hosts()[0], w.Hosts()[1]
+		w.hostUnderTest, w.healthyHost = w.Hosts()[0], w.Hosts()[1]
 		do(w)
 	})
 }
@@ -63,7 +63,7 @@ func (w *livenessFixture) setDialResult(takes time.Duration, fails error) {
 }
 
 func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
-	if address == w.controlledHost.Key {
+	if address == w.hostUnderTest.EndpointKey {
 		w.mu.Lock()
 		takes, fails := w.dialDelay, w.dialErr
 		w.dialTimes = append(w.dialTimes, time.Since(w.startTime).String())
@@ -95,8 +95,8 @@ func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
 
 // timeUntilLiveness advances the clock tick by tick until the first endpoint is
 // in state s, and returns the elapsed time. It stops after a minute.
-func (w *livenessFixture) timeUntilLiveness(s Liveness) (d time.Duration) {
-	for synctest.Wait(); w.controlledHost.Liveness() != s && d < time.Minute; synctest.Wait() {
+func (w *livenessFixture) advanceUntilLivenessState(s Liveness) (d time.Duration) {
+	for synctest.Wait(); w.hostUnderTest.Liveness() != s && d < time.Minute; synctest.Wait() {
 		time.Sleep(livenessTickInterval)
 		d += livenessTickInterval
 	}
@@ -117,8 +117,8 @@ func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
 	} {
 		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 			w.setDialResult(0, err)
-			_, _ = w.controlledHost.Connect(context.Background(), nil)
-			if got := w.timeUntilLiveness(Unreachable); (got == livenessTickInterval) != unreachable {
+			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
+			if got := w.advanceUntilLivenessState(Unreachable); (got == livenessTickInterval) != unreachable {
 				t.Errorf("%v: silent after %v", err, got)
 			}
 		})
@@ -129,8 +129,8 @@ func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(),
 				map[bool]time.Duration{true: time.Second, false: time.Millisecond}[ours])
 			defer cancel()
-			_, _ = w.controlledHost.Connect(ctx, nil)
-			if got := w.timeUntilLiveness(Unreachable); (got < time.Minute) != ours {
+			_, _ = w.hostUnderTest.Connect(ctx, nil)
+			if got := w.advanceUntilLivenessState(Unreachable); (got < time.Minute) != ours {
 				t.Errorf("the cluster's timeout: %v; silent after %v", ours, got)
 			}
 		})
@@ -144,7 +144,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 	for _, back := range []error{nil, syscall.ECONNREFUSED} {
 		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 			w.setDialResult(0, syscall.EHOSTUNREACH)
-			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
 			dialed, log := w.takeDialsAndLog()
 			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
@@ -153,8 +153,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 				t.Errorf("dialled at %s; the log has %s", dialed, log)
 			}
 			w.setDialResult(0, back)
-			took := w.timeUntilLiveness(Responsive)
-			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.controlledHost.IsAvoidedByLB() ||
+			took := w.advanceUntilLivenessState(Responsive)
+			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.hostUnderTest.IsSkippedByLB() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}
@@ -163,8 +163,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 					w.livenessCheckRegistered.Load())
 			}
 			w.setDialResult(0, syscall.EHOSTUNREACH)
-			_, _ = w.controlledHost.Connect(context.Background(), nil)
-			if took := w.timeUntilLiveness(Unreachable); took != livenessTickInterval {
+			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
+			if took := w.advanceUntilLivenessState(Unreachable); took != livenessTickInterval {
 				t.Errorf("after the rounds had rested: silent after %v", took)
 			}
 		})
@@ -176,7 +176,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 func TestProbesOneAtATime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
 		w.setDialResult(time.Hour, nil)
-		if _, err := w.controlledHost.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
+		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
 			time.Since(w.startTime) != 1250*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(w.startTime), err)
 		}
@@ -201,29 +201,30 @@ func TestProbesOneAtATime(t *testing.T) {
 func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
-		if _, err := w.controlledHost.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
+		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
 			t.Errorf("at first: %v", err)
 		}
-		if took := w.timeUntilLiveness(Responsive); took != 4250*time.Millisecond ||
-			int(w.dialGraceTicks.Load()) != 6*ticksPerSecond {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
+		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
+			int(w.dialTimeAllowanceTicks.Load()) != 6*livenessTicksPerSecond {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTimeAllowanceTicks.Load())
 		}
-		if _, err := w.controlledHost.Connect(context.Background(), nil); err != nil {
+		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("then: %v", err)
 		}
 		w.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(w.dialGraceTicks.Load()) != 3*ticksPerSecond {
-			t.Errorf("a minute later: patience for %d rounds", w.dialGraceTicks.Load())
+		if time.Sleep(time.Minute); int(w.dialTimeAllowanceTicks.Load()) != 3*livenessTicksPerSecond {
+			t.Errorf("a minute later: patience for %d rounds", w.dialTimeAllowanceTicks.Load())
 		}
 	})
 	// An interruption adds no grace.
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
-		_, _ = w.controlledHost.Connect(context.Background(), nil)
+		_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 		synctest.Wait()
 		w.setDialResult(800*time.Millisecond, nil)
-		if took := w.timeUntilLiveness(Responsive); took != 3*time.Second || w.dialGraceTicks.Load() != 0 {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
+		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
+			w.dialTimeAllowanceTicks.Load() != 0 {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTimeAllowanceTicks.Load())
 		}
 	})
 }
@@ -236,21 +237,21 @@ func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
 		withLivenessFixture(t, compiled.Cluster{
 			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1},
 		}, func(w *livenessFixture) {
-			w.controlledHost.TryBeginSession()
+			w.hostUnderTest.TryBeginSession()
 			w.setDialResult(0, syscall.EHOSTUNREACH)
-			_, _ = w.controlledHost.Connect(context.Background(), nil)
-			w.timeUntilLiveness(Unreachable)
-			if _, err := w.controlledHost.Acquire(context.Background(), message.HTTP11,
+			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
+			w.advanceUntilLivenessState(Unreachable)
+			if _, err := w.hostUnderTest.AcquireStream(context.Background(), message.HTTP11,
 				nil); !errors.Is(err, ErrHostUnreachable) {
 				t.Errorf("max_connections %d: %v", limit, err)
 			}
-			if time.Sleep(5 * time.Second); w.controlledHost.Liveness() != Unreachable ||
-				w.controlledHost.Stats.ConnectActive.Load() != 1 {
-				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.controlledHost.Liveness(),
-					w.controlledHost.Stats.ConnectActive.Load())
+			if time.Sleep(5 * time.Second); w.hostUnderTest.Liveness() != Unreachable ||
+				w.hostUnderTest.Stats.ConnectActive.Load() != 1 {
+				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.hostUnderTest.Liveness(),
+					w.hostUnderTest.Stats.ConnectActive.Load())
 			}
-			w.controlledHost.MarkAlive()
-			if took := w.timeUntilLiveness(Responsive); (took == livenessTickInterval) != back {
+			w.hostUnderTest.MarkAlive()
+			if took := w.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
 				t.Errorf("max_connections %d: back after %v", limit, took)
 			}
 		})
@@ -263,7 +264,7 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
 		func(w *livenessFixture) {
 			w.setDialResult(time.Hour, nil)
-			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
 				t.Fatalf("dialled at %s: no probe is under way", dialed)
 			}
@@ -276,13 +277,13 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 // simulateIgnoredRequests starts requests on the first endpoint that never get
 // a response. The other endpoint responds to some requests and leaves others
 // waiting.
-func (w *livenessFixture) simulateIgnoredRequests(requests, responded, waiting int) {
+func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
 	w.healthyHost.BeginRequest() // so that the check observes both hosts
 	time.Sleep(2 * time.Second)
 	synctest.Wait()
 	completeRequest(w.healthyHost)
 	for range requests {
-		w.controlledHost.BeginRequest()
+		w.hostUnderTest.BeginRequest()
 	}
 	for i := range responded + waiting {
 		if w.healthyHost.BeginRequest(); i < responded {
@@ -311,9 +312,11 @@ func TestUnresponsiveThreshold(t *testing.T) {
 		{compiled.Maglev, 50, 500, 0, false},
 	} {
 		withLivenessFixture(t, compiled.Cluster{LB: compiled.LBConfig{Policy: c.policy}}, func(w *livenessFixture) {
-			w.simulateIgnoredRequests(c.requests, c.responded, c.waiting)
-			if took := w.timeUntilLiveness(Unresponsive); took != map[bool]time.Duration{true: 1250 * time.Millisecond,
-				false: time.Minute}[c.unresponsive] {
+			w.simulateRequestsWithoutResponse(c.requests, c.responded, c.waiting)
+			if took := w.advanceUntilLivenessState(Unresponsive); took != map[bool]time.Duration{
+				true:  1250 * time.Millisecond,
+				false: time.Minute,
+			}[c.unresponsive] {
 				t.Errorf("%+v: mute after %v", c, took)
 			}
 		})
@@ -328,15 +331,15 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
 	} {
 		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
-			w.simulateIgnoredRequests(5, 100, 0)
-			w.timeUntilLiveness(Unresponsive)
+			w.simulateRequestsWithoutResponse(5, 100, 0)
+			w.advanceUntilLivenessState(Unresponsive)
 			for i := 0; i < 4 || i == 4 && !waits; i++ {
-				w.controlledHost.EndRequest()
+				w.hostUnderTest.EndRequest()
 			}
 			var tried []string
 			for start := time.Now(); time.Since(start) < 70*time.Second; time.Sleep(livenessTickInterval) {
 				for synctest.Wait(); ; {
-					if h, _ := w.Pick(&PickContext{}); h != w.controlledHost {
+					if h, _ := w.PickHost(&PickContext{}); h != w.hostUnderTest {
 						break
 					}
 					tried = append(tried, time.Since(start).String())
@@ -347,10 +350,10 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 				!strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
-			w.controlledHost.MarkAlive()
-			if took := w.timeUntilLiveness(Responsive); took != livenessTickInterval ||
-				w.timeUntilLiveness(Unresponsive) != time.Minute {
-				t.Errorf("back after %v, and then it %v", took, w.controlledHost.Liveness())
+			w.hostUnderTest.MarkAlive()
+			if took := w.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
+				w.advanceUntilLivenessState(Unresponsive) != time.Minute {
+				t.Errorf("back after %v, and then it %v", took, w.hostUnderTest.Liveness())
 			}
 		})
 	}
@@ -362,18 +365,18 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 func TestSlowEndpointGetsMoreTime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		var took []time.Duration
-		w.simulateIgnoredRequests(20, 500, 0)
+		w.simulateRequestsWithoutResponse(20, 500, 0)
 		for range 5 {
-			took = append(took, w.timeUntilLiveness(Unresponsive))
+			took = append(took, w.advanceUntilLivenessState(Unresponsive))
 			for range 20 {
-				completeRequest(w.controlledHost)
+				completeRequest(w.hostUnderTest)
 			}
 			w.healthyHost.BeginRequest() // keep the liveness check running
-			w.timeUntilLiveness(Responsive)
+			w.advanceUntilLivenessState(Responsive)
 			completeRequest(w.healthyHost)
 			for i := range 500 {
 				if i < 20 {
-					w.controlledHost.BeginRequest()
+					w.hostUnderTest.BeginRequest()
 				}
 				w.healthyHost.BeginRequest()
 				completeRequest(w.healthyHost)
@@ -389,18 +392,18 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 // session is pinged at increasing intervals, and that a response stops the
 // PINGs.
 func TestPingBackoffDuringIdleSession(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		h.BeginRequest()
 		f.openTunnel(h)
 		pingTimes := func(lasts time.Duration) (at []string) {
 			for end := time.Now().Add(lasts); time.Now().Before(end); {
 				time.Sleep(livenessTickInterval)
 				synctest.Wait()
-				f.manager.tunnelPool.mu.Lock()
-				if len(f.manager.tunnelPool.pingedConns) > 0 {
+				f.manager.hboneConnPool.mu.Lock()
+				if len(f.manager.hboneConnPool.connsAwaitingPingAck) > 0 {
 					at = append(at, time.Since(f.startTime).String())
 				}
-				f.manager.tunnelPool.mu.Unlock()
+				f.manager.hboneConnPool.mu.Unlock()
 			}
 			return at
 		}
@@ -422,11 +425,11 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 // dead node are closed, because they would not work even after a new node
 // replaced it.
 func TestUnreachableHostClosesIdleConnections(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		f.checkRequestOnConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Liveness() != Unreachable || h.IsAvoidedByLB() ||
+		if synctest.Wait(); h.Liveness() != Unreachable || h.IsSkippedByLB() ||
 			f.tunnels[0].closeDescription != "closed at 1.25s" {
 			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeDescription)
 		}
@@ -447,20 +450,20 @@ func TestMarkAvoidedHosts(t *testing.T) {
 	} {
 		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
 		for i, h := range hosts {
-			h.liveness.avoidedByLB.Store(i%2 == 0) // the previous value must not matter
+			h.liveness.skippedByLB.Store(i%2 == 0) // the previous value must not matter
 			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
 				h.liveness.liveness.Store(int32(Unresponsive))
 			}
 			if c.hosts[i] == 'e' || c.hosts[i] == 'b' {
-				h.outlier.ejected.Store(true)
+				h.outlierState.ejected.Store(true)
 				ejected++
 			}
 		}
-		markAvoidedHosts(hosts, ejected,
+		markHostsSkippedByLB(hosts, ejected,
 			&compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
-			got += map[bool]string{true: "a", false: "."}[h.IsAvoidedByLB()]
+			got += map[bool]string{true: "a", false: "."}[h.IsSkippedByLB()]
 		}
 		if got != c.want {
 			t.Errorf("%+v: %s", c, got)
@@ -481,7 +484,7 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 			{maxLivenessLogLines, maxLivenessLogLines, "1\n"}, {1, 1, ""},
 		} {
 			for range c.changes {
-				w.manager.livenessLog.logChange(w.controlledHost, Responsive)
+				w.manager.livenessLog.logChange(w.hostUnderTest, Responsive)
 				time.Sleep(time.Second)
 			}
 			_, log := w.takeDialsAndLog()

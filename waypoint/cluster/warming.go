@@ -19,12 +19,12 @@ type warmingState struct {
 // The argument last is the current warming state.
 func (c *Cluster) nextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
-	case cfg.Warm || c.manager.opts.WarmTimeout == 0:
+	case cfg.Warm || c.manager.opts.ClusterWarmingTimeout == 0:
 		return nil
 	case last != nil:
 		return last
 	}
-	return &warmingState{done: make(chan struct{}), deadline: time.Now().Add(c.manager.opts.WarmTimeout)}
+	return &warmingState{done: make(chan struct{}), deadline: time.Now().Add(c.manager.opts.ClusterWarmingTimeout)}
 }
 
 // wait blocks until the cluster is warm or the deadline has passed.

@@ -34,7 +34,7 @@ func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2
 	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes),
 		h.MaxRequestHeaders // at most 8 MiB
 	o.IdleTimeout = h.IdleTimeout
-	o.MaxAge, o.MaxLifetimeStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
+	o.MaxConnectionAge, o.MaxLifetimeStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
 	return o
 }
 

@@ -28,20 +28,20 @@ import (
 // part.
 //
 // A Checker is not safe for concurrent use.
-type Checker struct {
-	seed maphash.Seed
+type ResourceValidator struct {
+	hashSeed maphash.Seed
 	// recentValidHashes and olderValidHashes are the two generations of the
 	// cache of valid parts.
-	recentValidHashes, olderValidHashes map[uint64]struct{}
-	hasAnyOrRegexByType                 map[protoreflect.FullName]bool
-	fieldSplitter
+	recentValidConfigHashes, olderValidConfigHashes map[uint64]struct{}
+	typeCanContainAnyOrRegex                        map[protoreflect.FullName]bool
+	protoFieldSplitter
 }
 
 // NewChecker returns a Checker with an empty cache.
-func NewChecker() *Checker {
-	return &Checker{
-		seed: maphash.MakeSeed(), recentValidHashes: map[uint64]struct{}{},
-		hasAnyOrRegexByType: map[protoreflect.FullName]bool{},
+func NewResourceValidator() *ResourceValidator {
+	return &ResourceValidator{
+		hashSeed: maphash.MakeSeed(), recentValidConfigHashes: map[uint64]struct{}{},
+		typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{},
 	}
 }
 
@@ -49,11 +49,11 @@ func NewChecker() *Checker {
 // filter chains, that are known to be valid. The cache consists of a recent and
 // an older set of hashes, and this is the capacity of each. A mesh of 10,000
 // Services has 30,000 parts.
-const maxValidHashes = 1 << 17
+const maxValidationCacheEntries = 1 << 17
 
-func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
+func (c *ResourceValidator) hash(kind byte, parts ...[]byte) uint64 {
 	var h maphash.Hash
-	h.SetSeed(c.seed)
+	h.SetSeed(c.hashSeed)
 	_ = h.WriteByte(kind) // never fails
 	for _, p := range parts {
 		_, _ = h.Write(p) // never fails
@@ -61,28 +61,28 @@ func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
 	return h.Sum64()
 }
 
-func (c *Checker) isKnownValid(h uint64) bool {
-	if _, ok := c.recentValidHashes[h]; ok {
+func (c *ResourceValidator) isKnownValid(h uint64) bool {
+	if _, ok := c.recentValidConfigHashes[h]; ok {
 		return true
 	}
-	if _, ok := c.olderValidHashes[h]; !ok {
+	if _, ok := c.olderValidConfigHashes[h]; !ok {
 		return false
 	}
 	c.markValid(h)
 	return true
 }
 
-func (c *Checker) markValid(h uint64) {
-	if len(c.recentValidHashes) >= maxValidHashes {
-		c.recentValidHashes, c.olderValidHashes = map[uint64]struct{}{}, c.recentValidHashes
+func (c *ResourceValidator) markValid(h uint64) {
+	if len(c.recentValidConfigHashes) >= maxValidationCacheEntries {
+		c.recentValidConfigHashes, c.olderValidConfigHashes = map[uint64]struct{}{}, c.recentValidConfigHashes
 	}
-	c.recentValidHashes[h] = struct{}{}
+	c.recentValidConfigHashes[h] = struct{}{}
 }
 
 // checkUnlessCached calls the function check unless the piece of configuration
 // with hash h is known to be valid. If that function adds no error to v, h is
 // cached as valid.
-func (c *Checker) checkUnlessCached(v *validator, h uint64, check func()) {
+func (c *ResourceValidator) checkUnlessCached(v *validator, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
 	}
@@ -95,22 +95,22 @@ func (c *Checker) checkUnlessCached(v *validator, h uint64, check func()) {
 // These constants identify the kinds of configuration whose validation result
 // is cached. The kind is hashed together with the serialized bytes.
 const (
-	hashKindChain byte = iota
-	hashKindIPRange
-	hashKindHCM
-	hashKindCluster
-	hashKindExtension
-	hashKindEndpoint
+	validationCacheKindChain byte = iota
+	validationCacheKindIPRange
+	validationCacheKindHCM
+	validationCacheKindCluster
+	validationCacheKindExtension
+	validationCacheKindEndpoint
 )
 
 var errUnsupportedType = errors.New("unsupported resource type")
 
 // chainErrors returns the errors that a Checker found in individual filter
 // chains of the listener r.
-func chainErrors(r Resource) (problems []*ValidationError) {
-	if r.splitListener != nil {
-		for i := range r.splitListener.chains {
-			own, _ := errors.AsType[validationErrors](r.splitListener.chains[i].validationErr)
+func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
+	if r.lazyListener != nil {
+		for i := range r.lazyListener.chains {
+			own, _ := errors.AsType[validationErrors](r.lazyListener.chains[i].validationErr)
 			problems = append(problems, own...)
 		}
 	}
@@ -124,29 +124,29 @@ func chainErrors(r Resource) (problems []*ValidationError) {
 // A listener is accepted even if some of its filter chains are invalid. The
 // compiler makes only those chains fail closed, so that the other chains become
 // active.
-func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
-	if r.RawFields != nil && typeURL != TypeListener { // normally only listeners are large
-		r = Resource{Raw: bytes.Join(r.RawFields, nil)}
+func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
+	if r.SerializedFields != nil && typeURL != TypeListener { // normally only listeners are large
+		r = Resource{Serialized: bytes.Join(r.SerializedFields, nil)}
 	}
-	v := &validator{hasAnyOrRegexByType: c.hasAnyOrRegexByType}
+	v := &validator{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
 	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
 	var err error
 	switch typeURL {
 	case TypeListener:
-		r.splitListener, err = c.checkListener(v, name, r, old)
+		r.lazyListener, err = c.checkListener(v, name, r, old)
 	case TypeCluster:
-		err = c.checkCluster(v, name, r.Raw)
+		err = c.checkCluster(v, name, r.Serialized)
 	case TypeEndpoint:
-		r.splitAssignment, err = c.checkAssignment(v, name, r.Raw)
+		r.lazyLoadAssignment, err = c.checkAssignment(v, name, r.Serialized)
 	default:
-		err = c.checkMessage(v, typeURL, name, r.Raw)
+		err = c.checkMessage(v, typeURL, name, r.Serialized)
 	}
 	if err != nil {
 		return Resource{},
 			[]*ValidationError{{Reason: "not a valid " + messageNameFromURL(typeURL) + ": " + err.Error()}}
 	}
 	if len(v.errs) > 0 {
-		return Resource{}, append(v.errs, chainErrors(r)...)
+		return Resource{}, append(v.errs, filterChainValidationErrors(r)...)
 	}
 	return r, nil
 }
@@ -154,7 +154,7 @@ func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*Va
 // checkMessage decodes the serialized xDS resource raw and validates all of it,
 // adding errors to v. Only the validation of its nested extension
 // configurations uses the cache.
-func (c *Checker) checkMessage(v *validator, typeURL, name string, raw []byte) error {
+func (c *ResourceValidator) checkMessage(v *validator, typeURL, name string, raw []byte) error {
 	m := NewMessage(typeURL)
 	if m == nil {
 		return errUnsupportedType
@@ -166,12 +166,12 @@ func (c *Checker) checkMessage(v *validator, typeURL, name string, raw []byte) e
 	return nil
 }
 
-func (c *Checker) checkListener(v *validator, name string, r, old Resource) (*splitListenerResult, error) {
-	var before []rawChain
-	if old.splitListener != nil {
-		before = old.splitListener.chains
+func (c *ResourceValidator) checkListener(v *validator, name string, r, old Resource) (*lazyDecodedListener, error) {
+	var before []serializedFilterChain
+	if old.lazyListener != nil {
+		before = old.lazyListener.chains
 	}
-	l, chains, err := splitListener(r.rawChunks(), before)
+	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), before)
 	if err != nil {
 		return nil, err
 	}
@@ -180,40 +180,40 @@ func (c *Checker) checkListener(v *validator, name string, r, old Resource) (*sp
 	names := make(map[uint64]struct{}, len(chains))
 	for i := range chains {
 		ch := &chains[i]
-		if !ch.valid { // otherwise validated in the old listener
-			raw := ch.message()
-			if h := c.hash(hashKindChain, raw); !c.isKnownValid(h) {
+		if !ch.passedValidation { // otherwise validated in the old listener
+			raw := ch.messageBytes()
+			if h := c.hash(validationCacheKindChain, raw); !c.isKnownValid(h) {
 				ch.validationErr = c.checkChain(v, i, raw, h)
 			}
-			ch.nameHash, ch.valid = c.hashChainName(raw), ch.validationErr == nil
+			ch.nameHash, ch.passedValidation = c.hashChainName(raw), ch.validationErr == nil
 		}
 		names[ch.nameHash] = struct{}{}
 	}
 	if _, unnamed := names[0]; l.GetFilterChainMatcher() != nil && (unnamed || len(names) < len(chains)) {
 		seen := map[string]bool{}
 		for i := range chains {
-			v.checkChainName(i, string(chainName(chains[i].message())), seen)
+			v.checkChainName(i, string(chainName(chains[i].messageBytes())), seen)
 		}
 	}
 	v.checkMessage(l)
-	return &splitListenerResult{listener: l, chains: chains}, nil
+	return &lazyDecodedListener{listener: l, chains: chains}, nil
 }
 
 // hashChainName returns the hash of a serialized filter chain's name, or 0 if
 // it has no name.
-func (c *Checker) hashChainName(chain []byte) uint64 {
+func (c *ResourceValidator) hashChainName(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {
 		return 0
 	}
-	return maphash.Bytes(c.seed, name)
+	return maphash.Bytes(c.hashSeed, name)
 }
 
 // checkChain validates the serialized filter chain raw, which is at index i of
 // its listener. h is the chain's hash, which the caller did not find in the
 // cache of valid chains. checkChain returns the chain's errors instead of
 // adding them to v.
-func (c *Checker) checkChain(v *validator, i int, raw []byte, h uint64) error {
+func (c *ResourceValidator) checkChain(v *validator, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
 		return validationErrors{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
@@ -228,11 +228,11 @@ func (c *Checker) checkChain(v *validator, i int, raw []byte, h uint64) error {
 	return nil
 }
 
-func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
+func (c *ResourceValidator) checkCluster(v *validator, name string, raw []byte) error {
 	if _, _, err := c.split(raw, perClusterFields); err != nil {
 		return err
 	}
-	h := c.hash(hashKindCluster, c.remainingFields)
+	h := c.hash(validationCacheKindCluster, c.remainingFields)
 	if !c.isKnownValid(h) {
 		if err := c.checkMessage(v, TypeCluster, name, raw); err != nil {
 			return err
@@ -260,14 +260,14 @@ func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
 // checkExtension validates the extension configuration in the given Any, using
 // the cache. It returns false if the caller must validate the extension in
 // full.
-func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
+func (c *ResourceValidator) checkExtension(v *validator, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
 		return c.checkHCM(v, a)
 	case typeIPMatcher:
 		return c.checkIPMatcher(v, a)
 	}
-	c.checkUnlessCached(v, c.hash(hashKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
+	c.checkUnlessCached(v, c.hash(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
 		func() { v.checkAny(a) })
 	return true
 }
@@ -275,7 +275,7 @@ func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 // checkHCM validates an http_connection_manager. If the manager without its
 // routes is known to be valid, only the routes are validated. It returns false
 // if the manager is malformed or has no inline routes.
-func (c *Checker) checkHCM(v *validator, a *anypb.Any) bool {
+func (c *ResourceValidator) checkHCM(v *validator, a *anypb.Any) bool {
 	if _, _, err := c.split(a.GetValue(), hcmRouteFieldNumbers); err != nil {
 		return false
 	}
@@ -283,27 +283,27 @@ func (c *Checker) checkHCM(v *validator, a *anypb.Any) bool {
 	if proto.Unmarshal(c.selectedFields, routes) != nil || routes.GetRouteConfig() == nil {
 		return false
 	}
-	h := c.hash(hashKindHCM, c.remainingFields)
+	h := c.hash(validationCacheKindHCM, c.remainingFields)
 	if !c.isKnownValid(h) {
 		c.checkUnlessCached(v, h, func() { v.checkAny(a) })
 		return true
 	}
-	v.checkNestedMessage(pathSegment{field: "route_config", index: noIndex}, routes.GetRouteConfig())
+	v.checkNestedMessage(fieldPathSegment{field: "route_config", listIndex: noListIndex}, routes.GetRouteConfig())
 	return true
 }
 
 // checkIPMatcher validates an IPMatcher one range at a time, using the cache.
 // It returns false if the caller must validate the whole matcher.
-func (c *Checker) checkIPMatcher(v *validator, a *anypb.Any) bool {
+func (c *ResourceValidator) checkIPMatcher(v *validator, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
-	rest, err := extractFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
-		c.checkUnlessCached(v, c.hash(hashKindIPRange, raw), func() {
+	rest, err := extractProtoFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
+		c.checkUnlessCached(v, c.hash(validationCacheKindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
 				v.addError("", "%v", err) // discarded below; the caller reports it
 				return
 			}
-			v.checkNestedMessage(pathSegment{field: "range_matchers", index: i}, r)
+			v.checkNestedMessage(fieldPathSegment{field: "range_matchers", listIndex: i}, r)
 		})
 		i++
 	})

@@ -25,15 +25,15 @@ func formatErrors(ps []*ValidationError) string {
 
 // checkSerializedResource returns the validation errors of a serialized
 // resource, including those of its filter chains.
-func (c *Checker) checkSerializedResource(typeURL, name string, raw []byte) []*ValidationError {
-	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
-	return append(problems, chainErrors(r)...)
+func (c *ResourceValidator) checkSerializedResource(typeURL, name string, raw []byte) []*ValidationError {
+	r, problems := c.ValidateUpdate(typeURL, name, Resource{Serialized: raw}, Resource{})
+	return append(problems, filterChainValidationErrors(r)...)
 }
 
 // validateUncached is the reference implementation for testing the Checker. It
 // validates a fully decoded message without caching.
 func validateUncached(name string, m proto.Message) []*ValidationError {
-	v := &validator{hasAnyOrRegexByType: map[protoreflect.FullName]bool{}}
+	v := &validator{typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
 		v.checkListener(l, len(l.GetFilterChains()))
 		seen := map[string]bool{}
@@ -54,7 +54,7 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 // errors as validateUncached, regardless of the contents of its cache.
 func TestCheckerMatchesUncachedValidation(t *testing.T) {
 	base := loadSampleResources(t)
-	old := NewChecker()
+	old := NewResourceValidator()
 	checked, bad, all := 0, 0, randomCaseCount(1500)
 	for seed := range uint64(all) {
 		res := Resources{
@@ -68,24 +68,24 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if seed > 0 && equalBytes(base.ByType(typeURL, false)[name].Raw, r.Raw) {
+				if seed > 0 && equalBytes(base.ByType(typeURL, false)[name].Serialized, r.Serialized) {
 					continue
 				}
 				checked++
 				m := NewMessage(typeURL)
-				err := proto.Unmarshal(r.Raw, m)
-				before := base.ByType(typeURL, false)[name].Raw
-				replacing := NewChecker()
+				err := proto.Unmarshal(r.Serialized, m)
+				before := base.ByType(typeURL, false)[name].Serialized
+				replacing := NewResourceValidator()
 				replacing.checkSerializedResource(typeURL, name, before)
-				for variant, c := range map[string]*Checker{
-					"new": NewChecker(), "old": old, "again": old, "replacing": replacing,
+				for variant, c := range map[string]*ResourceValidator{
+					"new": NewResourceValidator(), "old": old, "again": old, "replacing": replacing,
 				} {
 					var in []byte // the active version
 					if variant == "replacing" {
 						in = before
 					}
-					accepted, got := c.Accept(typeURL, name, r, Resource{Raw: in})
-					got = append(got, chainErrors(accepted)...)
+					accepted, got := c.ValidateUpdate(typeURL, name, r, Resource{Serialized: in})
+					got = append(got, filterChainValidationErrors(accepted)...)
 					switch {
 					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool {
 						return strings.HasPrefix(p.Reason, "not a valid ")
@@ -109,24 +109,25 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 }
 
 func TestCheckerCacheIsBounded(t *testing.T) {
-	c := NewChecker()
-	for i := range uint64(3 * maxValidHashes) {
+	c := NewResourceValidator()
+	for i := range uint64(3 * maxValidationCacheEntries) {
 		c.markValid(i)
 	}
-	if len(c.recentValidHashes)+len(c.olderValidHashes) > 2*maxValidHashes || c.isKnownValid(0) ||
-		!c.isKnownValid(3*maxValidHashes-1) || !c.isKnownValid(2*maxValidHashes) {
-		t.Errorf("%d and %d are remembered", len(c.recentValidHashes), len(c.olderValidHashes))
+	if len(c.recentValidConfigHashes)+len(c.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
+		c.isKnownValid(0) ||
+		!c.isKnownValid(3*maxValidationCacheEntries-1) || !c.isKnownValid(2*maxValidationCacheEntries) {
+		t.Errorf("%d and %d are remembered", len(c.recentValidConfigHashes), len(c.olderValidConfigHashes))
 	}
 }
 
 func BenchmarkCheck(b *testing.B) {
 	res := generateMeshResources(b, 10_000)
-	check := func(b *testing.B, c *Checker) {
+	check := func(b *testing.B, c *ResourceValidator) {
 		for typeURL, set := range map[string]ResourceSet{
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if ps := c.checkSerializedResource(typeURL, name, r.Raw); len(ps) > 0 {
+				if ps := c.checkSerializedResource(typeURL, name, r.Serialized); len(ps) > 0 {
 					b.Fatal(name, ps)
 				}
 			}
@@ -134,16 +135,16 @@ func BenchmarkCheck(b *testing.B) {
 	}
 	b.Run("first", func(b *testing.B) {
 		for range b.N {
-			check(b, NewChecker())
+			check(b, NewResourceValidator())
 		}
 	})
 	b.Run("listener again", func(b *testing.B) {
-		c := NewChecker()
+		c := NewResourceValidator()
 		check(b, c)
-		b.SetBytes(int64(len(res.Listeners["main_internal"].Raw)))
+		b.SetBytes(int64(len(res.Listeners["main_internal"].Serialized)))
 		b.ResetTimer()
 		for range b.N {
-			c.checkSerializedResource(TypeListener, "main_internal", res.Listeners["main_internal"].Raw)
+			c.checkSerializedResource(TypeListener, "main_internal", res.Listeners["main_internal"].Serialized)
 		}
 	})
 }

@@ -28,7 +28,7 @@ const (
 // chainWarmingState is the state of a filter chain that is waiting for
 // resources.
 type chainWarmingState struct {
-	since time.Time
+	startedAt time.Time
 	// previousChain serves until the chain is warm. It is nil if the chain is
 	// new or its previous version failed closed.
 	previousChain *compiled.Chain
@@ -37,18 +37,18 @@ type chainWarmingState struct {
 // startWarming marks the newly compiled filter chain ch as warming if it needs
 // a resource that has not arrived, such as an extension config. The argument
 // last is the previous version of the chain, or nil.
-func startWarming(ch, last *compiledChain) {
+func startChainWarming(ch, last *compiledChain) {
 	switch {
 	case len(ch.pendingResources) == 0:
 	case last == nil:
-		ch.warming = &chainWarmingState{since: time.Now()}
-	case last.warming != nil:
+		ch.warmingState = &chainWarmingState{startedAt: time.Now()}
+	case last.warmingState != nil:
 		// Further pushes do not extend the wait.
-		ch.warming = last.warming
-	case last.result.ConfigErr == nil:
-		ch.warming = &chainWarmingState{since: time.Now(), previousChain: last.result}
+		ch.warmingState = last.warmingState
+	case last.runtimeChain.ConfigErr == nil:
+		ch.warmingState = &chainWarmingState{startedAt: time.Now(), previousChain: last.runtimeChain}
 	case !slices.Equal(ch.pendingResources, last.pendingResources):
-		ch.warming = &chainWarmingState{since: time.Now()}
+		ch.warmingState = &chainWarmingState{startedAt: time.Now()}
 	}
 }
 
@@ -56,27 +56,27 @@ func startWarming(ch, last *compiledChain) {
 // its missing resources.
 func (c *compiledChain) warmingDeadline() time.Time {
 	if slices.ContainsFunc(c.pendingResources, func(a compiled.PendingResource) bool { return a.Slow }) {
-		return c.warming.since.Add(wasmModuleWaitTimeout)
+		return c.warmingState.startedAt.Add(wasmModuleWaitTimeout)
 	}
-	return c.warming.since.Add(resourceWaitTimeout)
+	return c.warmingState.startedAt.Add(resourceWaitTimeout)
 }
 
 // updateWarming records in p which filter chains of the listener ls are still
 // waiting for resources, and ends the waits that have timed out.
-func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Config) {
+func (c *Compiler) updateWarmingChains(ls *compiledListener, p *compiled.Config) {
 	for _, ch := range ls.chainsWithProblems {
-		if ch.warming == nil {
+		if ch.warmingState == nil {
 			continue
 		}
 		deadline := ch.warmingDeadline()
 		if !time.Now().Before(deadline) {
-			ch.warming = nil
+			ch.warmingState = nil
 			continue
 		}
 		if p.WarmingChains == nil {
 			p.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
 		}
-		p.WarmingChains[ch.result] = ch.warming.previousChain
+		p.WarmingChains[ch.runtimeChain] = ch.warmingState.previousChain
 		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
 			c.nextWarmingDeadline = deadline
 		}

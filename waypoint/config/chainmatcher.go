@@ -33,10 +33,10 @@ type matcherCompiler struct {
 	chainsByName        map[string]*compiledChain // the first chain with each name
 	hasUniqueChainNames bool                      // no two chains have the same name
 	decoder             *anyDecoder
-	result              *compiled.InternalListener
+	internalListener    *compiled.InternalListener
 	// leafErrors describes the leaves that cannot be represented or that name a
 	// missing chain.
-	leafErrors []string
+	matcherLeafErrors []string
 	// chainRefs records the chain names that were resolved.
 	chainRefs []chainRef
 
@@ -46,39 +46,40 @@ type matcherCompiler struct {
 	ipRanges     []*compiledIPRange
 	// fieldUsage covers the IPMatcher, which is skipped when the listener's
 	// fields are counted.
-	fieldUsage []*fieldUsage
+	fieldUsage []*xdsFieldUsage
 }
 
 // A matcherInput is the connection property that a matcher tree tests.
 type matcherInput int
 
 const (
-	inputOther matcherInput = iota
-	inputAuthority
-	inputAddress
-	inputPort
-	inputProtocol
+	matcherInputOther matcherInput = iota
+	matcherInputAuthority
+	matcherInputAddress
+	matcherInputPort
+	matcherInputProtocol
 )
 
 func (m *matcherCompiler) classifyInput(t *xdscorev3.TypedExtensionConfig) (matcherInput, error) {
 	e, err := m.decoder.unpack(t.GetTypedConfig())
 	if err != nil {
-		return inputOther, err
+		return matcherInputOther, err
 	}
 	switch in := e.Message.(type) {
 	case *inputsv3.DestinationIPInput:
-		return inputAddress, nil
+		return matcherInputAddress, nil
 	case *inputsv3.DestinationPortInput:
-		return inputPort, nil
+		return matcherInputPort, nil
 	case *inputsv3.ApplicationProtocolInput:
-		return inputProtocol, nil
+		return matcherInputProtocol, nil
 	case *inputsv3.FilterStateInput:
 		if in.GetKey() == filter.AuthorityKey && in.GetField() == "" {
-			return inputAuthority, nil
+			return matcherInputAuthority, nil
 		}
-		return inputOther, fmt.Errorf("selecting a filter chain by filter state %q is not supported", in.GetKey())
+		return matcherInputOther,
+			fmt.Errorf("selecting a filter chain by filter state %q is not supported", in.GetKey())
 	}
-	return inputOther, fmt.Errorf("selecting a filter chain by input %s is not supported", e.Type)
+	return matcherInputOther, fmt.Errorf("selecting a filter chain by input %s is not supported", e.TypeName)
 }
 
 func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
@@ -90,14 +91,14 @@ func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
 // onMatch is an action.
 func (m *matcherCompiler) nestedTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
 	if onMatch.GetKeepMatching() {
-		return nil, inputOther, errors.New("keep_matching is not supported")
+		return nil, matcherInputOther, errors.New("keep_matching is not supported")
 	}
 	next := onMatch.GetMatcher()
 	if next == nil {
-		return nil, inputOther, nil
+		return nil, matcherInputOther, nil
 	}
 	if next.GetMatcherTree() == nil {
-		return nil, inputOther, errors.New("only matcher_tree is supported, not matcher_list")
+		return nil, matcherInputOther, errors.New("only matcher_tree is supported, not matcher_list")
 	}
 	in, err := m.classifyInput(next.GetMatcherTree().GetInput())
 	return next, in, err
@@ -118,16 +119,16 @@ func (m *matcherCompiler) compileAuthorities(onMatch *matcherv3.Matcher_OnMatch)
 	if err != nil {
 		return err
 	}
-	if t == nil || in != inputAuthority {
+	if t == nil || in != matcherInputAuthority {
 		return m.compileAddresses(onMatch)
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
 		return fmt.Errorf("authority: %w", err)
 	}
-	m.result.Authorities = make(map[string]*compiled.PortMatch, len(values))
+	m.internalListener.Authorities = make(map[string]*compiled.PortMatch, len(values))
 	for authority, next := range values {
-		m.result.Authorities[authority] = m.compilePorts(next)
+		m.internalListener.Authorities[authority] = m.compilePorts(next)
 	}
 	if t.GetOnNoMatch() == nil {
 		return nil
@@ -140,12 +141,12 @@ func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) e
 	if err != nil {
 		return err
 	}
-	if t == nil || in != inputAddress {
-		m.result.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.result.DefaultMatch)
+	if t == nil || in != matcherInputAddress {
+		m.internalListener.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.internalListener.DefaultMatch)
 		return nil
 	}
 	if no := t.GetOnNoMatch(); no != nil {
-		m.result.DefaultMatch = mergePorts(m.compilePorts(no), m.result.DefaultMatch)
+		m.internalListener.DefaultMatch = mergePorts(m.compilePorts(no), m.internalListener.DefaultMatch)
 	}
 	custom := t.GetMatcherTree().GetCustomMatch()
 	if custom == nil {
@@ -155,7 +156,7 @@ func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) e
 	if err != nil {
 		return fmt.Errorf("address: custom_match: %w", err)
 	}
-	m.result.Addresses = buildAddressTable(all, m.result.DefaultMatch)
+	m.internalListener.Addresses = buildAddressTable(all, m.internalListener.DefaultMatch)
 	return nil
 }
 
@@ -180,7 +181,7 @@ func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *comp
 	if err != nil {
 		return &compiled.PortMatch{AnyPort: m.failClosedMatch(err)}
 	}
-	if t == nil || in != inputPort {
+	if t == nil || in != matcherInputPort {
 		return &compiled.PortMatch{AnyPort: m.compileProtocols(onMatch)}
 	}
 	values, err := exactMatchMap(t)
@@ -217,7 +218,7 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 		return m.failClosedMatch(err)
 	case t == nil:
 		return &compiled.ProtocolMatch{Chain: m.resolveAction(onMatch)}
-	case in != inputProtocol:
+	case in != matcherInputProtocol:
 		return m.failClosedMatch(
 			errors.New("matchers must be nested in this order: authority, address, port, protocol"))
 	}
@@ -261,12 +262,12 @@ func (m *matcherCompiler) resolveAction(onMatch *matcherv3.Matcher_OnMatch) *com
 	c := m.chainsByName[name.GetValue()]
 	m.chainRefs = append(m.chainRefs, chainRef{name.GetValue(), c})
 	if c != nil {
-		return c.result
+		return c.runtimeChain
 	}
 	return m.failClosedChain(name.GetValue(), fmt.Errorf("filter chain %q does not exist", name.GetValue()))
 }
 
-func newFailedChain(name string, err error) *compiled.Chain {
+func newFailClosedChain(name string, err error) *compiled.Chain {
 	return &compiled.Chain{Name: name, ConfigErr: err}
 }
 
@@ -274,8 +275,8 @@ func newFailedChain(name string, err error) *compiled.Chain {
 // fails closed.
 func (m *matcherCompiler) failClosedChain(name string, err error) *compiled.Chain {
 	err = fmt.Errorf("filter_chain_matcher: %w", err)
-	m.leafErrors = append(m.leafErrors, err.Error())
-	return newFailedChain(name, err)
+	m.matcherLeafErrors = append(m.matcherLeafErrors, err.Error())
+	return newFailClosedChain(name, err)
 }
 
 func (m *matcherCompiler) failClosedMatch(err error) *compiled.ProtocolMatch {

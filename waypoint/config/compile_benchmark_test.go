@@ -24,7 +24,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	tb.Helper()
 	res := loadSampleResources(tb)
 	const host = "helloworld.default.svc.cluster.local"
-	rest, chains, err := splitRawListener(res.Listeners["main_internal"].Raw)
+	rest, chains, err := splitRawListener(res.Listeners["main_internal"].Serialized)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	}
 	one := ips.RangeMatchers[0]
 	ips.RangeMatchers = nil
-	cluster, cla := res.Clusters[helloPort5000Name].Raw, res.Endpoints[helloPort5000Name].Raw
+	cluster, cla := res.Clusters[helloPort5000Name].Serialized, res.Endpoints[helloPort5000Name].Serialized
 	var out []byte
 	for i := range n {
 		// The name has the original's length, so the wire encoding stays valid.
@@ -59,8 +59,8 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 			tb.Fatal(err)
 		}
 		out = protowire.AppendBytes(protowire.AppendTag(out, filterChainsFieldNumber, protowire.BytesType), swap(c))
-		res.Clusters[name] = Resource{Raw: swap(cluster)}
-		res.Endpoints[name] = Resource{Raw: swap(cla)}
+		res.Clusters[name] = Resource{Serialized: swap(cluster)}
+		res.Endpoints[name] = Resource{Serialized: swap(cla)}
 		m := proto.Clone(one).(*matcherv3.IPMatcher_IPRangeMatcher)
 		m.Ranges = []*xdscorev3.CidrRange{
 			{AddressPrefix: fmt.Sprintf("10.%d.%d.1", 97+i/250, i%250), PrefixLen: wrapperspb.UInt32(32)},
@@ -82,17 +82,17 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	res.Listeners["main_internal"] = Resource{Raw: append(head, out...)}
+	res.Listeners["main_internal"] = Resource{Serialized: append(head, out...)}
 	return res
 }
 
 // splitRawListener returns the listener in raw without its filter chains, and
 // the serialized chains.
 func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
-	l, fields, err := splitListener([][]byte{raw}, nil)
+	l, fields, err := decodeListenerExceptChains([][]byte{raw}, nil)
 	var chains [][]byte
 	for _, c := range fields {
-		chains = append(chains, c.message())
+		chains = append(chains, c.messageBytes())
 	}
 	return l, chains, err
 }
@@ -103,7 +103,7 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 // copy of the bytes. A malformed resource is returned unchanged.
 func splitIntoRawFields(r Resource, known map[string][]byte) Resource {
 	var fields [][]byte
-	for raw := r.Raw; len(raw) > 0; {
+	for raw := r.Serialized; len(raw) > 0; {
 		_, _, n := protowire.ConsumeField(raw)
 		if n < 0 {
 			return r
@@ -113,7 +113,7 @@ func splitIntoRawFields(r Resource, known map[string][]byte) Resource {
 		}
 		fields, raw = append(fields, known[string(raw[:n])]), raw[n:]
 	}
-	return Resource{RawFields: fields}
+	return Resource{SerializedFields: fields}
 }
 
 func TestMeshCompiles(t *testing.T) {
@@ -160,7 +160,7 @@ func BenchmarkEndpointChange(b *testing.B) {
 			two := res.Endpoints[name]
 			reportCPUTime(b)
 			for i := range b.N {
-				res.Endpoints[name] = Resource{Raw: two.Raw[:len(two.Raw)*(i%2)]}
+				res.Endpoints[name] = Resource{Serialized: two.Serialized[:len(two.Serialized)*(i%2)]}
 				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {name}})
 			}
 		})
@@ -198,8 +198,8 @@ func BenchmarkServiceChange(b *testing.B) {
 			for _, res := range []Resources{more, fewer} {
 				res.Listeners["main_internal"] = splitIntoRawFields(res.Listeners["main_internal"], known)
 			}
-			check, c := NewChecker(), New(fakeOptions())
-			check.Accept(TypeListener, "main_internal", fewer.Listeners["main_internal"], Resource{})
+			check, c := NewResourceValidator(), New(fakeOptions())
+			check.ValidateUpdate(TypeListener, "main_internal", fewer.Listeners["main_internal"], Resource{})
 			c.Compile(fewer)
 			reportCPUTime(b)
 			for i := range b.N {
@@ -208,7 +208,7 @@ func BenchmarkServiceChange(b *testing.B) {
 					res, before = fewer, more
 				}
 				if stage == "check" {
-					check.Accept(TypeListener, "main_internal", res.Listeners["main_internal"],
+					check.ValidateUpdate(TypeListener, "main_internal", res.Listeners["main_internal"],
 						before.Listeners["main_internal"])
 				} else {
 					c.CompileChanged(res, ResourceChanges{
@@ -236,14 +236,14 @@ func BenchmarkChainChange(b *testing.B) {
 			res := generateMeshResources(b, n)
 			c := New(fakeOptions())
 			c.Compile(res)
-			raw := res.Listeners["main_internal"].Raw
+			raw := res.Listeners["main_internal"].Serialized
 			other := []byte(strings.Replace(string(raw), "allow-get", "allow-put", 1))
 			reportCPUTime(b)
 			for i := range b.N {
 				if i%2 == 0 {
-					res.Listeners["main_internal"] = Resource{Raw: other}
+					res.Listeners["main_internal"] = Resource{Serialized: other}
 				} else {
-					res.Listeners["main_internal"] = Resource{Raw: raw}
+					res.Listeners["main_internal"] = Resource{Serialized: raw}
 				}
 				c.Compile(res)
 			}

@@ -21,9 +21,9 @@ type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
 	// listenerTargets of the last compilation.
-	prevListenerTargets map[string]internalListenerTarget
+	prevInternalListenerTargets map[string]internalListenerTarget
 	// Clusters that lead to an internal listener.
-	internalClusters map[string]*compiled.Cluster
+	clustersToInternalListeners map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
 	clustersAwaitingSecrets map[string]bool
 	clustersWithProblems    map[string]bool // clusters with faults to report
@@ -34,15 +34,15 @@ type compileCache struct {
 	// edsNameWasUsed holds the assignments whose use may have changed since the
 	// last call to [Compiler.EDSChanges], and whether each was in use at that
 	// time.
-	edsNameWasUsed map[string]bool
+	edsNameUsedBeforeChange map[string]bool
 }
 
 func newCompileCache() compileCache {
 	return compileCache{
 		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
-		internalClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
+		clustersToInternalListeners: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
 		clustersWithProblems: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
-		clustersByEDSName: map[string][]string{}, edsNameWasUsed: map[string]bool{},
+		clustersByEDSName: map[string][]string{}, edsNameUsedBeforeChange: map[string]bool{},
 	}
 }
 
@@ -60,10 +60,10 @@ func computeDigest(b []byte) (d contentDigest) {
 // compileInputs records the other xDS resources and internal listeners on which
 // a compiled filter chain or cluster depends. The compiled result can be reused
 // as long as they are unchanged.
-type compileInputs struct {
+type compileDependencies struct {
 	resourceLookups        []resourceLookup
 	listenerLookups        []listenerLookup
-	pendingFilterResources []*filter.Pending
+	pendingFilterResources []*filter.PendingResource
 }
 
 // A resourceLookup records the result of looking up a resource, which may not
@@ -86,8 +86,8 @@ type listenerLookup struct {
 // chain, and its forwarder field if the listener forwards the connection into a
 // tunnel. Both are nil if the listener does not exist.
 type internalListenerTarget struct {
-	chainSelector *compiled.InternalListener
-	forwarder     *tunnelForwarder
+	compiledInternalListener *compiled.InternalListener
+	forwarder                *tunnelForwarder
 }
 
 // A dependencyRecorder looks up xDS resources and internal listeners for the
@@ -95,22 +95,23 @@ type internalListenerTarget struct {
 // its inputs field.
 type dependencyRecorder struct {
 	*resourceGraph
-	inputs compileInputs
+	recordedDependencies compileDependencies
 }
 
 func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, bool) {
 	x, ok := r.resources.ByType(typeURL, false)[name]
-	r.inputs.resourceLookups = append(r.inputs.resourceLookups, resourceLookup{typeURL, name, ok, x.Raw})
+	r.recordedDependencies.resourceLookups = append(r.recordedDependencies.resourceLookups,
+		resourceLookup{typeURL, name, ok, x.Serialized})
 	return x, ok
 }
 
 // lookupListener returns the target of the named internal listener and records
 // it as an input.
 func (r *dependencyRecorder) lookupListener(listener string) internalListenerTarget {
-	inputs := listenerLookup{listener, r.listenerTargets[listener]}
+	inputs := listenerLookup{listener, r.internalListenerTargets[listener]}
 	// A cluster's endpoints usually refer to the same listener.
-	if !slices.Contains(r.inputs.listenerLookups, inputs) {
-		r.inputs.listenerLookups = append(r.inputs.listenerLookups, inputs)
+	if !slices.Contains(r.recordedDependencies.listenerLookups, inputs) {
+		r.recordedDependencies.listenerLookups = append(r.recordedDependencies.listenerLookups, inputs)
 	}
 	return inputs.internalListenerTarget
 }
@@ -118,25 +119,26 @@ func (r *dependencyRecorder) lookupListener(listener string) internalListenerTar
 // inputsUnchanged reports whether every lookup recorded in inputs would still
 // return the same result. It also updates inputs to refer to the bytes of the
 // newest resources, so that older copies can be freed.
-func (g *resourceGraph) inputsUnchanged(inputs *compileInputs) bool {
+func (g *resourceGraph) dependenciesUnchanged(inputs *compileDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
 		r, exists := g.resources.ByType(prev.typeURL, false)[prev.name]
-		if exists != prev.exists || !equalBytes(r.Raw, prev.resourceBytes) {
+		if exists != prev.exists || !equalBytes(r.Serialized, prev.resourceBytes) {
 			return false
 		}
-		prev.resourceBytes = r.Raw
+		prev.resourceBytes = r.Serialized
 	}
-	return !slices.ContainsFunc(inputs.pendingFilterResources, func(p *filter.Pending) bool { return p.IsDone() }) &&
+	return !slices.ContainsFunc(inputs.pendingFilterResources,
+		func(p *filter.PendingResource) bool { return p.IsDone() }) &&
 		g.listenerTargetsUnchanged(inputs)
 }
 
 // listenerTargetsUnchanged reports whether each internal listener recorded in
 // the argument inputs still resolves to the same compiled listener or tunnel
 // forwarder.
-func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileInputs) bool {
+func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileDependencies) bool {
 	return !slices.ContainsFunc(inputs.listenerLookups, func(prev listenerLookup) bool {
-		return g.listenerTargets[prev.listenerName] != prev.internalListenerTarget
+		return g.internalListenerTargets[prev.listenerName] != prev.internalListenerTarget
 	})
 }
 
@@ -144,7 +146,7 @@ func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileInputs) bool {
 // recompiled. A cluster is affected if it changed, if its endpoints changed, if
 // an internal listener that it refers to changed, or if its wait for secrets is
 // over.
-func (g *resourceGraph) affectedClusters(changed ResourceChanges) map[string]bool {
+func (g *resourceGraph) clustersToRecompile(changed ResourceChanges) map[string]bool {
 	touched := map[string]bool{}
 	add := func(names []string) {
 		for _, name := range names {
@@ -155,23 +157,23 @@ func (g *resourceGraph) affectedClusters(changed ResourceChanges) map[string]boo
 	for _, name := range changed[TypeEndpoint] {
 		add(g.clustersByEDSName[name])
 	}
-	if !maps.Equal(g.listenerTargets, g.prevListenerTargets) {
+	if !maps.Equal(g.internalListenerTargets, g.prevInternalListenerTargets) {
 		for name, c := range g.clusters {
-			if !g.listenerTargetsUnchanged(&c.inputs) {
+			if !g.listenerTargetsUnchanged(&c.dependencies) {
 				touched[name] = true
 			}
 		}
 	}
 	for name := range g.clustersAwaitingSecrets {
-		if g.isSecretWaitOver(g.clusters[name].base) {
+		if g.isSecretWaitOver(g.clusters[name].settings) {
 			touched[name] = true
 		}
 	}
 	// Resolving a forwarder may already have replaced the base of its cluster.
-	for _, t := range g.listenerTargets {
+	for _, t := range g.internalListenerTargets {
 		if t.forwarder != nil {
-			if c := g.clusters[t.forwarder.cluster.name]; c != nil && c.result == nil {
-				touched[t.forwarder.cluster.name] = true
+			if c := g.clusters[t.forwarder.destinationCluster.name]; c != nil && c.clusterWithEndpoints == nil {
+				touched[t.forwarder.destinationCluster.name] = true
 			}
 		}
 	}
@@ -181,9 +183,9 @@ func (g *resourceGraph) affectedClusters(changed ResourceChanges) map[string]boo
 // storeCluster adds the named cluster to the cache, replacing any entry with
 // that name, and returns the new entry. raw is the serialized Cluster resource,
 // and b holds its compiled settings without endpoints.
-func (m *compileCache) storeCluster(name string, raw []byte, b *clusterBase) *compiledCluster {
+func (m *compileCache) storeCluster(name string, raw []byte, b *clusterSettings) *compiledCluster {
 	m.removeCluster(name)
-	now := &compiledCluster{raw: raw, base: b}
+	now := &compiledCluster{serializedCluster: raw, settings: b}
 	m.clusters[name] = now
 	for _, s := range b.secrets {
 		m.secretRefCounts[s]++
@@ -192,7 +194,7 @@ func (m *compileCache) storeCluster(name string, raw []byte, b *clusterBase) *co
 		m.recordEDSChange(b.edsName)
 		m.clustersByEDSName[b.edsName] = append(m.clustersByEDSName[b.edsName], name)
 	}
-	if b.lastGood != nil && len(b.lastGood.awaitedSecrets) > 0 {
+	if b.lastGoodVersionState != nil && len(b.lastGoodVersionState.awaitedSecrets) > 0 {
 		m.clustersAwaitingSecrets[name] = true
 	}
 	return now
@@ -206,14 +208,14 @@ func (m *compileCache) removeCluster(name string) {
 	}
 	delete(m.clusters, name)
 	delete(m.clustersAwaitingSecrets, name)
-	delete(m.internalClusters, name)
+	delete(m.clustersToInternalListeners, name)
 	delete(m.clustersWithProblems, name)
-	for _, s := range old.base.secrets {
+	for _, s := range old.settings.secrets {
 		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
 			delete(m.secretRefCounts, s)
 		}
 	}
-	if eds := old.base.edsName; eds != "" {
+	if eds := old.settings.edsName; eds != "" {
 		m.recordEDSChange(eds)
 		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds],
 			func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
@@ -223,8 +225,8 @@ func (m *compileCache) removeCluster(name string) {
 }
 
 func (m *compileCache) recordEDSChange(name string) {
-	if _, noted := m.edsNameWasUsed[name]; !noted {
-		m.edsNameWasUsed[name] = m.clustersByEDSName[name] != nil
+	if _, noted := m.edsNameUsedBeforeChange[name]; !noted {
+		m.edsNameUsedBeforeChange[name] = m.clustersByEDSName[name] != nil
 	}
 }
 
@@ -236,7 +238,7 @@ func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.cluste
 // EDSChanges returns the names added to and removed from [Compiler.EDSNames]
 // since the previous call to EDSChanges, in unspecified order.
 func (c *Compiler) EDSChanges() (added, removed []string) {
-	for name, before := range c.edsNameWasUsed {
+	for name, before := range c.edsNameUsedBeforeChange {
 		switch inUse := c.clustersByEDSName[name] != nil; {
 		case inUse && !before:
 			added = append(added, name)
@@ -244,7 +246,7 @@ func (c *Compiler) EDSChanges() (added, removed []string) {
 			removed = append(removed, name)
 		}
 	}
-	c.edsNameWasUsed = map[string]bool{}
+	c.edsNameUsedBeforeChange = map[string]bool{}
 	return added, removed
 }
 
@@ -267,18 +269,18 @@ func (c *Compiler) SecretNames() []SecretRef {
 
 // ECDSNames returns the sorted names of the extension configs that the chains
 // of the last compilation refer to.
-func (c *Compiler) ECDSNames() []string { return c.referencedNames(TypeExtension) }
+func (c *Compiler) ECDSNames() []string { return c.referencedResourceNames(TypeExtension) }
 
 // RDSNames returns the sorted names of the route configurations that the chains
 // of the last compilation refer to. It is usually empty, because istiod sends a
 // waypoint's routes inline.
-func (c *Compiler) RDSNames() []string { return c.referencedNames(TypeRoute) }
+func (c *Compiler) RDSNames() []string { return c.referencedResourceNames(TypeRoute) }
 
-func (c *Compiler) referencedNames(typeURL string) []string {
+func (c *Compiler) referencedResourceNames(typeURL string) []string {
 	set := map[string]bool{}
 	for _, ls := range c.listeners {
 		for _, ch := range ls.chains {
-			for _, inputs := range ch.inputs.resourceLookups {
+			for _, inputs := range ch.dependencies.resourceLookups {
 				if inputs.typeURL == typeURL {
 					set[inputs.name] = true
 				}

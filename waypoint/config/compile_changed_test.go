@@ -21,7 +21,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		Endpoints: maps.Clone(base.Endpoints),
 	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
-	hinted.disableLastGood, unhinted.disableLastGood = true, true
+	hinted.disableLastGoodFallback, unhinted.disableLastGoodFallback = true, true
 	hinted.Compile(res)
 	unhinted.Compile(res)
 	for step := range randomCaseCount(300) {
@@ -35,14 +35,14 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		case 1:
 			set[name] = full[name]
 		case 2:
-			set[name] = Resource{Raw: full[name].Raw[:r.IntN(len(full[name].Raw))]}
+			set[name] = Resource{Serialized: full[name].Serialized[:r.IntN(len(full[name].Serialized))]}
 		}
 		a, ra := hinted.CompileChanged(res, ResourceChanges{typeURL: {name}}), hinted.Report()
 		b, rb := unhinted.Compile(res)
 		fresh := New(fakeOptions())
 		c, rc := fresh.Compile(res)
-		checkFaultsComplete(t, hinted)
-		checkFaultsComplete(t, unhinted)
+		checkProblemReportIsComplete(t, hinted)
+		checkProblemReportIsComplete(t, unhinted)
 		if dumpConfig(a) != dumpConfig(c) || dumpConfig(b) != dumpConfig(c) {
 			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name,
 				firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
@@ -67,13 +67,13 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 // checkFaultsComplete verifies that the abridged report from
 // [Compiler.FaultReport] includes every configuration problem that the full
 // report lists.
-func checkFaultsComplete(t *testing.T, c *Compiler) {
+func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
 	want.FieldCountsByClass, want.UnsupportedFields = fieldSupportCounts{},
 		slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
-			func(e UnsupportedField) bool { return e.Class == xdsfields.Inert })
-	if got := c.FaultReport(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
+			func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
+	if got := c.ProblemsOnlyReport(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
 		!slices.Equal(got.UnappliedResources, want.UnappliedResources) ||
 		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
 		!slices.Equal(got.Notes, want.Notes) {

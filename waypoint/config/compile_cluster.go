@@ -25,13 +25,13 @@ const defaultConnectTimeout = 5 * time.Second
 
 // A compiledCluster is a compiled Cluster together with its endpoints.
 type compiledCluster struct {
-	raw  []byte
-	base *clusterBase
+	serializedCluster []byte
+	settings          *clusterSettings
 	// result is the cluster built from base and inputs. It is nil until the
 	// endpoints have been compiled.
-	result             *compiled.Cluster
-	inputs             compileInputs
-	endpointFieldUsage *fieldUsage // nil if there is no EDS assignment
+	clusterWithEndpoints *compiled.Cluster
+	dependencies         compileDependencies
+	endpointFieldUsage   *xdsFieldUsage // nil if there is no EDS assignment
 	// endpointCache holds the compiled endpoints of a large assignment for
 	// reuse.
 	endpointCache map[contentDigest]compiledEndpoint
@@ -40,22 +40,22 @@ type compiledCluster struct {
 // A clusterBase is the compiled form of an xDS Cluster resource without its
 // endpoints. It is recompiled only when the Cluster resource changes, and is
 // immutable.
-type clusterBase struct {
+type clusterSettings struct {
 	// template is copied for each assignment, and its endpoints, internal
 	// listener, DNS names and original destination are then filled in.
-	template               compiled.Cluster
+	clusterTemplate        compiled.Cluster
 	discoveryType          clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
 	edsName                string                          // empty if the endpoints are inline
 	inlineAssignment       *endpointv3.ClusterLoadAssignment
 	defaultTransportSocket *transportSocket
-	socketMatches          []transportSocketMatch
+	transportSocketMatches []transportSocketMatch
 	originalDstConfig      *clusterv3.Cluster_OriginalDstLbConfig
 	secrets                []SecretRef
-	fieldUsage             []*fieldUsage
-	notes                  []string
+	fieldUsage             []*xdsFieldUsage
+	reportNotes            []string
 	// lastGood is non-nil if this is an older version, kept because the newest
 	// one cannot be applied.
-	lastGood *lastGoodClusterState
+	lastGoodVersionState *lastGoodClusterState
 	// securitySettingsUnknown is true if the settings that secure upstream
 	// connections could not be compiled.
 	securitySettingsUnknown bool
@@ -64,18 +64,19 @@ type clusterBase struct {
 // compileCluster returns the named cluster with its endpoints. It reuses the
 // previous result if the inputs are unchanged.
 func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
-	c := g.updateClusterBase(name, g.resources.Clusters[name])
-	if c.result != nil && g.inputsUnchanged(&c.inputs) {
-		return c.result
+	c := g.updateCachedClusterSettings(name, g.resources.Clusters[name])
+	if c.clusterWithEndpoints != nil && g.dependenciesUnchanged(&c.dependencies) {
+		return c.clusterWithEndpoints
 	}
 	from := &dependencyRecorder{resourceGraph: g}
 	var cla *endpointv3.ClusterLoadAssignment
 	var large *lazyLoadAssignment
-	var usage *fieldUsage
+	var usage *xdsFieldUsage
 	var err error
-	if c.base.edsName != "" {
-		if r, ok := from.lookupResource(TypeEndpoint, c.base.edsName); ok && len(r.Raw) >= largeAssignmentBytes {
-			large, err = r.takeAssignment()
+	if c.settings.edsName != "" {
+		if r, ok := from.lookupResource(TypeEndpoint, c.settings.edsName); ok &&
+			len(r.Serialized) >= largeLoadAssignmentThresholdBytes {
+			large, err = r.takeLazyLoadAssignment()
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
 			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
@@ -83,7 +84,7 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 			}
 		}
 	}
-	out := c.base.buildCluster(cla, from)
+	out := c.settings.buildCluster(cla, from)
 	if large != nil && err == nil {
 		usage, err = g.compileLargeAssignment(c, out, large, from)
 	}
@@ -93,12 +94,12 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 	if err != nil {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.result, c.inputs, c.endpointFieldUsage = out, from.inputs, usage
+	c.clusterWithEndpoints, c.dependencies, c.endpointFieldUsage = out, from.recordedDependencies, usage
 	if delete(g.clustersWithProblems, name); c.hasProblems() {
 		g.clustersWithProblems[name] = true
 	}
-	if delete(g.internalClusters, name); out.InternalListener != nil {
-		g.internalClusters[name] = out
+	if delete(g.clustersToInternalListeners, name); out.InternalListener != nil {
+		g.clustersToInternalListeners[name] = out
 	}
 	return out
 }
@@ -106,26 +107,26 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 // updateClusterBase returns the compiler's cache entry for the named cluster.
 // It first recompiles the cluster's settings, excluding endpoints, from the
 // resource r if r has changed or the cluster has stopped waiting for secrets.
-func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledCluster {
-	raw, old := r.Raw, g.clusters[name]
+func (g *resourceGraph) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
+	raw, old := r.Serialized, g.clusters[name]
 	if old == nil {
-		return g.storeCluster(name, raw, g.compileClusterBase(name, raw))
+		return g.storeCluster(name, raw, g.compileClusterSettings(name, raw))
 	}
-	if equalBytes(old.raw, raw) && !g.isSecretWaitOver(old.base) {
-		old.raw = raw
+	if equalBytes(old.serializedCluster, raw) && !g.isSecretWaitOver(old.settings) {
+		old.serializedCluster = raw
 		return old
 	}
-	return g.storeCluster(name, raw, g.selectClusterVersion(old.base, g.compileClusterBase(name, raw)))
+	return g.storeCluster(name, raw, g.selectClusterVersion(old.settings, g.compileClusterSettings(name, raw)))
 }
 
 // compileClusterBase compiles the serialized Cluster raw without its endpoints.
 // Clusters that differ only in [perClusterFields] share one compilation of the
 // remaining fields.
-func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase {
-	failed := func(err error) *clusterBase {
+func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *clusterSettings {
+	failed := func(err error) *clusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
-		return &clusterBase{
-			template:                compiled.Cluster{Name: name, ConfigErr: err},
+		return &clusterSettings{
+			clusterTemplate:         compiled.Cluster{Name: name, ConfigErr: err},
 			defaultTransportSocket:  &transportSocket{configErr: err},
 			securitySettingsUnknown: true,
 		}
@@ -142,8 +143,9 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 		}
 		d := newAnyDecoder()
 		shared = d.compileSharedBase(m)
-		shared.fieldUsage = []*fieldUsage{g.fieldCounter.countFields(d, m)}
-		shared.template.ConfigErr = errors.Join(shared.template.ConfigErr, failClosedError(shared.fieldUsage...))
+		shared.fieldUsage = []*xdsFieldUsage{g.fieldCounter.countFields(d, m)}
+		shared.clusterTemplate.ConfigErr = errors.Join(shared.clusterTemplate.ConfigErr,
+			failClosedError(shared.fieldUsage...))
 		g.sharedCache.clusters[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
@@ -151,33 +153,33 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 		return failed(err)
 	}
 	b := shared.withPerClusterFields(m)
-	b.template.Name = name
+	b.clusterTemplate.Name = name
 	b.fieldUsage = append(slices.Clip(shared.fieldUsage), g.fieldCounter.countFields(newAnyDecoder(), m))
-	b.template.ConfigErr = errors.Join(b.template.ConfigErr, failClosedError(b.fieldUsage[1:]...))
+	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr, failClosedError(b.fieldUsage[1:]...))
 	return b
 }
 
 // perClusterFields are the Cluster fields that differ between otherwise
 // identical clusters, such as those of Services without a DestinationRule.
-var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
+var perClusterFields = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
 // compileSharedBase compiles the settings of the cluster c that many clusters
 // have in common, which are all fields except [perClusterFields]. Any error
 // makes the whole cluster fail closed, and requests to it receive a 503.
-func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
-	b := &clusterBase{originalDstConfig: c.GetOriginalDstLbConfig()}
-	out := &b.template
+func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterSettings {
+	b := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
+	out := &b.clusterTemplate
 	errs := []error{b.setType(d, c)}
 	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultConnectTimeout)
 
-	out.LB, b.notes = d.compileLBConfig(c)
+	out.LB, b.reportNotes = d.compileLBConfig(c)
 	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
 	out.Outlier = compileOutlierDetection(c.GetOutlierDetection())
 
 	notes, err := d.compileUpstreamHTTP(c, out)
 	errs = append(errs, err)
-	b.notes = append(b.notes, notes...)
+	b.reportNotes = append(b.reportNotes, notes...)
 	b.securitySettingsUnknown = err != nil || c.GetTransportSocketMatcher() != nil
 
 	b.defaultTransportSocket = d.compileTransportSocket(c.GetTransportSocket())
@@ -191,7 +193,7 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 		for k, v := range m.GetMatch().GetFields() {
 			match[k] = v.GetStringValue()
 		}
-		b.socketMatches = append(b.socketMatches, transportSocketMatch{m.GetName(), match, t})
+		b.transportSocketMatches = append(b.transportSocketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
 		b.setDynamicDNSHops()
@@ -207,14 +209,15 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 		e, err := d.unpack(f.GetTypedConfig())
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filters %q: %w", f.GetName(), err))
-		} else if _, ok := noEffectExtensions[e.Type]; !ok {
-			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.Type))
+		} else if _, ok := noEffectExtensions[e.TypeName]; !ok {
+			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.TypeName))
 		}
 	}
-	b.secrets, out.SendsProxyHeader = b.defaultTransportSocket.secrets, b.defaultTransportSocket.sendsProxyHeader()
-	for _, m := range b.socketMatches {
+	b.secrets, out.SendsProxyHeader = b.defaultTransportSocket.secrets,
+		b.defaultTransportSocket.sendsProxyProtocolHeader()
+	for _, m := range b.transportSocketMatches {
 		b.secrets = append(b.secrets, m.secrets...)
-		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyHeader()
+		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyProtocolHeader()
 	}
 	out.ConfigErr = errors.Join(errs...)
 	return b
@@ -222,9 +225,9 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 
 // withPerClusterFields returns a copy of b with the [perClusterFields] of c
 // applied.
-func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
+func (b *clusterSettings) withPerClusterFields(c *clusterv3.Cluster) *clusterSettings {
 	clone := *b
-	clone.template.Name, clone.template.AltStatName, clone.template.Metadata = c.GetName(),
+	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
 		c.GetAltStatName(), c.GetMetadata()
 	if clone.discoveryType == clusterv3.Cluster_EDS {
 		clone.edsName = c.GetEdsClusterConfig().GetServiceName()
@@ -235,24 +238,24 @@ func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
 		clone.inlineAssignment = c.GetLoadAssignment()
 	}
 	clone.setServiceMetadata(c.GetMetadata())
-	if d := clone.template.DynamicDNS; d != nil {
+	if d := clone.clusterTemplate.DynamicDNS; d != nil {
 		own := *d
-		if own.HostWildcard = clone.template.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
+		if own.HostWildcard = clone.clusterTemplate.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
 			own.HostWildcard = "" // only the routes restrict the names
 		}
-		clone.template.DynamicDNS = &own
+		clone.clusterTemplate.DynamicDNS = &own
 	}
 	return &clone
 }
 
-func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
+func (b *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
 		return b.compileDynamicDNS(d, ct)
 	}
 	switch b.discoveryType = c.GetType(); b.discoveryType {
 	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
-		b.template.DNS = &compiled.DNS{
+		b.clusterTemplate.DNS = &compiled.DNS{
 			// Envoy's default.
 			RefreshRate:       xdsvalue.DurationOr(c.GetDnsRefreshRate(), 5*time.Second),
 			Jitter:            c.GetDnsJitter().AsDuration(),
@@ -268,11 +271,11 @@ func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 
 // setServiceMetadata records, for telemetry, the Service that istiod names in
 // the cluster metadata m.
-func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
+func (b *clusterSettings) setServiceMetadata(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
-		b.template.Service = telemetry.Service{
+		b.clusterTemplate.Service = telemetry.Service{
 			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(),
 			Namespace: s["namespace"].GetStringValue(),
 		}
@@ -281,8 +284,10 @@ func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 
 // buildCluster combines the cluster settings b with the endpoints in cla and
 // returns the complete cluster. cla is nil if no EDS assignment has arrived.
-func (b *clusterBase) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) *compiled.Cluster {
-	c := b.template
+func (b *clusterSettings) buildCluster(
+	cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
+) *compiled.Cluster {
+	c := b.clusterTemplate
 	c.Warm = true
 	if b.edsName != "" {
 		c.Warm = cla != nil
@@ -310,12 +315,12 @@ func (b *clusterBase) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *
 
 // buildOriginalDst returns the dialing settings of an ORIGINAL_DST cluster,
 // which dials the tunnel's own destination without HBONE.
-func (b *clusterBase) buildOriginalDst() *compiled.OriginalDst {
+func (b *clusterSettings) buildOriginalDst() *compiled.OriginalDst {
 	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
-	layers := b.defaultTransportSocket.hops
+	layers := b.defaultTransportSocket.connectionLayers
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
-			return append(directDialHops(withPort(dst, port)), layers...)
+			return append(plainTCPConnectionLayers(withPort(dst, port)), layers...)
 		},
 		DisplayName: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
 	}

@@ -24,10 +24,12 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), port)
 }
 
-func directDialHops(a netip.AddrPort) []compiled.Hop { return []compiled.Hop{{Dial: a.String()}} }
+func plainTCPConnectionLayers(a netip.AddrPort) []compiled.Hop {
+	return []compiled.Hop{{Dial: a.String()}}
+}
 
 // compileEndpoints fills c with the endpoints of the assignment cla.
-func (b *clusterBase) compileEndpoints(
+func (b *clusterSettings) compileEndpoints(
 	c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
 ) {
 	total := 0
@@ -36,7 +38,8 @@ func (b *clusterBase) compileEndpoints(
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointBuilder{
-		base: b, cluster: c, dependencies: from, seenKeys: map[string]bool{}, hasSingleEndpoint: total == 1,
+		clusterSettings: b, cluster: c, dependencies: from, seenEndpointKeys: map[string]bool{},
+		hasSingleEndpoint: total == 1,
 	}
 	for _, loc := range cla.GetEndpoints() {
 		for _, lb := range loc.GetLbEndpoints() {
@@ -48,21 +51,21 @@ func (b *clusterBase) compileEndpoints(
 
 // An endpointBuilder compiles endpoints and adds them to a cluster.
 type endpointBuilder struct {
-	base              *clusterBase
+	clusterSettings   *clusterSettings
 	cluster           *compiled.Cluster
 	dependencies      *dependencyRecorder
-	seenKeys          map[string]bool // as in Envoy, the first duplicate wins
+	seenEndpointKeys  map[string]bool // as in Envoy, the first duplicate wins
 	hasSingleEndpoint bool            // the assignment has exactly one endpoint
 }
 
 // add compiles the endpoint lb of the locality loc. It returns the endpoint if
 // it was appended to the cluster's Endpoints, and nil otherwise.
 func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
-	ep := l.base.newEndpoint(loc, lb)
-	if l.seenKeys[ep.Key] {
+	ep := l.clusterSettings.newEndpoint(loc, lb)
+	if l.seenEndpointKeys[ep.Key] {
 		return nil
 	}
-	l.seenKeys[ep.Key] = true
+	l.seenEndpointKeys[ep.Key] = true
 	before := len(l.cluster.Endpoints)
 	if ep.ConfigErr = l.resolveEndpoint(ep, lb); ep.ConfigErr != nil {
 		l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
@@ -75,9 +78,9 @@ func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv
 
 // addCached adds an endpoint that was compiled for a previous assignment,
 // unless it is a duplicate.
-func (l *endpointBuilder) addCached(ep *compiled.Endpoint) {
-	if !l.seenKeys[ep.Key] {
-		l.seenKeys[ep.Key] = true
+func (l *endpointBuilder) addCachedEndpoint(ep *compiled.Endpoint) {
+	if !l.seenEndpointKeys[ep.Key] {
+		l.seenEndpointKeys[ep.Key] = true
 		l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
 	}
 }
@@ -92,7 +95,9 @@ func (l *endpointBuilder) sortByPriority() {
 
 // newEndpoint converts the xDS endpoint lb in the locality loc to a compiled
 // endpoint. The caller still has to set its connection layers (Hops).
-func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
+func (b *clusterSettings) newEndpoint(
+	loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint,
+) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
 	ep := &compiled.Endpoint{
 		Health:   convertHealth(lb.GetHealthStatus()),
@@ -156,7 +161,7 @@ func convertHealth(h corev3.HealthStatus) compiled.Health {
 //   - A host name is added to the cluster's DNS names.
 //   - Any other endpoint is appended to the cluster's Endpoints.
 func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.LbEndpoint) error {
-	t := l.base.socketForEndpoint(lb)
+	t := l.clusterSettings.socketForEndpoint(lb)
 	if t.configErr != nil {
 		return t.configErr
 	}
@@ -177,12 +182,12 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 	}
 	if ip, err := netip.ParseAddr(a.GetAddress()); err == nil {
 		ep.Address = netip.AddrPortFrom(ip.Unmap(), uint16(a.GetPortValue()))
-		ep.Hops = append(directDialHops(ep.Address), t.hops...)
+		ep.Hops = append(plainTCPConnectionLayers(ep.Address), t.connectionLayers...)
 		c.Endpoints = append(c.Endpoints, ep)
 		return nil
 	}
 	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
-	ep.Hops = slices.Clone(t.hops) // the resolver prepends the dial
+	ep.Hops = slices.Clone(t.connectionLayers) // the resolver prepends the dial
 	c.DNS.Names = append(c.DNS.Names,
 		compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
@@ -191,14 +196,14 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {
 	switch to := l.dependencies.lookupListener(listener); {
 	case to.forwarder != nil:
-		return l.addForwardedEndpoint(ep, to.forwarder, t)
-	case to.chainSelector == nil:
+		return l.addHBONEEndpoint(ep, to.forwarder, t)
+	case to.compiledInternalListener == nil:
 		return fmt.Errorf("internal listener %q does not exist", listener)
 	case !l.hasSingleEndpoint:
 		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's "+
 			"only endpoint", listener)
 	default:
-		l.cluster.InternalListener = to.chainSelector
+		l.cluster.InternalListener = to.compiledInternalListener
 		return nil
 	}
 }
@@ -206,19 +211,19 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 // addForwardedEndpoint adds an endpoint that is reached through an HBONE tunnel
 // to the cluster. p is the internal listener that opens the tunnel, and
 // determines the endpoint's connection layers.
-func (l *endpointBuilder) addForwardedEndpoint(
+func (l *endpointBuilder) addHBONEEndpoint(
 	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
 ) (err error) {
-	env := forwarderContext{endpointMetadata: ep.Metadata, socket: t}
+	env := internalConnContext{endpointMetadata: ep.Metadata, transportSocket: t}
 	if l.hasSingleEndpoint && !t.passesMetadata(originalDstNamespace) {
 		l.cluster.OriginalDst, err = forwardToOriginalDst(p, t)
 		return err
 	}
-	hops, err := p.computeHops(env)
+	hops, err := p.computeConnectionLayers(env)
 	if err != nil {
 		return err
 	}
-	ep.Hops = slices.Concat(hops, t.hops)
+	ep.Hops = slices.Concat(hops, t.connectionLayers)
 	local, _ := env.lookupMetadata(originalDstNamespace, originalDstLocalKey)
 	// If local is not an address, peer metadata is found by other means.
 	ep.Address, _ = netip.ParseAddrPort(local)
@@ -232,13 +237,14 @@ func (l *endpointBuilder) addForwardedEndpoint(
 // original destination of the client's request.
 func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.computeHops(forwarderContext{
-			socket: t, filterState: map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
+		h, err := p.computeConnectionLayers(internalConnContext{
+			transportSocket: t,
+			filterState:     map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})
 		if err != nil {
 			return nil, err
 		}
-		return append(h, t.hops...), nil
+		return append(h, t.connectionLayers...), nil
 	}
 	// The TEST-NET-1 address is only used to check that hops can be computed.
 	probe := netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, 1}), 1)

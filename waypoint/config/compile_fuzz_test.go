@@ -25,7 +25,7 @@ func corruptResources(res Resources, seed uint64) {
 		set := sets[r.IntN(len(sets))]
 		names := slices.Sorted(maps.Keys(set))
 		name := names[r.IntN(len(names))]
-		b := slices.Clone(set[name].Raw)
+		b := slices.Clone(set[name].Serialized)
 		if len(b) == 0 {
 			continue
 		}
@@ -40,7 +40,7 @@ func corruptResources(res Resources, seed uint64) {
 		case 3:
 			b = slices.Insert(b, i, byte(r.Uint32()))
 		}
-		set[name] = Resource{Raw: b}
+		set[name] = Resource{Serialized: b}
 	}
 }
 
@@ -58,19 +58,19 @@ func FuzzCompile(f *testing.F) {
 		}
 		corruptResources(res, seed)
 		if len(raw) > 0 {
-			res.Listeners["main_internal"] = Resource{Raw: raw}
-			res.Extensions = ResourceSet{"x": {Raw: raw}}
+			res.Listeners["main_internal"] = Resource{Serialized: raw}
+			res.Extensions = ResourceSet{"x": {Serialized: raw}}
 		}
 		c := New(fakeOptions())
 		c.Compile(base)
 		p, _ := c.Compile(res)
 		checkRBACFiltersPresent(t, res, c)
-		checkFailedPartsUnusable(t, p)
+		checkFailClosedResourcesUnusable(t, p)
 		for typeURL, set := range map[string]ResourceSet{
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if m := NewMessage(typeURL); proto.Unmarshal(r.Raw, m) == nil {
+				if m := NewMessage(typeURL); proto.Unmarshal(r.Serialized, m) == nil {
 					validateUncached(name, m) // must not panic
 				}
 			}
@@ -82,7 +82,7 @@ func FuzzCompile(f *testing.F) {
 // RBAC filters as its serialized form contains.
 func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	for name, r := range res.Listeners {
-		_, raws, err := splitRawListener(r.Raw)
+		_, raws, err := splitRawListener(r.Serialized)
 		if err != nil {
 			continue
 		}
@@ -95,7 +95,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 			if err != nil || ls.unresolvedForwarder != nil {
 				continue
 			}
-			out := ls.chains[i].result
+			out := ls.chains[i].runtimeChain
 			if out.ConfigErr != nil {
 				continue
 			}
@@ -139,7 +139,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 
 // checkFailedPartsUnusable verifies that a part that fails closed cannot serve
 // traffic even if a caller forgets to check its ConfigErr.
-func checkFailedPartsUnusable(t *testing.T, p *compiled.Config) {
+func checkFailClosedResourcesUnusable(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {
 			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {

@@ -64,7 +64,7 @@ func runFixture(t *testing.T, file string) {
 		}
 		if name == "samples" || name == "resources" {
 			p, rep := c.Compile(res)
-			checkFaultsComplete(t, c)
+			checkProblemReportIsComplete(t, c)
 			program, report = dumpConfig(p), dumpReport(rep)
 		}
 		fmt.Fprintf(&out, "\n== %s\n%s", name, strings.TrimRight(body, "\n"))
@@ -92,7 +92,7 @@ func dumpReport(r *Report) string {
 		}
 	}
 	for _, e := range r.UnsupportedFields {
-		if e.Class > xdsfields.Inert {
+		if e.Class > xdsfields.IgnoredWithoutEffect {
 			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.ExampleValue,
 				e.Resource, e.Reason)
 		}

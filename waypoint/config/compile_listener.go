@@ -21,7 +21,7 @@ import (
 // internal listener that only sends connections into a CONNECT tunnel has a
 // [tunnelForwarder] instead of chains.
 type compiledListener struct {
-	rawChunks          [][]byte // the serialized Listener
+	serializedChunks   [][]byte // the serialized Listener
 	chains             []*compiledChain
 	chainsWithProblems []*compiledChain // the chains whose hasProblems is true
 
@@ -30,14 +30,14 @@ type compiledListener struct {
 	// could not be decoded.
 	socketListener   *compiled.Listener
 	internalListener *compiled.InternalListener
-	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
-	fieldUsage       []*fieldUsage
-	notes            []string
+	matcherIPRanges  []*compiledIPRange // the matcher's IP ranges, for reuse
+	fieldUsage       []*xdsFieldUsage
+	reportNotes      []string
 
 	unresolvedForwarder *tunnelForwarder // destination cluster not resolved
-	forwarder           *tunnelForwarder // destination cluster resolved
+	tunnelForwarder     *tunnelForwarder // destination cluster resolved
 
-	everServed bool // an earlier version did not fail closed
+	hadValidVersion bool // an earlier version did not fail closed
 }
 
 // configErr returns the reason why the listener itself fails closed, or nil. It
@@ -56,9 +56,10 @@ func (l *compiledListener) configErr() error {
 // unchanged parts of old, the previous version, which may be nil.
 func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
-		rawChunks: r.rawChunks(), everServed: old != nil && (old.everServed || old.configErr() == nil),
+		serializedChunks: r.serializedChunks(),
+		hadValidVersion:  old != nil && (old.hadValidVersion || old.configErr() == nil),
 	}
-	l, chains, err := r.takeListener()
+	l, chains, err := r.takeListenerAndChains()
 	if err != nil { // the kind is unknown, so fail both
 		out.socketListener = &compiled.Listener{Name: name, ConfigErr: err}
 		out.internalListener = &compiled.InternalListener{
@@ -66,18 +67,20 @@ func (g *resourceGraph) compileListener(name string, r Resource, old *compiledLi
 		}
 		return out
 	}
-	c := &listenerCompiler{anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previous: old}
-	if old == nil {
-		c.previous = &compiledListener{}
+	c := &listenerCompiler{
+		anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previousListener: old,
 	}
-	if len(chains) == 1 && c.tryCompileForwarder(&chains[0]) {
+	if old == nil {
+		c.previousListener = &compiledListener{}
+	}
+	if len(chains) == 1 && c.tryCompileTunnelForwarder(&chains[0]) {
 		return out
 	}
 	c.compileChains(chains)
 	c.compileDefaultChain()
 	logs, notes, err := c.opt.compileAccessLogs(l.GetAccessLog())
-	if out.notes = notes; err != nil {
-		out.notes = append(out.notes, "access_log: "+err.Error())
+	if out.reportNotes = notes; err != nil {
+		out.reportNotes = append(out.reportNotes, "access_log: "+err.Error())
 	}
 	if l.GetInternalListener() == nil {
 		c.compileSocketListener(l)
@@ -91,20 +94,20 @@ func (g *resourceGraph) compileListener(name string, r Resource, old *compiledLi
 type listenerCompiler struct {
 	*anyDecoder
 	*resourceGraph
-	listener         *listenerv3.Listener // without filter_chains
-	result, previous *compiledListener
+	listener                 *listenerv3.Listener // without filter_chains
+	result, previousListener *compiledListener
 }
 
 // tryCompileForwarder compiles a listener with a single filter chain as a
 // [tunnelForwarder], an internal listener that sends every connection into a
 // CONNECT tunnel. It returns false if the listener is of another kind.
-func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
-	fc, err := decodeChain(chain.message())
+func (c *listenerCompiler) tryCompileTunnelForwarder(chain *serializedFilterChain) bool {
+	fc, err := decodeChain(chain.messageBytes())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {
 		return false
 	}
-	p := c.compileForwarder(c.listener, fc, c.opt.Baggage)
-	c.result.fieldUsage = []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, c.listener, fc)}
+	p := c.compileTunnelForwarder(c.listener, fc, c.opt.Baggage)
+	c.result.fieldUsage = []*xdsFieldUsage{c.fieldCounter.countFields(c.anyDecoder, c.listener, fc)}
 	if err := errors.Join(chain.validationErr, failClosedError(c.result.fieldUsage...)); err != nil && p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
@@ -114,26 +117,27 @@ func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 
 // compileChains compiles the listener's filter_chains, reusing those that have
 // not changed.
-func (c *listenerCompiler) compileChains(fields []rawChain) {
+func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
 	before := prevVersionIndex[compiledChain]{
-		elements: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
+		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
 	}
 	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {
-		raw := fields[i].message()
+		raw := fields[i].messageBytes()
 		last := before.find(chainName(raw))
 		ch := last
 		// The second of two identical chains is compiled again.
-		if last == nil || !equalBytes(last.raw, raw) || last.listener == c.result || !c.inputsUnchanged(&last.inputs) {
-			ch = c.compileRawChain(&fields[i])
+		if last == nil || !equalBytes(last.serializedChain, raw) || last.listener == c.result ||
+			!c.dependenciesUnchanged(&last.dependencies) {
+			ch = c.compileSerializedChain(&fields[i])
 			// An unnamed chain is recognized only if it is the only one.
-			if ch.name == "" && len(c.previous.filterChains()) != 1 {
+			if ch.name == "" && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
-			c.finishChain(ch, last)
+			c.applyRouteFallbackAndWarming(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.
-		ch.raw = raw
+		ch.serializedChain = raw
 		c.addChain(ch)
 	}
 }
@@ -149,11 +153,11 @@ func (c *listenerCompiler) compileDefaultChain() {
 	ch := c.compileChain(fc)
 	ch.isDefault = true
 	var err error
-	if ch.raw, err = proto.Marshal(fc); err != nil {
+	if ch.serializedChain, err = proto.Marshal(fc); err != nil {
 		// A later invalid version then has no routes to fall back to.
-		ch.raw = nil
+		ch.serializedChain = nil
 	}
-	c.finishChain(ch, c.previous.defaultChain())
+	c.applyRouteFallbackAndWarming(ch, c.previousListener.defaultChain())
 	c.addChain(ch)
 }
 
@@ -211,14 +215,14 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	switch chains := c.result.chains; {
 	case len(chains) == 0:
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
-	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasChainMatch):
-		out.Chain, out.TLS = chains[0].result, chains[0].tls
+	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasFilterChainMatch):
+		out.Chain, out.TLS = chains[0].runtimeChain, chains[0].tls
 	default:
 		errs = append(errs,
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socketListener, c.result.fieldUsage = out, []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)}
+	c.result.socketListener, c.result.fieldUsage = out, []*xdsFieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)}
 	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
 }
 
@@ -235,14 +239,14 @@ func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
 }
 
 // defaultInspectTimeout is Envoy's default for listener_filters_timeout.
-const defaultInspectTimeout = 15 * time.Second
+const defaultListenerFiltersTimeout = 15 * time.Second
 
 // compileInternalListener compiles an internal listener that selects a filter
 // chain by the tunnel's destination.
 func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLog) {
 	out := &compiled.InternalListener{
 		Name:              l.GetName(),
-		InspectTimeout:    xdsvalue.DurationOr(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
+		InspectTimeout:    xdsvalue.DurationOr(l.GetListenerFiltersTimeout(), defaultListenerFiltersTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
 		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
 		AccessLogs:        logs,
@@ -255,10 +259,11 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	chains := c.result.filterChains()
 	m := &matcherCompiler{
-		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, result: out,
+		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, internalListener: out,
 		chainsByName: make(map[string]*compiledChain, len(chains)),
 		prevIPRanges: prevVersionIndex[compiledIPRange]{
-			elements: c.previous.ipRanges, keyOf: func(r *compiledIPRange) string { return r.raw },
+			elements: c.previousListener.matcherIPRanges,
+			keyOf:    func(r *compiledIPRange) string { return r.serializedRange },
 		},
 	}
 	matched := 0
@@ -266,7 +271,7 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 		if _, ok := m.chainsByName[ch.name]; !ok {
 			m.chainsByName[ch.name] = ch
 		}
-		if ch.hasChainMatch {
+		if ch.hasFilterChainMatch {
 			matched++
 		}
 		if ch.tls != nil {
@@ -281,7 +286,7 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	case l.GetFilterChainMatcher() != nil:
 		m.hasUniqueChainNames = len(m.chainsByName) == len(chains)
 		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
-		slices.Sort(m.leafErrors) // collected in map order
+		slices.Sort(m.matcherLeafErrors) // collected in map order
 	case matched > 0:
 		errs = append(errs, errors.New(
 			"filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
@@ -296,12 +301,12 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	if out.Addresses == nil {
 		out.Addresses = compiled.NewAddressTable(0)
 	}
-	c.result.internalListener, c.result.ipRanges = out, m.ipRanges
-	c.result.fieldUsage = slices.Concat(m.fieldUsage, []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)})
-	c.result.notes = append(c.result.notes, m.leafErrors...)
+	c.result.internalListener, c.result.matcherIPRanges = out, m.ipRanges
+	c.result.fieldUsage = slices.Concat(m.fieldUsage, []*xdsFieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)})
+	c.result.reportNotes = append(c.result.reportNotes, m.matcherLeafErrors...)
 	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
 }
 
 func catchAllMatch(ch *compiledChain) *compiled.PortMatch {
-	return &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: ch.result}}
+	return &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: ch.runtimeChain}}
 }

@@ -18,7 +18,7 @@ func TestCompiledFieldsAreRead(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {
 		pkg, field, _ := strings.Cut(where, ".")
-		for path, used := range l.usedNames {
+		for path, used := range l.usedIdentifiersByPackage {
 			if path == modulePath+"waypoint/config" || hook && path == modulePath+"waypoint/"+pkg {
 				continue
 			}

@@ -19,10 +19,10 @@ import (
 type Options struct {
 	// Filters compiles HTTP and network filters. A filter that is neither
 	// registered nor known to be safe to skip makes its chain fail closed.
-	Filters filter.Registry
+	FilterRegistry filter.Registry
 	// Routes holds the base options for compiling routes and local reply
 	// configuration. Each chain adds its own settings to a copy.
-	Routes route.Options
+	RouteOptions route.Options
 	// CompileAccessLogs compiles access loggers. Its notes are added to the
 	// report, and an error makes the chain fail closed. If it is nil, chains
 	// have no loggers and the report notes this.
@@ -38,7 +38,7 @@ type Options struct {
 	CheckSecret func(name string) error
 	// WarmChains makes a chain wait for resources that have not arrived yet. If
 	// it is false, such a chain fails closed immediately.
-	WarmChains bool
+	EnableFilterChainWarming bool
 	// Baggage describes this proxy to upstream proxies when a filter is
 	// configured to send it. See peermetadata.Baggage.
 	Baggage string
@@ -59,20 +59,20 @@ func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.Acc
 // Compiler is not safe for concurrent use, but the Configs that it returns are.
 type Compiler struct {
 	compileCache
-	opt          Options
-	fieldCounter *xdsFieldCounter
-	cycles       routingCycleState
-	latestConfig *compiled.Config
+	opt           Options
+	fieldCounter  *xdsFieldCounter
+	routingCycles routingCycleState
+	latestConfig  *compiled.Config
 	// report and faultReport describe the latest Config. They are computed on
 	// first use.
-	report, faultReport *Report
+	fullReport, problemsOnlyReport *Report
 	// changedClusterNames names the clusters that the last compilation may have
 	// changed.
 	changedClusterNames []string
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
 	nextWarmingDeadline time.Time
 
-	disableLastGood bool // for tests: never use a last good version
+	disableLastGoodFallback bool // for tests: never use a last good version
 }
 
 // New returns a Compiler with an empty cache.
@@ -124,7 +124,7 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 	c.nextWarmingDeadline = time.Time{}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
 		ls := c.listeners[name]
-		c.updateWarming(ls, p)
+		c.updateWarmingChains(ls, p)
 		if ls.socketListener != nil {
 			p.Listeners = append(p.Listeners, ls.socketListener)
 		}
@@ -132,7 +132,8 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 			p.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.prevListenerTargets, c.latestConfig, c.report, c.faultReport = g.listenerTargets, p, nil, nil
+	c.prevInternalListenerTargets, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.internalListenerTargets,
+		p, nil, nil
 	return p
 }
 
@@ -145,15 +146,15 @@ func (c *Compiler) PossiblyChangedClusters() []string { return c.changedClusterN
 // refer to one another by name, and the references resolved so far.
 type resourceGraph struct {
 	*Compiler
-	resources       *Resources
-	sharedCache     *sharedCompileCache
-	listenerTargets map[string]internalListenerTarget // by internal listener name
+	resources               *Resources
+	sharedCache             *sharedCompileCache
+	internalListenerTargets map[string]internalListenerTarget // by internal listener name
 }
 
 func (c *Compiler) newResourceGraph(res *Resources) *resourceGraph {
 	return &resourceGraph{
 		Compiler: c, resources: res, sharedCache: newSharedCompileCache(),
-		listenerTargets: map[string]internalListenerTarget{},
+		internalListenerTargets: map[string]internalListenerTarget{},
 	}
 }
 
@@ -166,8 +167,10 @@ func (g *resourceGraph) compileListeners() {
 	})
 	for name, r := range g.resources.Listeners {
 		old := g.listeners[name]
-		if old != nil && equalChunks(old.rawChunks, r.rawChunks()) &&
-			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool { return !g.inputsUnchanged(&ch.inputs) }) {
+		if old != nil && equalByteChunks(old.serializedChunks, r.serializedChunks()) &&
+			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool {
+				return !g.dependenciesUnchanged(&ch.dependencies)
+			}) {
 			continue
 		}
 		g.listeners[name] = g.compileListener(name, r, old)
@@ -177,7 +180,7 @@ func (g *resourceGraph) compileListeners() {
 // compileClusters returns all clusters by name. It recompiles only the clusters
 // that the resources listed in the argument changed can affect.
 func (g *resourceGraph) compileClusters(changed ResourceChanges) map[string]*compiled.Cluster {
-	g.changedClusterNames = slices.Collect(maps.Keys(g.affectedClusters(changed)))
+	g.changedClusterNames = slices.Collect(maps.Keys(g.clustersToRecompile(changed)))
 	if len(g.changedClusterNames) == 0 {
 		return g.latestConfig.Clusters
 	}

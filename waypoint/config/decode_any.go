@@ -33,7 +33,7 @@ var typedStructTypes = map[string]bool{"udpa.type.v1.TypedStruct": true, "xds.ty
 type decodedAny struct {
 	// Type is the full name of the message. For a TypedStruct, it names the
 	// wrapped message.
-	Type string
+	TypeName string
 	// Message is nil if the type is not linked into the binary. For a
 	// TypedStruct that wraps such a type, it is a *structpb.Struct.
 	Message proto.Message
@@ -46,16 +46,16 @@ type anyDecoder struct {
 	cache map[*anypb.Any]decodedAny
 	// skippedInFieldCount holds the Anys that the field counter must skip,
 	// because their content is counted separately.
-	skippedInFieldCount map[*anypb.Any]bool
+	excludedFromFieldUsage map[*anypb.Any]bool
 }
 
 func newAnyDecoder() *anyDecoder {
-	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, skippedInFieldCount: map[*anypb.Any]bool{}}
+	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, excludedFromFieldUsage: map[*anypb.Any]bool{}}
 }
 
 // skipInFieldCount excludes the given Any when the xDS fields in use are
 // counted for the report of unsupported configuration.
-func (d *anyDecoder) skipInFieldCount(a *anypb.Any) { d.skippedInFieldCount[a] = true }
+func (d *anyDecoder) excludeFromFieldUsage(a *anypb.Any) { d.excludedFromFieldUsage[a] = true }
 
 // unpack decodes the given Any, unwrapping a TypedStruct, and caches the
 // result. A type that is not linked in is not an error; the result's Message is
@@ -76,14 +76,14 @@ func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
 }
 
 func decodeAny(a *anypb.Any) (decodedAny, error) {
-	e := decodedAny{Type: messageNameFromURL(a.GetTypeUrl())}
+	e := decodedAny{TypeName: messageNameFromURL(a.GetTypeUrl())}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl())
 	if err != nil {
 		return e, nil //nolint:nilerr // not linked in; Message stays nil
 	}
 	m := mt.New().Interface()
 	if err := proto.Unmarshal(a.GetValue(), m); err != nil {
-		return e, fmt.Errorf("not a valid %s: %w", e.Type, err)
+		return e, fmt.Errorf("not a valid %s: %w", e.TypeName, err)
 	}
 	switch ts := m.(type) {
 	case *udpav1.TypedStruct:
@@ -101,22 +101,22 @@ func decodeAny(a *anypb.Any) (decodedAny, error) {
 // structs, so that the meaning of a configuration does not depend on which
 // packages are linked in.
 func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, error) {
-	e := decodedAny{Type: messageNameFromURL(typeURL)}
+	e := decodedAny{TypeName: messageNameFromURL(typeURL)}
 	if value == nil {
 		value = &structpb.Struct{}
 	}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
-	if err != nil || typedStructTypes[e.Type] || xdsfields.Load().ListedMessages["struct:"+e.Type] {
+	if err != nil || typedStructTypes[e.TypeName] || xdsfields.Load().ListedMessages["struct:"+e.TypeName] {
 		e.Message = value
 		return e, nil //nolint:nilerr // keep the Struct
 	}
 	j, err := protojson.Marshal(value)
 	if err != nil {
-		return e, fmt.Errorf("TypedStruct of %s: %w", e.Type, err)
+		return e, fmt.Errorf("TypedStruct of %s: %w", e.TypeName, err)
 	}
 	m := mt.New().Interface()
 	if err := protojson.Unmarshal(j, m); err != nil {
-		return e, fmt.Errorf("TypedStruct of %s: %w", e.Type, err)
+		return e, fmt.Errorf("TypedStruct of %s: %w", e.TypeName, err)
 	}
 	e.Message = m
 	return e, nil
@@ -138,7 +138,8 @@ func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
 	}
 	m, ok := e.Message.(T)
 	if !ok {
-		return want, fmt.Errorf("unexpected type %s, expected %s", e.Type, want.ProtoReflect().Descriptor().FullName())
+		return want, fmt.Errorf("unexpected type %s, expected %s", e.TypeName,
+			want.ProtoReflect().Descriptor().FullName())
 	}
 	return m, nil
 }

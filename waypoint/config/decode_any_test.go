@@ -45,7 +45,7 @@ func TestTypedStructIgnoresLinkedMessageType(t *testing.T) {
 		t.Fatal(err)
 	}
 	e, err := decodeAny(a)
-	if err != nil || e.Type != name || !proto.Equal(e.Message, value) {
+	if err != nil || e.TypeName != name || !proto.Equal(e.Message, value) {
 		t.Errorf("%+v, %v", e, err)
 	}
 }

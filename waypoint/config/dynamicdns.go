@@ -16,7 +16,7 @@ import (
 // compileDynamicDNS compiles the custom cluster type that istiod generates for
 // a ServiceEntry with resolution DYNAMIC_DNS. [clusterBase.setDynamicDNSHops]
 // adds the transport socket later.
-func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
+func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {
 		return fmt.Errorf("cluster_type %q: %w", ct.GetName(), err)
@@ -29,7 +29,7 @@ func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_Cus
 		return fmt.Errorf("cluster_type %q: sub_clusters_config is not supported", ct.GetName())
 	}
 	cache := m.GetDnsCacheConfig()
-	b.template.DynamicDNS = &compiled.DynamicDNS{ // with Envoy's defaults
+	b.clusterTemplate.DynamicDNS = &compiled.DynamicDNS{ // with Envoy's defaults
 		Family:             cache.GetDnsLookupFamily(),
 		Refresh:            xdsvalue.DurationOr(cache.GetDnsRefreshRate(), time.Minute),
 		MinRefresh:         xdsvalue.DurationOr(cache.GetDnsMinRefreshRate(), 5*time.Second),
@@ -44,9 +44,9 @@ func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_Cus
 // setDynamicDNSHops sets the connection layers, such as TLS, that a dynamic DNS
 // cluster adds on top of TCP. It also sets the cluster's default port. As in
 // Envoy, that port is 443 if the connection uses TLS, and 80 otherwise.
-func (b *clusterBase) setDynamicDNSHops() {
-	d := b.template.DynamicDNS
-	d.Hops, d.DefaultPort = b.defaultTransportSocket.hops, 80
+func (b *clusterSettings) setDynamicDNSHops() {
+	d := b.clusterTemplate.DynamicDNS
+	d.Hops, d.DefaultPort = b.defaultTransportSocket.connectionLayers, 80
 	for i := range d.Hops {
 		if d.Hops[i].TLS != nil {
 			d.DefaultPort = 443
@@ -62,7 +62,7 @@ func (c *chainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) err
 	if m.GetPortValue() > 65535 {
 		return fmt.Errorf("invalid port_value %d", m.GetPortValue())
 	}
-	c.chain.result.ReadsServerName = true
-	c.sniPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
+	c.chain.runtimeChain.ReadsServerName = true
+	c.sniForwardProxyPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
 	return nil
 }

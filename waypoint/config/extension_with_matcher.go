@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	typeComposite = "envoy.extensions.filters.http.composite.v3.Composite"
+	compositeFilterTypeName = "envoy.extensions.filters.http.composite.v3.Composite"
 
 	// wrappedFilterPrefix precedes the type of a filter in filterTypes if the
 	// filter is inside an ExtensionWithMatcher.
@@ -38,8 +38,8 @@ func (c *chainCompiler) compileWithMatcher(
 		return nil, fmt.Errorf("extension_config: %w", err)
 	}
 	f := &withmatcher.Filter{Named: filter.Named(name)}
-	if e.Type != typeComposite {
-		if f.Default.Filters, err = c.appendInnerFilter(nil, name, packed, h); err != nil {
+	if e.TypeName != compositeFilterTypeName {
+		if f.DefaultAction.Filters, err = c.appendInnerFilter(nil, name, packed, h); err != nil {
 			return nil, fmt.Errorf("extension_config: %w", err)
 		}
 	}
@@ -51,7 +51,7 @@ func (c *chainCompiler) compileWithMatcher(
 		}
 	}
 	if tree != nil {
-		if f.Matcher, err = c.compileFilterMatcher(name, e.Type, tree, h); err != nil {
+		if f.Matcher, err = c.compileFilterMatcher(name, e.TypeName, tree, h); err != nil {
 			return nil, err
 		}
 	}
@@ -61,27 +61,27 @@ func (c *chainCompiler) compileWithMatcher(
 // filterTypeEntry returns the string that records the type of an HTTP filter
 // with the configuration e. The compiler stores it in c.filterTypes and uses it
 // to compile the filter's per-route configuration.
-func (c *chainCompiler) filterTypeEntry(e decodedAny) string {
+func (c *chainCompiler) filterTypeString(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
-		return e.Type
+		return e.TypeName
 	}
 	inner, _ := c.unpack(
 		m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
-	return wrappedFilterPrefix + inner.Type
+	return wrappedFilterPrefix + inner.TypeName
 }
 
 // compileRouteMatcher compiles the matcher with which a route overrides the
 // matcher of the named filter.
 func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
-	innerType, ok := strings.CutPrefix(c.filterTypes[name], wrappedFilterPrefix)
+	innerType, ok := strings.CutPrefix(c.configTypeByFilterName[name], wrappedFilterPrefix)
 	if !ok {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
 	if m.GetXdsMatcher() == nil {
-		return filter.RouteToggle(true), nil
+		return filter.PerRouteEnabled(true), nil
 	}
-	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.result.HTTP)
+	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.runtimeChain.HTTP)
 }
 
 // compileFilterMatcher compiles the matcher for a wrapped filter of the given
@@ -98,7 +98,7 @@ func (c *chainCompiler) compileFilterMatcher(
 		case *actionv3.SkipFilter:
 			return &withmatcher.Action{}, nil
 		case *compositev3.ExecuteFilterAction:
-			if innerType != typeComposite {
+			if innerType != compositeFilterTypeName {
 				return nil, errors.New("ExecuteFilterAction requires the composite filter")
 			}
 			return c.compileExecuteAction(name, action, h)
@@ -116,7 +116,7 @@ func (c *chainCompiler) compileFilterMatcher(
 func (c *chainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
 ) (*withmatcher.Action, error) {
-	c.extraMessages = append(c.extraMessages, m) // the field counter skips matchers
+	c.extraMessagesForFieldUsage = append(c.extraMessagesForFieldUsage, m) // the field counter skips matchers
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())
@@ -143,11 +143,11 @@ func (c *chainCompiler) appendInnerFilter(
 	e, f, err := c.compileHTTPFilter(name, packed, h)
 	switch e.Message.(type) {
 	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:
-		return nil, fmt.Errorf("%s is not supported inside ExtensionWithMatcher", e.Type)
+		return nil, fmt.Errorf("%s is not supported inside ExtensionWithMatcher", e.TypeName)
 	}
 	if err != nil || f == nil {
 		return list, err
 	}
-	c.addFilterNotes(fmt.Sprintf("http_filters %q", name), f)
+	c.addFilterReportNotes(fmt.Sprintf("http_filters %q", name), f)
 	return append(list, f), nil
 }

@@ -59,7 +59,7 @@ func fakeOptions() Options {
 	}
 	per := func(m proto.Message) (any, error) { return m, nil }
 	o := Options{
-		Filters: filter.Registry{
+		FilterRegistry: filter.Registry{
 			HTTP: map[string]filter.Compiler[filter.HTTP]{}, Network: map[string]filter.Compiler[filter.Network]{},
 		},
 		CompileAccessLogs: func(l []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
@@ -73,12 +73,12 @@ func fakeOptions() Options {
 		"envoy.extensions.filters.http.cors.v3.Cors", "stats.PluginConfig",
 		"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication",
 	} {
-		o.Filters.HTTP[t] = filter.Compiler[filter.HTTP]{New: h, NewRoute: per}
+		o.FilterRegistry.HTTP[t] = filter.Compiler[filter.HTTP]{New: h, NewPerRouteConfig: per}
 	}
 	for _, t := range []string{
 		typeNetworkRBAC, "envoy.extensions.filters.network.set_filter_state.v3.Config", "stats.PluginConfig",
 	} {
-		o.Filters.Network[t] = filter.Compiler[filter.Network]{New: n}
+		o.FilterRegistry.Network[t] = filter.Compiler[filter.Network]{New: n}
 	}
 	return o
 }
@@ -98,7 +98,7 @@ func addJSONResource(res *Resources, j []byte) error {
 	if set == nil {
 		return fmt.Errorf("resources of type %s are not compiled", a.GetTypeUrl())
 	}
-	set[resourceName(m)] = Resource{Raw: a.GetValue()}
+	set[resourceName(m)] = Resource{Serialized: a.GetValue()}
 	return nil
 }
 

@@ -26,28 +26,28 @@ type compiledChain struct {
 	// The first fields are read for each of up to 10,000 chains on every push,
 	// so they are kept adjacent.
 
-	listener    *compiledListener // the newest listener that contains the chain
-	raw         []byte
-	inputs      compileInputs // the ECDS and RDS resources it uses
-	result      *compiled.Chain
-	hasProblems bool // see [resourcePartStatus.hasProblems]
+	listener        *compiledListener // the newest listener that contains the chain
+	serializedChain []byte
+	dependencies    compileDependencies // the ECDS and RDS resources it uses
+	runtimeChain    *compiled.Chain
+	hasProblems     bool // see [resourcePartStatus.hasProblems]
 
-	name             string
-	tls              *compiled.ServerTLS
-	isDefault        bool // default_filter_chain
-	hasChainMatch    bool // filter_chain_match is set
-	failedValidation bool // rejected by a Checker
-	secrets          []SecretRef
+	name                string
+	tls                 *compiled.ServerTLS
+	isDefault           bool // default_filter_chain
+	hasFilterChainMatch bool // filter_chain_match is set
+	failedValidation    bool // rejected by a Checker
+	secrets             []SecretRef
 	// clusterNames lists the destination clusters that the chain's
 	// configuration names.
 	clusterNames     []string
-	fieldUsage       []*fieldUsage
-	notes            []string
+	fieldUsage       []*xdsFieldUsage
+	reportNotes      []string
 	routeErr         error                      // non-nil if some routes fail closed
 	lastGoodRoutes   *lastGoodRoutes            // set if its newest routes are invalid
-	everServed       bool                       // an earlier version did not fail closed
+	hadValidVersion  bool                       // an earlier version did not fail closed
 	pendingResources []compiled.PendingResource // referenced but not yet received
-	warming          *chainWarmingState         // non-nil while it waits for pendingResources
+	warmingState     *chainWarmingState         // non-nil while it waits for pendingResources
 }
 
 // A chainCompiler holds the state for compiling one filter chain.
@@ -58,13 +58,13 @@ type chainCompiler struct {
 	errs         []error
 	// extraMessages holds messages from other resources whose fields are
 	// counted as part of this chain.
-	extraMessages []proto.Message
+	extraMessagesForFieldUsage []proto.Message
 	// sniPort is the port of the sni_dynamic_forward_proxy filter, or 0 if the
 	// chain has none.
-	sniPort uint16
+	sniForwardProxyPort uint16
 	// filterTypes maps the name of each HTTP filter to its configuration type,
 	// for compiling per-route configuration.
-	filterTypes map[string]string
+	configTypeByFilterName map[string]string
 	// disabledFilters names the filters that run only where a route enables
 	// them. routeToggledFilters names the filters that some route enables or
 	// disables.
@@ -81,20 +81,22 @@ func (c *chainCompiler) addError(format string, args ...any) {
 	c.errs = append(c.errs, fmt.Errorf(format, args...))
 }
 
-func (c *chainCompiler) addNote(format string, args ...any) {
-	c.chain.notes = append(c.chain.notes, fmt.Sprintf(format, args...))
+func (c *chainCompiler) addReportNote(format string, args ...any) {
+	c.chain.reportNotes = append(c.chain.reportNotes, fmt.Sprintf(format, args...))
 }
 
 // compileRawChain decodes and compiles the serialized filter chain f. The chain
 // fails closed if it is malformed or a Checker rejected it.
-func (g *resourceGraph) compileRawChain(f *rawChain) *compiledChain {
-	fc, err := decodeChain(f.message())
+func (g *resourceGraph) compileSerializedChain(f *serializedFilterChain) *compiledChain {
+	fc, err := decodeChain(f.messageBytes())
 	if err != nil {
-		name := string(chainName(f.message()))
-		return &compiledChain{name: name, raw: f.message(), result: newFailedChain(name, err)}
+		name := string(chainName(f.messageBytes()))
+		return &compiledChain{
+			name: name, serializedChain: f.messageBytes(), runtimeChain: newFailClosedChain(name, err),
+		}
 	}
 	ch := g.compileChain(fc)
-	ch.raw = f.message()
+	ch.serializedChain = f.messageBytes()
 	if f.validationErr != nil {
 		ch.failedValidation = true
 		ch.failClosed(f.validationErr)
@@ -107,9 +109,9 @@ func (g *resourceGraph) compileRawChain(f *rawChain) *compiledChain {
 func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain {
 	c := &chainCompiler{
 		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: g},
-		chain: &compiledChain{name: fc.GetName(), result: &compiled.Chain{Name: fc.GetName()}},
+		chain: &compiledChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
 	}
-	c.chain.hasChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
+	c.chain.hasFilterChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
 	var err error
 	c.chain.tls, c.chain.secrets, err = c.compileDownstreamTLS(fc.GetTransportSocket())
 	if err != nil {
@@ -119,9 +121,9 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 		c.addError("use_proxy_proto is not supported")
 	}
 	c.compileNetworkFilters(fc.GetFilters())
-	c.chain.inputs = c.dependencies.inputs
+	c.chain.dependencies = c.dependencies.recordedDependencies
 	c.chain.fieldUsage = append(c.chain.fieldUsage,
-		g.fieldCounter.countFields(c.anyDecoder, append(c.extraMessages, fc)...))
+		g.fieldCounter.countFields(c.anyDecoder, append(c.extraMessagesForFieldUsage, fc)...))
 	if err := errors.Join(append(c.errs, failClosedError(c.chain.fieldUsage...))...); err != nil {
 		c.chain.failClosed(err)
 	}
@@ -134,9 +136,10 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 // remains, so that the proxy can respond with 500 instead of closing the
 // connection.
 func (c *compiledChain) failClosed(err error) {
-	c.result.ConfigErr, c.result.TCP, c.result.NetworkFilters, c.result.NetworkPlan = err, nil, nil, nil
+	c.runtimeChain.ConfigErr, c.runtimeChain.TCP, c.runtimeChain.NetworkFilters, c.runtimeChain.NetworkPlan = err,
+		nil, nil, nil
 	// The manager is this chain's own copy; see [chainCompiler.compileHCM].
-	if h := c.result.HTTP; h != nil {
+	if h := c.runtimeChain.HTTP; h != nil {
 		h.Filters, h.RecheckPlan, h.Routes = nil, nil, nil
 	}
 }
@@ -153,11 +156,11 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 		}
 	}
 	c.checkProtocolMetadataUse(fs)
-	if c.chain.result.HTTP == nil && c.chain.result.TCP == nil && len(c.errs) == 0 {
+	if c.chain.runtimeChain.HTTP == nil && c.chain.runtimeChain.TCP == nil && len(c.errs) == 0 {
 		c.addError("filters: the last filter must be http_connection_manager or tcp_proxy")
 	}
-	for _, n := range c.chain.result.NetworkFilters {
-		if _, sessions := n.(filter.TCPOnlyFilter); sessions && c.chain.result.HTTP != nil {
+	for _, n := range c.chain.runtimeChain.NetworkFilters {
+		if _, sessions := n.(filter.TCPOnlyFilter); sessions && c.chain.runtimeChain.HTTP != nil {
 			c.addError("filter %s is only supported before tcp_proxy", n.Name())
 		}
 	}
@@ -202,7 +205,7 @@ func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last b
 		return nil
 	}
 	if messageNameFromURL(packed.GetTypeUrl()) == typeHCM {
-		c.skipInFieldCount(packed)
+		c.excludeFromFieldUsage(packed)
 		return terminal(func() { c.compileHCM(packed.GetValue()) })
 	}
 	e, err := c.unpack(packed)
@@ -215,7 +218,7 @@ func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last b
 		if err != nil {
 			return err
 		}
-		c.skipInFieldCount(packed)
+		c.excludeFromFieldUsage(packed)
 		return terminal(func() { c.compileHCM(raw) })
 	case *tcpv3.TcpProxy:
 		return terminal(func() { c.compileTCPProxy(m) })
@@ -228,8 +231,8 @@ func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last b
 // compileNetworkFilter compiles a non-terminal network filter and appends it to
 // the chain.
 func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
-	k := c.dependencies.opt.Filters.Network[e.Type]
-	if k.New == nil && canSkipFilter(e.Type) {
+	k := c.dependencies.opt.FilterRegistry.Network[e.TypeName]
+	if k.New == nil && canSkipFilter(e.TypeName) {
 		return nil
 	}
 	if k.New == nil {
@@ -239,16 +242,16 @@ func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, p
 	if err != nil || n == nil {
 		return err
 	}
-	c.addFilterNotes(where, n)
-	c.chain.result.NetworkFilters = append(c.chain.result.NetworkFilters, n)
-	if entry := newRecheckPlanEntry(n, e, packed); entry.role != rolePassive || entry.policy != nil {
-		if c.chain.result.NetworkPlan == nil {
-			c.chain.result.NetworkPlan = new(recheck.FilterPlan)
+	c.addFilterReportNotes(where, n)
+	c.chain.runtimeChain.NetworkFilters = append(c.chain.runtimeChain.NetworkFilters, n)
+	if entry := newRecheckPlanEntry(n, e, packed); entry.filterRole != filterRolePassive || entry.policy != nil {
+		if c.chain.runtimeChain.NetworkPlan == nil {
+			c.chain.runtimeChain.NetworkPlan = new(recheck.FilterPlan)
 		}
-		entry.addToPlan(c.chain.result.NetworkPlan)
+		entry.addToPlan(c.chain.runtimeChain.NetworkPlan)
 	}
 	if r, ok := n.(filter.ServerNameReader); ok && r.ReadsServerName() {
-		c.chain.result.ReadsServerName = true
+		c.chain.runtimeChain.ReadsServerName = true
 	}
 	return nil
 }
@@ -280,7 +283,7 @@ func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 		c.chain.clusterNames = append(c.chain.clusterNames, w.Name)
 		out.TotalWeight += w.Weight
 	}
-	out.SNIPort = c.sniPort
+	out.SNIPort = c.sniForwardProxyPort
 	out.ConnectAttempts = int(xdsvalue.ValueOr(m.GetMaxConnectAttempts(), 1))
 	for _, h := range m.GetHashPolicy() {
 		if h.GetSourceIp() != nil {
@@ -304,7 +307,7 @@ func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 	if err != nil {
 		c.addError("tcp_proxy: access_log: %w", err)
 	}
-	c.chain.notes = append(c.chain.notes, notes...)
-	out.AccessLogs, out.LogDetails = logs, filter.WantedDetails(logs)
-	c.chain.result.TCP = out
+	c.chain.reportNotes = append(c.chain.reportNotes, notes...)
+	out.AccessLogs, out.LogDetails = logs, filter.DetailsNeededByAccessLogs(logs)
+	c.chain.runtimeChain.TCP = out
 }

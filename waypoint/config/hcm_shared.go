@@ -13,7 +13,7 @@ const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.Htt
 // hcmRouteFieldNumbers are the http_connection_manager fields that differ
 // between Services. istiod gives all Services on a port the same filters,
 // tracing and options, unless a policy targets one of them.
-var hcmRouteFieldNumbers = fieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
+var hcmRouteFieldNumbers = protoFieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
 // sharedCompileCache caches, by their serialized bytes, the parts that several
 // chains or clusters of one compilation have in common. Each compilation starts
@@ -24,12 +24,12 @@ type sharedCompileCache struct {
 	// without its routes. All chains with that manager share its filters,
 	// loggers and tracer.
 	hcmCompilers map[string]*chainCompiler
-	clusters     map[string]*clusterBase
-	fieldSplitter
+	clusters     map[string]*clusterSettings
+	protoFieldSplitter
 }
 
 func newSharedCompileCache() *sharedCompileCache {
-	return &sharedCompileCache{hcmCompilers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
+	return &sharedCompileCache{hcmCompilers: map[string]*chainCompiler{}, clusters: map[string]*clusterSettings{}}
 }
 
 // compileHCM compiles the serialized http_connection_manager raw into the
@@ -45,27 +45,29 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 		m = c.compileSharedHCM(rest)
 		c.dependencies.sharedCache.hcmCompilers[string(rest)] = m
 	}
-	c.chain.notes = append(c.chain.notes, m.chain.notes...)
+	c.chain.reportNotes = append(c.chain.reportNotes, m.chain.reportNotes...)
 	c.chain.pendingResources = append(c.chain.pendingResources, m.chain.pendingResources...)
 	c.errs = append(c.errs, m.errs...)
-	c.dependencies.inputs.resourceLookups = append(c.dependencies.inputs.resourceLookups,
-		m.dependencies.inputs.resourceLookups...)
-	c.dependencies.inputs.pendingFilterResources = append(c.dependencies.inputs.pendingFilterResources,
-		m.dependencies.inputs.pendingFilterResources...)
+	c.dependencies.recordedDependencies.resourceLookups = append(c.dependencies.recordedDependencies.resourceLookups,
+		m.dependencies.recordedDependencies.resourceLookups...)
+	c.dependencies.recordedDependencies.pendingFilterResources = append(
+		c.dependencies.recordedDependencies.pendingFilterResources,
+		m.dependencies.recordedDependencies.pendingFilterResources...)
 	c.chain.fieldUsage = append(c.chain.fieldUsage, m.chain.fieldUsage...)
-	if m.chain.result.HTTP == nil {
+	if m.chain.runtimeChain.HTTP == nil {
 		return
 	}
-	h := *m.chain.result.HTTP
-	c.chain.result.HTTP = &h
+	h := *m.chain.runtimeChain.HTTP
+	c.chain.runtimeChain.HTTP = &h
 	routes := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(routeBytes, routes); err != nil {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	c.filterTypes, c.disabledFilters, c.recheckPlanEntries = m.filterTypes, m.disabledFilters, m.recheckPlanEntries
+	c.configTypeByFilterName, c.disabledFilters, c.recheckPlanEntries = m.configTypeByFilterName, m.disabledFilters,
+		m.recheckPlanEntries
 	c.compileRoutes(routes, &h)
-	c.extraMessages = append(c.extraMessages, routes)
+	c.extraMessagesForFieldUsage = append(c.extraMessagesForFieldUsage, routes)
 }
 
 // compileSharedHCM compiles a serialized http_connection_manager that has no
@@ -75,7 +77,7 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 	x := &chainCompiler{
 		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: c.dependencies.resourceGraph},
-		chain: &compiledChain{result: &compiled.Chain{}},
+		chain: &compiledChain{runtimeChain: &compiled.Chain{}},
 	}
 	manager := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, manager); err != nil {
@@ -83,11 +85,11 @@ func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 		return x
 	}
 	x.compileHCMOptions(manager)
-	x.chain.fieldUsage = []*fieldUsage{
-		c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.extraMessages, manager)...),
+	x.chain.fieldUsage = []*xdsFieldUsage{
+		c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.extraMessagesForFieldUsage, manager)...),
 	}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.
-	x.anyDecoder, x.extraMessages = nil, nil
+	x.anyDecoder, x.extraMessagesForFieldUsage = nil, nil
 	return x
 }

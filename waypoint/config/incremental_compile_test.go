@@ -22,7 +22,7 @@ const helloPort5000Name = "inbound-vip|5000|http|helloworld.default.svc.cluster.
 // the result in set.
 func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, into T, change func(T)) {
 	t.Helper()
-	if err := proto.Unmarshal(set[name].Raw, into); err != nil {
+	if err := proto.Unmarshal(set[name].Serialized, into); err != nil {
 		t.Fatal(err)
 	}
 	change(into)
@@ -30,7 +30,7 @@ func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, i
 	if err != nil {
 		t.Fatal(err)
 	}
-	set[name] = Resource{Raw: raw}
+	set[name] = Resource{Serialized: raw}
 }
 
 func chainsByName(p *compiled.Config) map[string]*compiled.Chain {
@@ -102,7 +102,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 		{"a service goes", TypeCluster, helloPort5000Name, func(s ResourceSet) { delete(s, helloPort5000Name) }, nil},
 		{"everything comes again as it was", TypeListener, "main_internal", func(s ResourceSet) {
 			for name, r := range s {
-				s[name] = Resource{Raw: slices.Clone(r.Raw)}
+				s[name] = Resource{Serialized: slices.Clone(r.Serialized)}
 			}
 		}, nil},
 	} {
@@ -117,7 +117,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 			} else {
 				now, _ = c.Compile(res)
 			}
-			if got := recompiledParts(before, now); !slices.Equal(got, push.recompiled) {
+			if got := recompiledResourceNames(before, now); !slices.Equal(got, push.recompiled) {
 				t.Errorf("%s: anew are %v, want %v", push.desc, got, push.recompiled)
 			}
 			if now.Version != before.Version+1 || dumpConfig(before) != was {
@@ -134,7 +134,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 // recompiledParts returns the names of the parts of the second configuration,
 // such as filter chains and clusters, that were recompiled instead of being
 // reused from the first. It compares their pointers.
-func recompiledParts(a, b *compiled.Config) []string {
+func recompiledResourceNames(a, b *compiled.Config) []string {
 	var out []string
 	old, now := chainsByName(a), chainsByName(b)
 	for name := range now {
@@ -169,7 +169,7 @@ func TestClusterWarmsWithAssignment(t *testing.T) {
 	if p, _ = c.Compile(res); !p.Clusters[helloPort5000Name].Warm || len(p.Clusters[helloPort5000Name].Endpoints) != 2 {
 		t.Error("not warm with endpoints")
 	}
-	res.Endpoints[helloPort5000Name] = Resource{Raw: []byte{}} // sent instead of a removal
+	res.Endpoints[helloPort5000Name] = Resource{Serialized: []byte{}} // sent instead of a removal
 	if p, _ = c.Compile(res); !p.Clusters[helloPort5000Name].Warm || len(p.Clusters[helloPort5000Name].Endpoints) != 0 {
 		t.Error("an empty assignment is one")
 	}

@@ -24,14 +24,14 @@ const (
 	// roleAccessControl is for a filter that can deny a request based on its
 	// attributes. It is the default, so that a newly implemented filter is
 	// safe.
-	roleAccessControl filterRecheckRole = iota
+	filterRoleAccessControl filterRecheckRole = iota
 	// roleTransformer is for a filter that changes attributes that a later
 	// policy or guard can read.
-	roleTransformer
+	filterRoleTransformer
 	// rolePassive is for a filter that observes, delays or limits traffic, or
 	// changes only bodies and responses. Changing it does not affect in-flight
 	// requests.
-	rolePassive
+	filterRolePassive
 )
 
 // recheckRoleForType returns the role of a filter by the type of its
@@ -48,7 +48,7 @@ func recheckRoleForType(configType string) filterRecheckRole {
 		"envoy.extensions.filters.http.set_filter_state.v3.Config",
 		"envoy.extensions.filters.http.set_metadata.v3.Config",
 		"envoy.extensions.filters.network.set_filter_state.v3.Config":
-		return roleTransformer
+		return filterRoleTransformer
 	case "envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency",
 		"envoy.extensions.filters.http.admission_control.v3.AdmissionControl",
 		"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit",
@@ -65,45 +65,45 @@ func recheckRoleForType(configType string) filterRecheckRole {
 		"envoy.tcp.metadataexchange.config.MetadataExchange",
 		"io.istio.http.peer_metadata.Config",
 		"stats.PluginConfig":
-		return rolePassive
+		return filterRolePassive
 	}
-	return roleAccessControl
+	return filterRoleAccessControl
 }
 
 // A recheckPlanEntry describes one compiled filter for a [recheck.FilterPlan],
 // which determines how a configuration change affects in-flight requests.
 type recheckPlanEntry struct {
-	key    recheck.FilterConfigKey
-	role   filterRecheckRole
-	policy filter.Policy // nil unless the filter can be evaluated again
+	filterConfigKey recheck.FilterConfigKey
+	filterRole      filterRecheckRole
+	policy          filter.Policy // nil unless the filter can be evaluated again
 }
 
 // newRecheckPlanEntry returns the recheck plan entry for the filter f, which
 // was compiled from the decoded configuration e. The argument packed is the
 // serialized form of e.
 func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntry {
-	entry := recheckPlanEntry{role: recheckRoleForType(e.Type)}
-	if _, ok := f.(filter.Passive); ok {
-		entry.role = rolePassive
+	entry := recheckPlanEntry{filterRole: recheckRoleForType(e.TypeName)}
+	if _, ok := f.(filter.NonAccessControlFilter); ok {
+		entry.filterRole = filterRolePassive
 	}
 	if p, ok := f.(filter.Policy); ok {
-		entry.policy, entry.role = p, rolePassive
-		if p.MarksRequests() {
-			entry.role = roleTransformer
+		entry.policy, entry.filterRole = p, filterRolePassive
+		if p.WritesRequestMetadata() {
+			entry.filterRole = filterRoleTransformer
 		}
-	} else if entry.role == rolePassive {
+	} else if entry.filterRole == filterRolePassive {
 		return entry
 	}
 	h := sha256.New()
-	hashBytes(h, []byte(e.Type))
-	if entry.role == rolePassive || e.Message == nil {
+	hashLengthPrefixedBytes(h, []byte(e.TypeName))
+	if entry.filterRole == filterRolePassive || e.Message == nil {
 		// Policies can be large. If only their serialization changes, they are
 		// evaluated again, which is harmless.
-		hashBytes(h, packed.GetValue())
+		hashLengthPrefixedBytes(h, packed.GetValue())
 	} else {
 		hashMessage(h, e.Message)
 	}
-	copy(entry.key[:], h.Sum(nil))
+	copy(entry.filterConfigKey[:], h.Sum(nil))
 	return entry
 }
 
@@ -113,16 +113,16 @@ func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntr
 // one.
 func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 	if e.policy != nil {
-		p.AddPolicy(e.key, e.policy)
+		p.AddPolicy(e.filterConfigKey, e.policy)
 	}
-	switch e.role {
-	case roleAccessControl:
-		p.AddRejectingFilter(e.key)
-	case roleTransformer:
-		p.AddMutatingFilter(e.key)
-	case rolePassive:
+	switch e.filterRole {
+	case filterRoleAccessControl:
+		p.AddRejectingFilter(e.filterConfigKey)
+	case filterRoleTransformer:
+		p.AddMutatingFilter(e.filterConfigKey)
+	case filterRolePassive:
 	}
-	return e.role != rolePassive
+	return e.filterRole != filterRolePassive
 }
 
 // addRoutesToRecheckPlan updates h.RecheckPlan, which describes the filters for
@@ -144,11 +144,11 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 		if off && !c.routeToggledFilters[name] {
 			continue
 		}
-		if c.perRouteFilterNames[name] && (entry.role != rolePassive || entry.policy != nil) {
+		if c.perRouteFilterNames[name] && (entry.filterRole != filterRolePassive || entry.policy != nil) {
 			if entry.policy != nil {
-				entry.policy, entry.role = nil, roleAccessControl
+				entry.policy, entry.filterRole = nil, filterRoleAccessControl
 			}
-			entry.key = recheckKeyWithRoutes(entry.key, name, off, rc)
+			entry.filterConfigKey = recheckKeyWithRoutes(entry.filterConfigKey, name, off, rc)
 		}
 		h.Filters[i].IsRecheckStage = entry.addToPlan(h.RecheckPlan)
 	}
@@ -162,9 +162,9 @@ func recheckKeyWithRoutes(
 	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
 ) recheck.FilterConfigKey {
 	h := sha256.New()
-	hashBytes(h, key[:])
+	hashLengthPrefixedBytes(h, key[:])
 	if off {
-		hashBytes(h, []byte("disabled"))
+		hashLengthPrefixedBytes(h, []byte("disabled"))
 	}
 	add := func(configs map[string]*anypb.Any, scope ...proto.Message) {
 		config, ok := configs[name]
@@ -194,7 +194,7 @@ func recheckKeyWithRoutes(
 
 // hashBytes writes b with its length, so that adjacent values cannot run
 // together.
-func hashBytes(h hash.Hash, b []byte) {
+func hashLengthPrefixedBytes(h hash.Hash, b []byte) {
 	h.Write(binary.AppendUvarint(nil, uint64(len(b))))
 	h.Write(b)
 }
@@ -202,5 +202,5 @@ func hashBytes(h hash.Hash, b []byte) {
 func hashMessage(h hash.Hash, m proto.Message) {
 	// The message was decoded from valid bytes, so encoding it cannot fail.
 	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	hashBytes(h, b)
+	hashLengthPrefixedBytes(h, b)
 }

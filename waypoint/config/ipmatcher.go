@@ -15,20 +15,20 @@ import (
 
 const typeIPMatcher = "xds.type.matcher.v3.IPMatcher"
 
-var rangeMatchersFieldNumber = fieldNumbers(&matcherv3.IPMatcher{}, "range_matchers")[0]
+var rangeMatchersFieldNumber = protoFieldNumbers(&matcherv3.IPMatcher{}, "range_matchers")[0]
 
 // A compiledIPRange is one compiled range matcher of an IPMatcher. istiod sends
 // one for each Service.
 type compiledIPRange struct {
 	// raw is the cache key. Computing a digest of each range instead would take
 	// a fifth of the time needed to add a Service.
-	raw      string
-	prefixes []prefixMatch
-	err      error
+	serializedRange string
+	prefixes        []cidrPrefixMatch
+	err             error
 	// chainRefs lists the filter chains that the range's leaves name.
-	chainRefs  []chainRef
-	leafErrors []string
-	fieldUsage *fieldUsage
+	chainRefs         []chainRef
+	matcherLeafErrors []string
+	fieldUsage        *xdsFieldUsage
 }
 
 // A chainRef is a filter chain name and the chain that it resolved to, which is
@@ -40,15 +40,15 @@ type chainRef struct {
 
 // A prefixMatch is one CIDR prefix of an IPMatcher, together with the filter
 // chains for that prefix by destination port.
-type prefixMatch struct {
+type cidrPrefixMatch struct {
 	prefix    netip.Prefix
 	exclusive bool
-	ports     *compiled.PortMatch
+	portMatch *compiled.PortMatch
 }
 
 // rawIPMatcher returns the serialized IPMatcher in a, unwrapping a TypedStruct
 // if necessary.
-func (m *matcherCompiler) rawIPMatcher(a *anypb.Any) ([]byte, error) {
+func (m *matcherCompiler) serializedIPMatcher(a *anypb.Any) ([]byte, error) {
 	if messageNameFromURL(a.GetTypeUrl()) == typeIPMatcher {
 		return a.GetValue(), nil
 	}
@@ -62,21 +62,21 @@ func (m *matcherCompiler) rawIPMatcher(a *anypb.Any) ([]byte, error) {
 // compileIPMatcher compiles the IPMatcher in the given Any one range at a time,
 // and returns all of its prefixes. It also counts the matcher's xDS fields for
 // the unsupported-configuration report.
-func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, error) {
-	raw, err := m.rawIPMatcher(packed)
+func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch, error) {
+	raw, err := m.serializedIPMatcher(packed)
 	if err != nil {
 		return nil, err
 	}
-	m.decoder.skipInFieldCount(packed)
-	prefixMatches := make([]prefixMatch, 0, len(m.prevIPRanges.elements)+1)
+	m.decoder.excludeFromFieldUsage(packed)
+	prefixMatches := make([]cidrPrefixMatch, 0, len(m.prevIPRanges.elements)+1)
 	var failed error
 	n := 0
-	rest, err := extractFields(raw, rangeMatchersFieldNumber, func(_, one []byte) {
+	rest, err := extractProtoFields(raw, rangeMatchersFieldNumber, func(_, one []byte) {
 		r := m.reuseOrCompileRange(one)
 		if r.err != nil && failed == nil {
 			failed = fmt.Errorf("range_matchers[%d]: %w", n, r.err)
 		}
-		m.leafErrors = append(m.leafErrors, r.leafErrors...)
+		m.matcherLeafErrors = append(m.matcherLeafErrors, r.matcherLeafErrors...)
 		m.fieldUsage = append(m.fieldUsage, r.fieldUsage)
 		prefixMatches = append(prefixMatches, r.prefixes...)
 		n++
@@ -103,7 +103,7 @@ func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledIPRange {
 	r := m.prevIPRanges.find(raw)
 	if r == nil || !m.chainRefsUnchanged(r) {
 		r = m.compileRange(raw)
-		r.raw = string(raw)
+		r.serializedRange = string(raw)
 	}
 	m.ipRanges = append(m.ipRanges, r)
 	return r
@@ -128,12 +128,13 @@ func (m *matcherCompiler) chainRefsUnchanged(r *compiledIPRange) bool {
 func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	one := &matcherv3.IPMatcher_IPRangeMatcher{}
 	if err := proto.Unmarshal(raw, one); err != nil {
-		return &compiledIPRange{err: err, fieldUsage: &fieldUsage{}}
+		return &compiledIPRange{err: err, fieldUsage: &xdsFieldUsage{}}
 	}
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
 	r := &compiledIPRange{
-		chainRefs: x.chainRefs, leafErrors: x.leafErrors, fieldUsage: m.fieldCounter.countFields(x.decoder, one),
+		chainRefs: x.chainRefs, matcherLeafErrors: x.matcherLeafErrors,
+		fieldUsage: m.fieldCounter.countFields(x.decoder, one),
 	}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)
@@ -141,7 +142,7 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 			r.err = err
 			break
 		}
-		r.prefixes = append(r.prefixes, prefixMatch{p, one.GetExclusive(), to})
+		r.prefixes = append(r.prefixes, cidrPrefixMatch{p, one.GetExclusive(), to})
 	}
 	return r
 }
@@ -149,10 +150,10 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 // buildExactAddressTable is the fast path of [buildAddressTable] for single
 // addresses, which istiod sends for Services. It returns nil if prefixMatches
 // contains a wider prefix or a duplicate address.
-func buildExactAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
+func buildExactAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	out := compiled.NewAddressTable(len(prefixMatches))
 	for _, r := range prefixMatches {
-		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.ports, fallback)) {
+		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.portMatch, fallback)) {
 			return nil
 		}
 	}
@@ -163,7 +164,7 @@ func buildExactAddressTable(prefixMatches []prefixMatch, fallback *compiled.Port
 // IP address. If the entry for a prefix selects no chain, the lookup falls back
 // to the shorter, non-exclusive prefixes that contain it, and finally to the
 // argument fallback.
-func buildAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
+func buildAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	if out := buildExactAddressTable(prefixMatches, fallback); out != nil {
 		return out
 	}
@@ -176,10 +177,10 @@ func buildAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch
 	for _, r := range prefixMatches {
 		l := byPrefix[r.prefix]
 		if l.own == nil || !r.exclusive {
-			l.own = mergePorts(l.own, r.ports)
+			l.own = mergePorts(l.own, r.portMatch)
 		}
 		if !r.exclusive {
-			l.inherited = mergePorts(l.inherited, r.ports)
+			l.inherited = mergePorts(l.inherited, r.portMatch)
 		}
 		byPrefix[r.prefix] = l
 		if !slices.Contains(lengths, r.prefix.Bits()) {

@@ -12,7 +12,7 @@ func TestSamplesCompileCompletely(t *testing.T) {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
 	for _, e := range rep.UnsupportedFields {
-		if e.Class > xdsfields.Inert {
+		if e.Class > xdsfields.IgnoredWithoutEffect {
 			t.Errorf("%v: %s (%s = %s): %s", e.Class, e.Path, e.Resource, e.ExampleValue, e.Reason)
 		}
 	}
@@ -23,5 +23,5 @@ func TestSamplesCompileCompletely(t *testing.T) {
 		t.Fatalf("listeners: %+v", p.Listeners)
 	}
 	t.Logf("%d honoured, %d inert", rep.FieldCountsByClass[xdsfields.Supported],
-		rep.FieldCountsByClass[xdsfields.Inert])
+		rep.FieldCountsByClass[xdsfields.IgnoredWithoutEffect])
 }

@@ -33,54 +33,55 @@ const secretWaitTimeout = 15 * time.Second
 // lastGoodClusterState records why a cluster uses its last good version instead
 // of the newest one.
 type lastGoodClusterState struct {
-	reason        error
-	activeSecrets []SecretRef // needed by the active version
+	fallbackReason error
+	activeSecrets  []SecretRef // needed by the active version
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
 	// deadline is when the newest version becomes active even without its
 	// secrets. Zero means never.
-	deadline time.Time
+	secretWaitDeadline time.Time
 }
 
 // isExpired reports whether the cluster has waited too long for its TLS
 // secrets. Its newest version then becomes active without them.
-func (h *lastGoodClusterState) isExpired() bool {
-	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
+func (h *lastGoodClusterState) isSecretWaitExpired() bool {
+	return !h.secretWaitDeadline.IsZero() && !time.Now().Before(h.secretWaitDeadline)
 }
 
 // selectClusterVersion decides which version of a cluster to activate. It
 // normally returns the newest version, b. It keeps the previous version if that
 // one is usable and b is unsupported or is missing TLS secrets.
-func (g *resourceGraph) selectClusterVersion(previous, b *clusterBase) *clusterBase {
-	if previous.template.ConfigErr != nil || g.disableLastGood {
+func (g *resourceGraph) selectClusterVersion(previous, b *clusterSettings) *clusterSettings {
+	if previous.clusterTemplate.ConfigErr != nil || g.disableLastGoodFallback {
 		return b
 	}
-	h := &lastGoodClusterState{reason: b.template.ConfigErr, activeSecrets: previous.activeSecrets()}
+	h := &lastGoodClusterState{fallbackReason: b.clusterTemplate.ConfigErr, activeSecrets: previous.activeSecrets()}
 	out := *previous
-	if h.reason != nil {
-		if !out.adoptSecuritySettings(b) {
+	if h.fallbackReason != nil {
+		if !out.copySecuritySettingsFrom(b) {
 			return b
 		}
 		h.activeSecrets = out.secrets
 	} else {
-		if h.reason = g.checkSecrets(b.secrets); h.reason == nil || g.checkSecrets(h.activeSecrets) != nil {
+		if h.fallbackReason = g.checkSecrets(b.secrets); h.fallbackReason == nil ||
+			g.checkSecrets(h.activeSecrets) != nil {
 			return b
 		}
 		if previous.securitySettingsKey() != b.securitySettingsKey() {
-			h.deadline = time.Now().Add(secretWaitTimeout)
+			h.secretWaitDeadline = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if previous.lastGood != nil && !previous.lastGood.deadline.IsZero() {
-				h.deadline = previous.lastGood.deadline
+			if previous.lastGoodVersionState != nil && !previous.lastGoodVersionState.secretWaitDeadline.IsZero() {
+				h.secretWaitDeadline = previous.lastGoodVersionState.secretWaitDeadline
 			}
-			if h.isExpired() {
+			if h.isSecretWaitExpired() {
 				return b
 			}
 		}
 		h.awaitedSecrets = b.secrets
 	}
-	out.lastGood, out.fieldUsage = h, b.fieldUsage
+	out.lastGoodVersionState, out.fieldUsage = h, b.fieldUsage
 	out.secrets = slices.Clone(h.activeSecrets)
 	for _, s := range b.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
@@ -92,20 +93,20 @@ func (g *resourceGraph) selectClusterVersion(previous, b *clusterBase) *clusterB
 
 // adoptSecuritySettings replaces the upstream security settings of b with those
 // of newest. It returns false if the settings of newest could not be compiled.
-func (b *clusterBase) adoptSecuritySettings(newest *clusterBase) bool {
+func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
 	if newest.securitySettingsUnknown {
 		return false
 	}
 	if b.securitySettingsKey() == newest.securitySettingsKey() {
 		return true
 	}
-	b.defaultTransportSocket, b.socketMatches = newest.defaultTransportSocket, newest.socketMatches
-	b.secrets, b.template.SendsProxyHeader = newest.secrets, newest.template.SendsProxyHeader
-	b.template.AutoSNI, b.template.AutoSANValidation, b.template.SNIHeader = newest.template.AutoSNI,
-		newest.template.AutoSANValidation, newest.template.SNIHeader
-	if b.template.DynamicDNS != nil {
-		own := *b.template.DynamicDNS
-		b.template.DynamicDNS = &own
+	b.defaultTransportSocket, b.transportSocketMatches = newest.defaultTransportSocket, newest.transportSocketMatches
+	b.secrets, b.clusterTemplate.SendsProxyHeader = newest.secrets, newest.clusterTemplate.SendsProxyHeader
+	b.clusterTemplate.AutoSNI, b.clusterTemplate.AutoSANValidation, b.clusterTemplate.SNIHeader = newest.clusterTemplate.AutoSNI,
+		newest.clusterTemplate.AutoSANValidation, newest.clusterTemplate.SNIHeader
+	if b.clusterTemplate.DynamicDNS != nil {
+		own := *b.clusterTemplate.DynamicDNS
+		b.clusterTemplate.DynamicDNS = &own
 		b.setDynamicDNSHops()
 	}
 	return true
@@ -114,7 +115,7 @@ func (b *clusterBase) adoptSecuritySettings(newest *clusterBase) bool {
 // securitySettingsKey returns a string that is equal for clusters with the same
 // upstream security settings. It excludes the client certificate that the proxy
 // presents.
-func (b *clusterBase) securitySettingsKey() string {
+func (b *clusterSettings) securitySettingsKey() string {
 	var s strings.Builder
 	writeHops := func(hops []compiled.Hop) {
 		for i := range hops {
@@ -123,26 +124,27 @@ func (b *clusterBase) securitySettingsKey() string {
 				if common := c.GetCommonTlsContext(); common != nil {
 					common.TlsCertificates, common.TlsCertificateSdsSecretConfigs = nil, nil
 				}
-				s.WriteString(contentKey(c))
+				s.WriteString(protoContentKey(c))
 			}
 			s.WriteByte('/')
 		}
 	}
-	fmt.Fprint(&s, b.template.AutoSANValidation, b.template.AutoSNI && b.template.AutoSANValidation,
-		b.template.SNIHeader)
-	writeHops(b.defaultTransportSocket.hops)
-	for _, m := range b.socketMatches {
+	fmt.Fprint(&s, b.clusterTemplate.AutoSANValidation,
+		b.clusterTemplate.AutoSNI && b.clusterTemplate.AutoSANValidation,
+		b.clusterTemplate.SNIHeader)
+	writeHops(b.defaultTransportSocket.connectionLayers)
+	for _, m := range b.transportSocketMatches {
 		fmt.Fprintf(&s, "|%q ", m.criteria) // fmt sorts the map keys
-		writeHops(m.hops)
+		writeHops(m.connectionLayers)
 	}
 	return s.String()
 }
 
 // activeSecrets returns the secrets that the active version of the cluster
 // needs.
-func (b *clusterBase) activeSecrets() []SecretRef {
-	if b.lastGood != nil {
-		return b.lastGood.activeSecrets
+func (b *clusterSettings) activeSecrets() []SecretRef {
+	if b.lastGoodVersionState != nil {
+		return b.lastGoodVersionState.activeSecrets
 	}
 	return b.secrets
 }
@@ -164,18 +166,19 @@ func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 
 // isSecretWaitOver reports whether the cluster b was waiting for secrets and
 // they have now arrived, or the wait has timed out.
-func (g *resourceGraph) isSecretWaitOver(b *clusterBase) bool {
-	return b.lastGood != nil && len(b.lastGood.awaitedSecrets) > 0 &&
-		(b.lastGood.isExpired() || g.checkSecrets(b.lastGood.awaitedSecrets) == nil)
+func (g *resourceGraph) isSecretWaitOver(b *clusterSettings) bool {
+	return b.lastGoodVersionState != nil && len(b.lastGoodVersionState.awaitedSecrets) > 0 &&
+		(b.lastGoodVersionState.isSecretWaitExpired() || g.checkSecrets(b.lastGoodVersionState.awaitedSecrets) == nil)
 }
 
 // NextWaitDeadline returns when the next wait of a cluster for its secrets, or
 // of a warming chain, times out. The caller must compile again at that time. It
 // returns the zero time if nothing is waiting.
-func (c *Compiler) NextWaitDeadline() time.Time {
+func (c *Compiler) NextResourceWaitDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.clustersAwaitingSecrets {
-		if until := c.clusters[name].base.lastGood.deadline; !until.IsZero() && (next.IsZero() || until.Before(next)) {
+		if until := c.clusters[name].settings.lastGoodVersionState.secretWaitDeadline; !until.IsZero() &&
+			(next.IsZero() || until.Before(next)) {
 			next = until
 		}
 	}

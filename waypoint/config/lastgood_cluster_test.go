@@ -22,7 +22,7 @@ import (
 // requireLastGood verifies that the report r lists exactly one resource whose
 // update was not applied, and that the resource keeps serving its last valid
 // version. It returns the report's entry for that resource.
-func requireLastGood(t *testing.T, r *Report) UnappliedResource {
+func requireLastGoodVersionInUse(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
 	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].UsesLastGood || r.UnappliedResources[0].Reason == "" {
 		t.Fatalf("behind: %+v", r.UnappliedResources)
@@ -46,11 +46,11 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
 	p, report := c.Compile(res)
-	if x := p.Clusters[helloPort5000Name]; x.ConfigErr != nil || c.clusters[helloPort5000Name].base.discoveryType !=
+	if x := p.Clusters[helloPort5000Name]; x.ConfigErr != nil || c.clusters[helloPort5000Name].settings.discoveryType !=
 		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloPort5000Name].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
-	if b := requireLastGood(t, report); b.TypeURL != TypeCluster || b.Name != helloPort5000Name {
+	if b := requireLastGoodVersionInUse(t, report); b.TypeURL != TypeCluster || b.Name != helloPort5000Name {
 		t.Errorf("%+v", b)
 	}
 	delete(res.Clusters, helloPort5000Name)
@@ -83,8 +83,8 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
 	p, report := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloPort5000Name}}), c.Report()
-	checkFaultsComplete(t, c)
-	if b := requireLastGood(t, report); !strings.Contains(b.Reason, "missing.pem") ||
+	checkProblemReportIsComplete(t, c)
+	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
 		p.Clusters[helloPort5000Name].ConfigErr != nil {
 		t.Errorf("%+v", b)
 	}
@@ -97,7 +97,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	}
 	available = true
 	p, report = c.CompileChanged(res, ResourceChanges{}), c.Report()
-	checkFaultsComplete(t, c)
+	checkProblemReportIsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
 	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
@@ -199,7 +199,7 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 // lastHopSecrets returns the names of the TLS secrets that the innermost
 // connection layer of the sample cluster's first endpoint needs. It returns nil
 // if that layer is not TLS.
-func lastHopSecrets(p *compiled.Config) []string {
+func innermostTLSSecretNames(p *compiled.Config) []string {
 	hops := p.Clusters[helloPort5000Name].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
 		return tlsSecretNames(t.Context)
@@ -226,28 +226,30 @@ func TestSecretWaitTimesOut(t *testing.T) {
 			return p
 		}
 		setClientCertificate(t, res, "missing")
-		if got := lastHopSecrets(push()); got != nil {
+		if got := innermostTLSSecretNames(push()); got != nil {
 			t.Errorf("at once: %v", got)
 		}
-		wait := time.Until(c.NextWaitDeadline())
+		wait := time.Until(c.NextResourceWaitDeadline())
 		time.Sleep(wait / 2)
 		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
-		if time.Sleep(wait / 2); !c.NextWaitDeadline().Equal(time.Now()) {
-			t.Errorf("the wait ends in %v", time.Until(c.NextWaitDeadline()))
+		if time.Sleep(wait / 2); !c.NextResourceWaitDeadline().Equal(time.Now()) {
+			t.Errorf("the wait ends in %v", time.Until(c.NextResourceWaitDeadline()))
 		}
-		if p := c.CompileChanged(res, ResourceChanges{}); !slices.Equal(lastHopSecrets(p), []string{"missing too"}) ||
+		if p := c.CompileChanged(res,
+			ResourceChanges{}); !slices.Equal(innermostTLSSecretNames(p), []string{"missing too"}) ||
 			wait != secretWaitTimeout {
-			t.Errorf("after %v: %v", wait, lastHopSecrets(p))
+			t.Errorf("after %v: %v", wait, innermostTLSSecretNames(p))
 		}
-		if !c.NextWaitDeadline().IsZero() {
+		if !c.NextResourceWaitDeadline().IsZero() {
 			t.Error("something still waits")
 		}
 		setClientCertificate(t, res, "there")
 		push()
 		setClientCertificate(t, res, "missing")
-		if got := lastHopSecrets(push()); !slices.Equal(got, []string{"there"}) || !c.NextWaitDeadline().IsZero() {
-			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextWaitDeadline())
+		if got := innermostTLSSecretNames(push()); !slices.Equal(got, []string{"there"}) ||
+			!c.NextResourceWaitDeadline().IsZero() {
+			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextResourceWaitDeadline())
 		}
 	})
 }
@@ -262,9 +264,9 @@ func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
 	})
 	p, report := c.Compile(res)
-	if requireLastGood(t, report); !slices.Equal(lastHopSecrets(p), []string{"there"}) ||
+	if requireLastGoodVersionInUse(t, report); !slices.Equal(innermostTLSSecretNames(p), []string{"there"}) ||
 		p.Clusters[helloPort5000Name].ConfigErr != nil {
-		t.Errorf("%v, refused %v", lastHopSecrets(p), p.Clusters[helloPort5000Name].ConfigErr)
+		t.Errorf("%v, refused %v", innermostTLSSecretNames(p), p.Clusters[helloPort5000Name].ConfigErr)
 	}
 	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{

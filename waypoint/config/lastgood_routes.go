@@ -37,16 +37,16 @@ import (
 // finishChain completes the newly compiled filter chain ch: it falls back to
 // the last valid routes if necessary, and starts warming. The argument last is
 // the previous version of the chain, or nil.
-func (g *resourceGraph) finishChain(ch, last *compiledChain) {
+func (g *resourceGraph) applyRouteFallbackAndWarming(ch, last *compiledChain) {
 	if last != nil {
 		if ch.failedValidation {
 			g.applyLastGoodRoutes(ch, last)
 		}
-		ch.everServed = last.everServed || errors.Join(last.result.ConfigErr, last.routeErr) == nil
+		ch.hadValidVersion = last.hadValidVersion || errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
 	}
 	ch.hasProblems = ch.status("").hasProblems()
-	if g.opt.WarmChains {
-		startWarming(ch, last)
+	if g.opt.EnableFilterChainWarming {
+		startChainWarming(ch, last)
 	}
 }
 
@@ -56,7 +56,7 @@ type lastGoodRoutes struct {
 	config *routev3.RouteConfiguration
 	// reason is why the last valid routes are in use. It is nil if they are
 	// not, and the chain fails closed.
-	reason error
+	fallbackReason error
 }
 
 // applyLastGoodRoutes recompiles the invalid filter chain ch with its last
@@ -65,11 +65,11 @@ type lastGoodRoutes struct {
 func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 	good := last.lastGoodRoutes.routeConfig()
 	if !last.failedValidation {
-		_, m := decodeChainAndHCM(last.raw)
+		_, m := decodeChainAndHCM(last.serializedChain)
 		good = m.GetRouteConfig()
 	}
-	fc, m := decodeChainAndHCM(ch.raw)
-	if g.disableLastGood || good == nil || m.GetRouteConfig() == nil {
+	fc, m := decodeChainAndHCM(ch.serializedChain)
+	if g.disableLastGoodFallback || good == nil || m.GetRouteConfig() == nil {
 		return
 	}
 	ch.lastGoodRoutes = &lastGoodRoutes{config: good}
@@ -87,10 +87,11 @@ func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 		return
 	}
 	x := g.compileChain(fc)
-	if x.result.ConfigErr != nil {
+	if x.runtimeChain.ConfigErr != nil {
 		return
 	}
-	x.raw, x.failedValidation, x.lastGoodRoutes = ch.raw, true, &lastGoodRoutes{good, ch.result.ConfigErr}
+	x.serializedChain, x.failedValidation, x.lastGoodRoutes = ch.serializedChain, true,
+		&lastGoodRoutes{good, ch.runtimeChain.ConfigErr}
 	*ch = *x
 }
 
@@ -130,9 +131,9 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 		same.VirtualHosts[i].Routes, out.VirtualHosts[i].Routes = before, nil
 		for _, r := range v.GetRoutes() {
 			switch ok := isValidMessage(r); {
-			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && onlyMatchDiffers(r, before[0])):
+			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && routesDifferOnlyInMatch(r, before[0])):
 				r, before = before[0], before[1:]
-			case !ok && g.routeCannotDeny(r):
+			case !ok && g.routeOnlyForwards(r):
 				continue
 			case !ok || r.GetDirectResponse() == nil:
 				return nil
@@ -149,7 +150,7 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 	return out
 }
 
-func onlyMatchDiffers(a, b *routev3.Route) bool {
+func routesDifferOnlyInMatch(a, b *routev3.Route) bool {
 	a = proto.CloneOf(a)
 	a.Match = b.GetMatch()
 	return proto.Equal(a, b)
@@ -157,11 +158,11 @@ func onlyMatchDiffers(a, b *routev3.Route) bool {
 
 // routeCannotDeny reports whether r only forwards requests. Such a route has no
 // rate limit, no per-filter configuration and no field that fails closed.
-func (g *resourceGraph) routeCannotDeny(r *routev3.Route) bool {
+func (g *resourceGraph) routeOnlyForwards(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupported,
+	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupportedFields,
 		func(f unsupportedFieldUse) bool {
 			return f.Class == xdsfields.FailClosed
 		})

@@ -21,14 +21,14 @@ import (
 // A pushSimulator edits the sample resources and compiles them repeatedly, like
 // a series of pushes from istiod.
 type pushSimulator struct {
-	t        *testing.T
-	compiler *Compiler
-	checker  *Checker
-	res      Resources
+	t         *testing.T
+	compiler  *Compiler
+	validator *ResourceValidator
+	resources Resources
 }
 
 func newPushSimulator(t *testing.T) *pushSimulator {
-	return &pushSimulator{t, New(fakeOptions()), NewChecker(), loadSampleResources(t)}
+	return &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), loadSampleResources(t)}
 }
 
 // editHCM applies change to the connection manager of the named chain of
@@ -36,7 +36,7 @@ func newPushSimulator(t *testing.T) *pushSimulator {
 func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionManager)) {
 	p.t.Helper()
 	found := false
-	editResource(p.t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+	editResource(p.t, p.resources.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 		for _, fc := range l.FilterChains {
 			f := fc.Filters[len(fc.Filters)-1]
 			m := &hcmv3.HttpConnectionManager{}
@@ -57,15 +57,15 @@ func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionM
 // chains by name, and the report.
 func (p *pushSimulator) compile() (map[string]*compiled.Chain, *Report) {
 	p.t.Helper()
-	for name, r := range p.res.Listeners {
-		accepted, problems := p.checker.Accept(TypeListener, name, r, Resource{})
+	for name, r := range p.resources.Listeners {
+		accepted, problems := p.validator.ValidateUpdate(TypeListener, name, r, Resource{})
 		if len(problems) > 0 {
 			p.t.Fatal(problems)
 		}
-		p.res.Listeners[name] = accepted
+		p.resources.Listeners[name] = accepted
 	}
-	prog, report := p.compiler.Compile(p.res)
-	checkFaultsComplete(p.t, p.compiler)
+	prog, report := p.compiler.Compile(p.resources)
+	checkProblemReportIsComplete(p.t, p.compiler)
 	return chainsByName(prog), report
 }
 
@@ -168,7 +168,7 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 			other := "inbound-vip|7000|http|helloworld.default.svc.cluster.local"
 			p.editHCM(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 			chains, report := p.compile()
-			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
+			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			fresh.compile()
 			if got, want := dumpConfig(p.compiler.latestConfig), dumpConfig(fresh.compiler.latestConfig); got != want {
 				t.Error("a waypoint that starts now gives something else: " + firstDifference(want, got))
@@ -192,7 +192,7 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 			if chains[other].HTTP.ServerName != "new" {
 				t.Error("another service is held back")
 			}
-			p.res = loadSampleResources(t)
+			p.resources = loadSampleResources(t)
 			if chains, report = p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
 				t.Errorf("it is taken back, and still %+v", report.UnappliedResources)
@@ -304,13 +304,13 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 					t.Error("the next push with the same mistake takes it down, or is not in force")
 				}
 			}
-			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
+			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			if chains, report := fresh.compile(); chains[helloPort5000Name].ConfigErr == nil ||
 				len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].UsesLastGood {
 				t.Errorf("a new replica serves it: %+v", report.UnappliedResources)
 			}
-			p.res = loadSampleResources(t)
+			p.resources = loadSampleResources(t)
 			if chains, report := p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
 				t.Errorf("the mistake is taken back, and still %+v", report.UnappliedResources)
@@ -326,11 +326,11 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p := newPushSimulator(t)
 	p.compile()
 	p.editHCM(helloPort5000Name, prependRoutes(invalidRegexRoute()))
-	broken := p.res.Listeners["main_internal"]
+	broken := p.resources.Listeners["main_internal"]
 	if chains, _ := p.compile(); chains[helloPort5000Name].ConfigErr != nil {
 		t.Fatal("nothing is held")
 	}
-	editResource(t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+	editResource(t, p.resources.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool {
 			return fc.GetName() == helloPort5000Name
 		})
@@ -339,7 +339,7 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 		func(b UnappliedResource) bool { return b.UsesLastGood }) {
 		t.Errorf("it is still there: %+v", report.UnappliedResources)
 	}
-	p.res.Listeners["main_internal"] = broken
+	p.resources.Listeners["main_internal"] = broken
 	if chains, _ := p.compile(); chains[helloPort5000Name].ConfigErr == nil {
 		t.Error("a chain that was deleted serves again")
 	}

@@ -83,7 +83,7 @@ func (d *anyDecoder) compileLBPolicyList(
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
 		if found {
-			d.skipInFieldCount(a)
+			d.excludeFromFieldUsage(a)
 			continue
 		}
 		more, ok := d.compileLBExtension(lb, a, nested)
@@ -91,9 +91,9 @@ func (d *anyDecoder) compileLBPolicyList(
 		if found = ok; !ok {
 			if unknown = messageNameFromURL(a.GetTypeUrl()); typedStructTypes[unknown] {
 				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
-				unknown = e.Type
+				unknown = e.TypeName
 			}
-			d.skipInFieldCount(a)
+			d.excludeFromFieldUsage(a)
 		}
 	}
 	if !found {

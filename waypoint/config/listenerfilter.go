@@ -38,7 +38,7 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 	if err != nil {
 		return fmt.Errorf("filter_disabled: %w", err)
 	}
-	switch e.Type {
+	switch e.TypeName {
 	case typeOriginalDst:
 		if len(off) > 0 {
 			return fmt.Errorf(
@@ -50,7 +50,7 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 	case typeTLSInspector:
 		out.TLSInspector, out.TLSInspectorDisabled = true, off
 	default:
-		return fmt.Errorf("%s is not supported", e.Type)
+		return fmt.Errorf("%s is not supported", e.TypeName)
 	}
 	return nil
 }

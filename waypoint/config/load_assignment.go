@@ -21,12 +21,12 @@ import (
 // largeAssignmentBytes is the size from which the endpoints of a
 // ClusterLoadAssignment are decoded and cached one by one. That pays off from
 // about 25 endpoints. A test raises it to compare the two code paths.
-var largeAssignmentBytes = 8 << 10
+var largeLoadAssignmentThresholdBytes = 8 << 10
 
 var (
-	localitiesFieldNumber  = fieldNumbers(&endpointv3.ClusterLoadAssignment{}, "endpoints")[0]
-	lbEndpointsFieldNumber = fieldNumbers(&endpointv3.LocalityLbEndpoints{}, "lb_endpoints")[0]
-	metadataFieldNumber    = fieldNumbers(&endpointv3.LbEndpoint{}, "metadata")
+	localitiesFieldNumber  = protoFieldNumbers(&endpointv3.ClusterLoadAssignment{}, "endpoints")[0]
+	lbEndpointsFieldNumber = protoFieldNumbers(&endpointv3.LocalityLbEndpoints{}, "lb_endpoints")[0]
+	metadataFieldNumber    = protoFieldNumbers(&endpointv3.LbEndpoint{}, "metadata")
 	lbEndpointDescriptor   = (&endpointv3.LbEndpoint{}).ProtoReflect().Descriptor()
 )
 
@@ -35,26 +35,26 @@ var (
 // empty placeholder instead.
 type lazyLoadAssignment struct {
 	*endpointv3.ClusterLoadAssignment
-	endpoints []rawEndpoint
+	endpoints []serializedEndpoint
 }
 
 // A rawEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
-type rawEndpoint struct {
-	raw           []byte
+type serializedEndpoint struct {
+	protoBytes    []byte
 	localityIndex int
 	digest        contentDigest // covers the endpoint and its locality
 }
 
-func splitAssignment(raw []byte) (*lazyLoadAssignment, error) {
+func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 	a := &lazyLoadAssignment{}
 	var localities []*endpointv3.LocalityLbEndpoints
 	var inner error
-	var splitter fieldSplitter
+	var splitter protoFieldSplitter
 	var digestInput []byte
-	rest, err := extractFields(raw, localitiesFieldNumber, func(_, value []byte) {
+	rest, err := extractProtoFields(raw, localitiesFieldNumber, func(_, value []byte) {
 		first := len(a.endpoints)
-		rest, err := extractFields(value, lbEndpointsFieldNumber, func(_, ep []byte) {
-			a.endpoints = append(a.endpoints, rawEndpoint{raw: ep, localityIndex: len(localities)})
+		rest, err := extractProtoFields(value, lbEndpointsFieldNumber, func(_, ep []byte) {
+			a.endpoints = append(a.endpoints, serializedEndpoint{protoBytes: ep, localityIndex: len(localities)})
 		})
 		loc := &endpointv3.LocalityLbEndpoints{}
 		inner = cmp.Or(inner, err, proto.Unmarshal(rest, loc))
@@ -65,9 +65,9 @@ func splitAssignment(raw []byte) (*lazyLoadAssignment, error) {
 		for i := range a.endpoints[first:] {
 			ep := &a.endpoints[first+i]
 			// Only metadata contains maps.
-			metadata, others, err := splitter.split(ep.raw, metadataFieldNumber)
+			metadata, others, err := splitter.split(ep.protoBytes, metadataFieldNumber)
 			inner = cmp.Or(inner, err)
-			digestInput = appendWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
+			digestInput = appendProtoWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
 				lbEndpointDescriptor)
 			ep.digest = computeDigest(digestInput)
 		}
@@ -81,7 +81,7 @@ func splitAssignment(raw []byte) (*lazyLoadAssignment, error) {
 // appendWithSortedMaps appends the serialized message raw, of type m, to out
 // with the entries of its maps sorted. istiod serializes map entries in a
 // different order each time.
-func appendWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
+func appendProtoWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
 	var entries [][2]int // spans in out of the current map's entries
 	var mapField protowire.Number
 	for len(raw) > 0 {
@@ -100,7 +100,7 @@ func appendWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []b
 		value, _ := protowire.ConsumeBytes(field[tag:])
 		start := len(out)
 		out = append(out, field[:len(field)-len(value)]...)
-		out = appendWithSortedMaps(out, value, fd.Message())
+		out = appendProtoWithSortedMaps(out, value, fd.Message())
 		if !fd.IsMap() {
 			continue
 		}
@@ -133,21 +133,21 @@ func sortByteRanges(b []byte, parts [][2]int) {
 // split off but not yet decoded. The first call reuses the result that a
 // [Checker] stored during validation, if any. Later calls split the resource
 // again.
-func (r Resource) takeAssignment() (*lazyLoadAssignment, error) {
-	if r.splitAssignment != nil && r.splitAssignment.endpoints != nil {
-		a := *r.splitAssignment
-		*r.splitAssignment = lazyLoadAssignment{}
+func (r Resource) takeLazyLoadAssignment() (*lazyLoadAssignment, error) {
+	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
+		a := *r.lazyLoadAssignment
+		*r.lazyLoadAssignment = lazyLoadAssignment{}
 		return &a, nil
 	}
-	return splitAssignment(r.Raw)
+	return splitLoadAssignment(r.Serialized)
 }
 
 // checkAssignment validates the serialized ClusterLoadAssignment raw and adds
 // errors to v. If the assignment is large and valid, checkAssignment returns it
 // with its endpoints split off but not decoded, for the compiler to reuse.
-func (c *Checker) checkAssignment(v *validator, name string, raw []byte) (*lazyLoadAssignment, error) {
-	if len(raw) >= largeAssignmentBytes {
-		if a, err := splitAssignment(raw); err == nil && c.isValidAssignment(name, a) {
+func (c *ResourceValidator) checkAssignment(v *validator, name string, raw []byte) (*lazyLoadAssignment, error) {
+	if len(raw) >= largeLoadAssignmentThresholdBytes {
+		if a, err := splitLoadAssignment(raw); err == nil && c.isValidAssignment(name, a) {
 			return a, nil
 		}
 	}
@@ -155,16 +155,16 @@ func (c *Checker) checkAssignment(v *validator, name string, raw []byte) (*lazyL
 	return nil, c.checkMessage(v, TypeEndpoint, name, raw)
 }
 
-func (c *Checker) isValidAssignment(name string, a *lazyLoadAssignment) bool {
-	v := &validator{hasAnyOrRegexByType: c.hasAnyOrRegexByType}
+func (c *ResourceValidator) isValidAssignment(name string, a *lazyLoadAssignment) bool {
+	v := &validator{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
 	v.checkResource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
-		h := c.hash(hashKindEndpoint, s.digest[:])
+		h := c.hash(validationCacheKindEndpoint, s.digest[:])
 		if c.isKnownValid(h) {
 			continue
 		}
 		ep := &endpointv3.LbEndpoint{}
-		if proto.Unmarshal(s.raw, ep) != nil {
+		if proto.Unmarshal(s.protoBytes, ep) != nil {
 			return false
 		}
 		v.checkEndpoint(func() string { return "" }, ep, false)
@@ -180,8 +180,8 @@ func (c *Checker) isValidAssignment(name string, a *lazyLoadAssignment) bool {
 // A compiledEndpoint is the cached result of compiling one endpoint of a large
 // assignment.
 type compiledEndpoint struct {
-	result     *compiled.Endpoint // nil if an earlier endpoint has the same address
-	fieldUsage *fieldUsage
+	endpoint   *compiled.Endpoint // nil if an earlier endpoint has the same address
+	fieldUsage *xdsFieldUsage
 }
 
 // compileLargeAssignment fills the cluster out with the endpoints of a large
@@ -191,26 +191,27 @@ type compiledEndpoint struct {
 // usage of the whole assignment.
 func (g *resourceGraph) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
-) (*fieldUsage, error) {
+) (*xdsFieldUsage, error) {
 	before := c.endpointCache
-	if !g.listenerTargetsUnchanged(&c.inputs) {
+	if !g.listenerTargetsUnchanged(&c.dependencies) {
 		before = nil
 	}
 	c.endpointCache = make(map[contentDigest]compiledEndpoint, len(a.endpoints))
-	usages := make([]*fieldUsage, 0, len(a.endpoints)+1)
+	usages := make([]*xdsFieldUsage, 0, len(a.endpoints)+1)
 	usages = append(usages, g.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
 	list := endpointBuilder{
-		base: c.base, cluster: out, dependencies: from, seenKeys: make(map[string]bool, len(a.endpoints)),
+		clusterSettings: c.settings, cluster: out, dependencies: from,
+		seenEndpointKeys:  make(map[string]bool, len(a.endpoints)),
 		hasSingleEndpoint: len(a.endpoints) == 1,
 	}
 	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
 	for _, s := range a.endpoints {
 		entry := before[s.digest]
-		if entry.result != nil {
-			list.addCached(entry.result)
+		if entry.endpoint != nil {
+			list.addCachedEndpoint(entry.endpoint)
 		} else {
 			lb := &endpointv3.LbEndpoint{}
-			if err := proto.Unmarshal(s.raw, lb); err != nil {
+			if err := proto.Unmarshal(s.protoBytes, lb); err != nil {
 				return nil, err
 			}
 			entry = compiledEndpoint{
@@ -220,7 +221,7 @@ func (g *resourceGraph) compileLargeAssignment(
 		c.endpointCache[s.digest], usages = entry, append(usages, entry.fieldUsage)
 	}
 	if before != nil {
-		for _, t := range c.inputs.listenerLookups {
+		for _, t := range c.dependencies.listenerLookups {
 			from.lookupListener(t.listenerName)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
 	tb.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{}
-	if err := proto.Unmarshal(loadSampleResources(tb).Endpoints[helloPort5000Name].Raw, cla); err != nil {
+	if err := proto.Unmarshal(loadSampleResources(tb).Endpoints[helloPort5000Name].Serialized, cla); err != nil {
 		tb.Fatal(err)
 	}
 	one := cla.Endpoints[0].LbEndpoints[0]
@@ -53,7 +53,7 @@ func marshalResource(tb testing.TB, m proto.Message) Resource {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return Resource{Raw: raw}
+	return Resource{Serialized: raw}
 }
 
 // TestLargeAssignmentRecompilesOnlyChangedEndpoints verifies that a push
@@ -90,10 +90,10 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	} {
 		res, cla := loadSampleResources(t), newLargeAssignment(t, 1000)
 		res.Endpoints[helloPort5000Name] = marshalResource(t, cla)
-		c, check := New(fakeOptions()), NewChecker()
+		c, check := New(fakeOptions()), NewResourceValidator()
 		before, _ := c.Compile(res)
 		push.change(cla)
-		r, problems := check.Accept(TypeEndpoint, helloPort5000Name, marshalResource(t, cla), Resource{})
+		r, problems := check.ValidateUpdate(TypeEndpoint, helloPort5000Name, marshalResource(t, cla), Resource{})
 		if len(problems) > 0 {
 			t.Fatal(push.name, problems)
 		}
@@ -113,10 +113,10 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		if recompiled != push.recompiled {
 			t.Errorf("%s: %d endpoints are made anew, want %d", push.name, recompiled, push.recompiled)
 		}
-		large := largeAssignmentBytes
-		largeAssignmentBytes = len(r.Raw) + 1 // disables splitting
+		large := largeLoadAssignmentThresholdBytes
+		largeLoadAssignmentThresholdBytes = len(r.Serialized) + 1 // disables splitting
 		want, wantReport := New(fakeOptions()).Compile(res)
-		largeAssignmentBytes = large
+		largeLoadAssignmentThresholdBytes = large
 		if dumpConfig(now) != dumpConfig(want) {
 			t.Errorf("%s: it is not what the resources say:\n%s", push.name,
 				firstDifference(dumpConfig(want), dumpConfig(now)))
@@ -159,9 +159,9 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 				},
 			}}},
 	}
-	check := NewChecker()
+	check := NewResourceValidator()
 	for range 2 { // the second run hits the cache
-		problems := check.checkSerializedResource(TypeEndpoint, helloPort5000Name, marshalResource(t, cla).Raw)
+		problems := check.checkSerializedResource(TypeEndpoint, helloPort5000Name, marshalResource(t, cla).Serialized)
 		if len(problems) != 1 ||
 			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)
@@ -180,14 +180,14 @@ func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 				cla.Endpoints[0].LbEndpoints[n/4].LoadBalancingWeight = wrapperspb.UInt32(uint32(i + 1))
 				versions[i] = marshalResource(b, cla)
 			}
-			c, check := New(fakeOptions()), NewChecker()
+			c, check := New(fakeOptions()), NewResourceValidator()
 			res.Endpoints[helloPort5000Name] = versions[1]
 			c.Compile(res)
-			check.Accept(TypeEndpoint, helloPort5000Name, versions[1], Resource{})
+			check.ValidateUpdate(TypeEndpoint, helloPort5000Name, versions[1], Resource{})
 			b.ReportAllocs()
 			reportCPUTime(b)
 			for i := 0; b.Loop(); i++ {
-				r, problems := check.Accept(TypeEndpoint, helloPort5000Name, versions[i%2],
+				r, problems := check.ValidateUpdate(TypeEndpoint, helloPort5000Name, versions[i%2],
 					res.Endpoints[helloPort5000Name])
 				if len(problems) > 0 {
 					b.Fatal(problems)

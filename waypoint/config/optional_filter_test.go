@@ -48,12 +48,12 @@ func chainErrorForFilters(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustAny(t, &routerv3.Router{})}}),
 	}
 	opt := fakeOptions()
-	opt.Filters = builtin.Registry(builtin.Dependencies{Stats: &metrics.Stats{}, Mesh: &metrics.Mesh{},
-		Peer: func(netip.Addr) *telemetry.Peer { return nil }})
+	opt.FilterRegistry = builtin.Registry(builtin.Dependencies{Stats: &metrics.Stats{}, MeshMetrics: &metrics.Mesh{},
+		LookupPeer: func(netip.Addr) *telemetry.Peer { return nil }})
 	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c",
 		Filters: []*listenerv3.Filter{
 			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(t, hcm)}}}})
-	return ch.result.ConfigErr
+	return ch.runtimeChain.ConfigErr
 }
 
 // TestOptionalUnsupportedFilterFailsClosed verifies that an unimplemented
@@ -64,7 +64,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	types := []string{"example.com.unknown.Filter"}
-	for name, r := range xdsfields.Load().TypeRules {
+	for name, r := range xdsfields.Load().ExtensionTypeRules {
 		if r.Class == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
 			types = append(types, name)
 		}
@@ -89,7 +89,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 // in fields.txt as an entirely unsupported type.
 func TestFailClosedTypesAreNotBuiltIn(t *testing.T) {
 	r := builtin.Registry(builtin.Dependencies{})
-	for name, line := range xdsfields.Load().TypeRules {
+	for name, line := range xdsfields.Load().ExtensionTypeRules {
 		_, http := r.HTTP[name]
 		_, network := r.Network[name]
 		if (http || network) && line.Class == xdsfields.FailClosed {

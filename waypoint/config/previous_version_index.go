@@ -8,11 +8,11 @@ import "slices"
 // usually preserves their order. Each lookup therefore tries the position after
 // the previous hit first, and a map is built only if that fails often.
 type prevVersionIndex[T any] struct {
-	elements      []*T
-	keyOf         func(*T) string
-	nextPos       int
-	missCount     int
-	positionByKey map[string]int
+	elements             []*T
+	keyOf                func(*T) string
+	nextExpectedPosition int
+	lookupMissCount      int
+	positionByKey        map[string]int
 }
 
 // maxLinearScans is the number of linear searches after which a
@@ -24,9 +24,9 @@ const maxLinearScans = 4
 // nil if there is none.
 func (e *prevVersionIndex[T]) find(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
-	at := e.nextPos
+	at := e.nextExpectedPosition
 	if at >= len(e.elements) || !has(e.elements[at]) {
-		if e.missCount++; e.missCount <= maxLinearScans {
+		if e.lookupMissCount++; e.lookupMissCount <= maxLinearScans {
 			at = slices.IndexFunc(e.elements, has)
 		} else {
 			at = e.positionsByKey()[string(key)] - 1
@@ -35,7 +35,7 @@ func (e *prevVersionIndex[T]) find(key []byte) *T {
 	if at < 0 {
 		return nil
 	}
-	e.nextPos = at + 1
+	e.nextExpectedPosition = at + 1
 	return e.elements[at]
 }
 

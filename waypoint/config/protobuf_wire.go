@@ -16,9 +16,9 @@ import (
 
 // A WireField is one field of a serialized protobuf message.
 type WireField struct {
-	Number protowire.Number
-	Raw    []byte // the whole field, including its tag
-	Value  []byte // nil unless it is length-delimited
+	Number       protowire.Number
+	BytesWithTag []byte // the whole field, including its tag
+	Value        []byte // nil unless it is length-delimited
 }
 
 // ForEachWireField calls f for each field of the serialized message raw, in
@@ -47,17 +47,17 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 
 // A fieldSplitter divides a serialized protobuf message into selected fields
 // and all other fields. It reuses its two output buffers for each message.
-type fieldSplitter struct{ selectedFields, remainingFields []byte }
+type protoFieldSplitter struct{ selectedFields, remainingFields []byte }
 
 // split separates the fields of raw that have the given numbers from the rest,
 // preserving their order. The results are valid until the next call.
-func (c *fieldSplitter) split(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
+func (c *protoFieldSplitter) split(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
 	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]
 	err = ForEachWireField(raw, func(f WireField) {
 		if slices.Contains(numbers, f.Number) {
-			c.selectedFields = append(c.selectedFields, f.Raw...)
+			c.selectedFields = append(c.selectedFields, f.BytesWithTag...)
 		} else {
-			c.remainingFields = append(c.remainingFields, f.Raw...)
+			c.remainingFields = append(c.remainingFields, f.BytesWithTag...)
 		}
 	})
 	return c.selectedFields, c.remainingFields, err
@@ -66,17 +66,17 @@ func (c *fieldSplitter) split(raw []byte, numbers []protowire.Number) (selected,
 // extractFields calls f for each length-delimited field of raw that has the
 // given number, passing the whole field and its value. It returns the remaining
 // fields, which may alias raw.
-func extractFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
+func extractProtoFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
 	err = ForEachWireField(raw, func(field WireField) {
 		switch {
 		case field.Number == number && field.Value != nil:
-			f(field.Raw, field.Value)
+			f(field.BytesWithTag, field.Value)
 		case rest == nil:
-			rest = field.Raw
+			rest = field.BytesWithTag
 		default:
 			// A field with this number but another wire type is unknown, as it
 			// is to proto.Unmarshal.
-			rest = append(rest, field.Raw...)
+			rest = append(rest, field.BytesWithTag...)
 		}
 	})
 	return rest, err
@@ -84,7 +84,7 @@ func extractFields(raw []byte, number protowire.Number, f func(field, value []by
 
 // fieldNumbers returns the numbers of the named fields of m. It panics if a
 // field does not exist, because the names are constants.
-func fieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.Number {
+func protoFieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.Number {
 	var out []protowire.Number
 	for _, n := range names {
 		out = append(out, m.ProtoReflect().Descriptor().Fields().ByName(n).Number())

@@ -27,8 +27,8 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		all := generateMeshResources(t, 9)
 		in := Resources{}
-		check, c := NewChecker(), New(fakeOptions())
-		c.disableLastGood = true
+		check, c := NewResourceValidator(), New(fakeOptions())
+		c.disableLastGoodFallback = true
 		var trail []string
 		shared := map[string][]byte{}
 		older := map[*compiled.Config]string{}
@@ -40,20 +40,20 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
 				want, set := all.ByType(typeURL, true), in.ByType(typeURL, true)
 				for _, name := range slices.Sorted(maps.Keys(want)) {
-					if equalBytes(want[name].Raw, set[name].Raw) && set[name].Raw != nil {
+					if equalBytes(want[name].Serialized, set[name].Serialized) && set[name].Serialized != nil {
 						continue
 					}
 					received := want[name]
 					if seed%2 == 1 && typeURL == TypeListener {
 						received = splitIntoRawFields(received, shared)
 					}
-					accepted, problems := check.Accept(typeURL, name, received, set[name])
-					accepted.Raw = want[name].Raw // for the comparisons in this test
-					if len(problems) > 0 {        // the previous version stays active
-						if set[name].Raw == nil {
+					accepted, problems := check.ValidateUpdate(typeURL, name, received, set[name])
+					accepted.Serialized = want[name].Serialized // for the comparisons in this test
+					if len(problems) > 0 {                      // the previous version stays active
+						if set[name].Serialized == nil {
 							delete(want, name)
 						} else {
-							want[name] = Resource{Raw: set[name].Raw}
+							want[name] = Resource{Serialized: set[name].Serialized}
 						}
 						continue
 					}
@@ -68,11 +68,12 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 				}
 			}
 			p, rep := c.CompileChanged(in, changes), c.Report()
-			checkFaultsComplete(t, c)
+			checkProblemReportIsComplete(t, c)
 			fresh := Resources{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
 				for name, x := range in.ByType(typeURL, false) {
-					accepted, _ := NewChecker().Accept(typeURL, name, Resource{Raw: x.Raw}, Resource{})
+					accepted, _ := NewResourceValidator().ValidateUpdate(typeURL, name,
+						Resource{Serialized: x.Serialized}, Resource{})
 					fresh.ByType(typeURL, true)[name] = accepted
 				}
 			}
@@ -100,7 +101,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 // returns its description.
 func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 	t.Helper()
-	head, chains, err := splitRawListener(all.Listeners["main_internal"].Raw)
+	head, chains, err := splitRawListener(all.Listeners["main_internal"].Serialized)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +157,7 @@ func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 	for _, c := range chains {
 		raw = protowire.AppendBytes(protowire.AppendTag(raw, filterChainsFieldNumber, protowire.BytesType), c)
 	}
-	all.Listeners["main_internal"] = Resource{Raw: raw}
+	all.Listeners["main_internal"] = Resource{Serialized: raw}
 	return desc
 }
 

@@ -22,25 +22,25 @@ const (
 type Resource struct {
 	// Raw is the serialized message. It must not be modified. Two resources are
 	// equal if their bytes are equal.
-	Raw []byte
+	Serialized []byte
 	// RawFields replaces Raw for a large message, and holds each of its
 	// serialized top-level fields. An unchanged field should share its memory
 	// with the previous version of the resource, so that it can be recognized
 	// without being read. The memory must not be modified once a Checker or
 	// Compiler has seen it. Compiled Configs do not refer to it.
-	RawFields [][]byte
+	SerializedFields [][]byte
 
-	splitListener   *splitListenerResult // set by a Checker for a listener
-	splitAssignment *lazyLoadAssignment  // set by a Checker for a large assignment
+	lazyListener       *lazyDecodedListener // set by a Checker for a listener
+	lazyLoadAssignment *lazyLoadAssignment  // set by a Checker for a large assignment
 }
 
 // rawChunks returns the serialized message as one or more slices, each of which
 // contains whole fields.
-func (r Resource) rawChunks() [][]byte {
-	if r.RawFields != nil {
-		return r.RawFields
+func (r Resource) serializedChunks() [][]byte {
+	if r.SerializedFields != nil {
+		return r.SerializedFields
 	}
-	return [][]byte{r.Raw}
+	return [][]byte{r.Serialized}
 }
 
 // A ResourceSet holds the resources of one type, by name.
@@ -98,11 +98,11 @@ func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[
 
 // equalChunks reports whether two serialized messages are split into chunks in
 // the same way and all chunks are equal.
-func equalChunks(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
+func equalByteChunks(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
 // decodeResource unmarshals r into the given message, and returns that message.
 func decodeResource[T proto.Message](r Resource, into T) (T, error) {
-	if err := proto.Unmarshal(r.Raw, into); err != nil {
+	if err := proto.Unmarshal(r.Serialized, into); err != nil {
 		return into, fmt.Errorf("not a valid %s: %w", into.ProtoReflect().Descriptor().FullName(), err)
 	}
 	return into, nil

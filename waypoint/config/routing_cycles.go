@@ -13,10 +13,10 @@ import (
 type routingCycleState struct {
 	// internalClusters holds the clusters whose endpoint is a chain-selecting
 	// internal listener. Only these can be on a cycle.
-	internalClusters map[string]*compiled.Cluster
+	clustersToInternalListeners map[string]*compiled.Cluster
 	// failedClusters holds the fail-closed replacements for the clusters on a
 	// cycle.
-	failedClusters map[string]*compiled.Cluster
+	failClosedClusters map[string]*compiled.Cluster
 }
 
 var errRoutingLoop = errors.New("internal listeners form a routing loop")
@@ -24,10 +24,10 @@ var errRoutingLoop = errors.New("internal listeners form a routing loop")
 // breakRoutingCycles replaces each cluster of p that is on a routing cycle with
 // a version that fails closed.
 func (g *resourceGraph) breakRoutingCycles(p *compiled.Config) {
-	if !maps.Equal(g.internalClusters, g.cycles.internalClusters) {
+	if !maps.Equal(g.clustersToInternalListeners, g.routingCycles.clustersToInternalListeners) {
 		g.findRoutingCycles(p)
 	}
-	for name, c := range g.cycles.failedClusters {
+	for name, c := range g.routingCycles.failClosedClusters {
 		// Otherwise the map may be shared with the previous Config, which
 		// requests are reading.
 		if p.Clusters[name] != c {
@@ -37,9 +37,9 @@ func (g *resourceGraph) breakRoutingCycles(p *compiled.Config) {
 }
 
 func (g *resourceGraph) findRoutingCycles(p *compiled.Config) {
-	for name := range g.cycles.failedClusters {
+	for name := range g.routingCycles.failClosedClusters {
 		if c := g.clusters[name]; c != nil { // it may no longer be on a cycle
-			p.Clusters[name] = c.result
+			p.Clusters[name] = c.clusterWithEndpoints
 			g.changedClusterNames = append(g.changedClusterNames, name)
 		}
 	}
@@ -47,18 +47,18 @@ func (g *resourceGraph) findRoutingCycles(p *compiled.Config) {
 	for _, ls := range g.listeners {
 		for _, ch := range ls.chains {
 			for _, name := range ch.clusterNames {
-				if c := g.internalClusters[name]; c != nil && ls.internalListener != nil {
+				if c := g.clustersToInternalListeners[name]; c != nil && ls.internalListener != nil {
 					successors[ls.internalListener] = append(successors[ls.internalListener], c.InternalListener)
 				}
 			}
 		}
 	}
-	g.cycles = routingCycleState{maps.Clone(g.internalClusters), map[string]*compiled.Cluster{}}
-	for name, c := range g.internalClusters {
+	g.routingCycles = routingCycleState{maps.Clone(g.clustersToInternalListeners), map[string]*compiled.Cluster{}}
+	for name, c := range g.clustersToInternalListeners {
 		if canReachListener(c.InternalListener, c.InternalListener, successors, map[*compiled.InternalListener]bool{}) {
 			failed := *c
 			failed.InternalListener, failed.ConfigErr = nil, errors.Join(c.ConfigErr, errRoutingLoop)
-			g.cycles.failedClusters[name] = &failed
+			g.routingCycles.failClosedClusters[name] = &failed
 			g.changedClusterNames = append(g.changedClusterNames, name)
 		}
 	}

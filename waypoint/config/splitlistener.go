@@ -11,22 +11,22 @@ import (
 
 // filterChainsFieldNumber is the protobuf field number of
 // Listener.filter_chains.
-var filterChainsFieldNumber = fieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
+var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
 
 // A rawChain is one serialized filter chain within a serialized listener.
-type rawChain struct {
-	wireField        []byte // includes the tag and length
+type serializedFilterChain struct {
+	bytesWithTag     []byte // includes the tag and length
 	tagAndLengthSize int    // size of the tag and length
 	// nameHash and valid are set by a Checker. nameHash is the hash of the
 	// chain's name.
-	nameHash uint64
-	valid    bool
+	nameHash         uint64
+	passedValidation bool
 	// validationErr holds the errors that a Checker found. They make only this
 	// chain fail closed.
 	validationErr error
 }
 
-func (c *rawChain) message() []byte { return c.wireField[c.tagAndLengthSize:] }
+func (c *serializedFilterChain) messageBytes() []byte { return c.bytesWithTag[c.tagAndLengthSize:] }
 
 // splitListener decodes a serialized listener except for its filter chains,
 // which it returns in serialized form without copying them. With 10,000
@@ -37,19 +37,24 @@ func (c *rawChain) message() []byte { return c.wireField[c.tagAndLengthSize:] }
 // The argument old holds the chains of the listener's previous version, if any.
 // A byte slice that shares its memory with one of them is reused without being
 // read.
-func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []rawChain, error) {
+func decodeListenerExceptChains(
+	message [][]byte, old []serializedFilterChain,
+) (*listenerv3.Listener, []serializedFilterChain, error) {
 	l := &listenerv3.Listener{}
-	chains := make([]rawChain, 0, len(old)+1)
+	chains := make([]serializedFilterChain, 0, len(old)+1)
 	for _, part := range message {
 		// Chains usually keep their order. Look a few ahead, in case some were
 		// removed.
-		k := slices.IndexFunc(old[:min(8, len(old))], func(c rawChain) bool { return sameMemory(c.wireField, part) })
+		k := slices.IndexFunc(old[:min(8, len(old))], func(c serializedFilterChain) bool {
+			return sameMemory(c.bytesWithTag, part)
+		})
 		if k >= 0 {
 			chains, old = append(chains, old[k]), old[k+1:]
 			continue
 		}
-		rest, err := extractFields(part, filterChainsFieldNumber, func(field, chain []byte) {
-			chains = append(chains, rawChain{wireField: field, tagAndLengthSize: len(field) - len(chain)})
+		rest, err := extractProtoFields(part, filterChainsFieldNumber, func(field, chain []byte) {
+			chains = append(chains,
+				serializedFilterChain{bytesWithTag: field, tagAndLengthSize: len(field) - len(chain)})
 		})
 		if err == nil {
 			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(rest, l)
@@ -62,7 +67,7 @@ func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []ra
 }
 
 // chainNameFieldNumber is the protobuf field number of FilterChain.name.
-var chainNameFieldNumber = fieldNumbers(&listenerv3.FilterChain{}, "name")[0]
+var chainNameFieldNumber = protoFieldNumbers(&listenerv3.FilterChain{}, "name")[0]
 
 // chainName returns the name of the serialized filter chain raw without
 // decoding the rest.
@@ -86,22 +91,22 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 // A splitListenerResult holds a decoded listener and, separately, its still
 // serialized filter chains. A [Checker] produces it during validation. The
 // compiler and the validation of the next version reuse it.
-type splitListenerResult struct {
+type lazyDecodedListener struct {
 	listener *listenerv3.Listener // without chains; nil once compiled
-	chains   []rawChain
+	chains   []serializedFilterChain
 }
 
 // takeListener returns the decoded listener and its serialized chains for the
 // compiler. The first call takes over the result of a Checker, if any, so that
 // the decoded message does not outlive the compilation. Later calls split the
 // resource again.
-func (r Resource) takeListener() (*listenerv3.Listener, []rawChain, error) {
-	if r.splitListener != nil && r.splitListener.listener != nil {
-		l := r.splitListener.listener
-		r.splitListener.listener = nil
-		return l, r.splitListener.chains, nil
+func (r Resource) takeListenerAndChains() (*listenerv3.Listener, []serializedFilterChain, error) {
+	if r.lazyListener != nil && r.lazyListener.listener != nil {
+		l := r.lazyListener.listener
+		r.lazyListener.listener = nil
+		return l, r.lazyListener.chains, nil
 	}
-	l, chains, err := splitListener(r.rawChunks(), nil)
+	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), nil)
 	if err != nil {
 		err = fmt.Errorf("not a valid Listener: %w", err)
 	}

@@ -81,26 +81,26 @@ type FieldFinding struct {
 
 // A resourcePartStatus holds the errors, notes and xDS field usage to report
 // about one listener, filter chain, cluster or endpoint.
-type resourcePartStatus struct {
-	resourceKind, resourceName string // resource kind, such as "Cluster", and name
-	partKind, partName         string // set for a "filter chain" or an "endpoint"
+type subresourceStatus struct {
+	resourceKind, resourceName       string // resource kind, such as "Cluster", and name
+	subresourceKind, subresourceName string // set for a "filter chain" or an "endpoint"
 
-	fieldUsage     []*fieldUsage
-	notes          []string
-	configErr      error // the whole part fails closed
-	routeErr       error // some of its routes fail closed
-	lastGoodReason error // why the last good version is in use
-	notifyIstiod   bool  // report the failure to istiod
+	fieldUsage             []*xdsFieldUsage
+	reportNotes            []string
+	configErr              error // the whole part fails closed
+	routeErr               error // some of its routes fail closed
+	lastGoodFallbackReason error // why the last good version is in use
+	notifyIstiod           bool  // report the failure to istiod
 }
 
-func (s resourcePartStatus) String() string {
-	if s.partKind == "" {
+func (s subresourceStatus) String() string {
+	if s.subresourceKind == "" {
 		return s.resourceKind + " " + s.resourceName
 	}
-	return s.resourceKind + " " + s.resourceName + ", " + s.partKind + " " + s.partName
+	return s.resourceKind + " " + s.resourceName + ", " + s.subresourceKind + " " + s.subresourceName
 }
 
-func (s resourcePartStatus) typeURL() string {
+func (s subresourceStatus) typeURL() string {
 	if s.resourceKind == "Listener" {
 		return TypeListener
 	}
@@ -109,11 +109,11 @@ func (s resourcePartStatus) typeURL() string {
 
 // hasProblems reports whether the listener, filter chain, cluster or endpoint
 // is not active, or is not applied exactly as configured.
-func (s resourcePartStatus) hasProblems() bool {
-	return s.configErr != nil || s.routeErr != nil || s.lastGoodReason != nil || len(s.notes) > 0 ||
-		slices.ContainsFunc(s.fieldUsage, func(t *fieldUsage) bool {
-			return slices.ContainsFunc(t.unsupported, func(f unsupportedFieldUse) bool {
-				return f.Class == xdsfields.Reported || f.Class == xdsfields.FailClosed
+func (s subresourceStatus) hasProblems() bool {
+	return s.configErr != nil || s.routeErr != nil || s.lastGoodFallbackReason != nil || len(s.reportNotes) > 0 ||
+		slices.ContainsFunc(s.fieldUsage, func(t *xdsFieldUsage) bool {
+			return slices.ContainsFunc(t.unsupportedFields, func(f unsupportedFieldUse) bool {
+				return f.Class == xdsfields.IgnoredAndReported || f.Class == xdsfields.FailClosed
 			})
 		})
 }
@@ -122,17 +122,17 @@ func (s resourcePartStatus) hasProblems() bool {
 // listener, filter chain, cluster and endpoint of the last compilation, in a
 // deterministic order. If onlyFaulty is true, it skips the clusters and chains
 // that were applied exactly as configured, without examining them.
-func (c *Compiler) visitPartStatuses(onlyFaulty bool, visit func(resourcePartStatus)) {
-	for _, name := range slices.Sorted(maps.Keys(c.cycles.failedClusters)) {
-		visit(resourcePartStatus{
-			resourceKind: "Cluster", resourceName: name, configErr: c.cycles.failedClusters[name].ConfigErr,
+func (c *Compiler) visitSubresourceStatuses(onlyFaulty bool, visit func(subresourceStatus)) {
+	for _, name := range slices.Sorted(maps.Keys(c.routingCycles.failClosedClusters)) {
+		visit(subresourceStatus{
+			resourceKind: "Cluster", resourceName: name, configErr: c.routingCycles.failClosedClusters[name].ConfigErr,
 		})
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
 	forwarded := map[string]bool{}
-	for _, t := range c.prevListenerTargets {
+	for _, t := range c.prevInternalListenerTargets {
 		if t.forwarder != nil {
-			forwarded[t.forwarder.cluster.name] = true
+			forwarded[t.forwarder.destinationCluster.name] = true
 		}
 	}
 	clusters := maps.Keys(c.clusters)
@@ -140,51 +140,53 @@ func (c *Compiler) visitPartStatuses(onlyFaulty bool, visit func(resourcePartSta
 		clusters = maps.Keys(c.clustersWithProblems)
 	}
 	for _, name := range slices.Sorted(clusters) {
-		c.clusters[name].visitPartStatuses(name, forwarded[name], visit)
+		c.clusters[name].visitSubresourceStatuses(name, forwarded[name], visit)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
-		c.listeners[name].visitPartStatuses(name, onlyFaulty, visit)
+		c.listeners[name].visitSubresourceStatuses(name, onlyFaulty, visit)
 	}
 }
 
 func (c *compiledCluster) hasProblems() (found bool) {
-	c.visitPartStatuses("", false, func(s resourcePartStatus) { found = found || s.hasProblems() })
+	c.visitSubresourceStatuses("", false, func(s subresourceStatus) { found = found || s.hasProblems() })
 	return found
 }
 
-func (c *compiledCluster) visitPartStatuses(name string, forwarded bool, visit func(resourcePartStatus)) {
-	s := resourcePartStatus{
-		resourceKind: "Cluster", resourceName: name, fieldUsage: c.base.fieldUsage, notes: c.base.notes,
-		configErr: c.result.ConfigErr,
+func (c *compiledCluster) visitSubresourceStatuses(name string, forwarded bool, visit func(subresourceStatus)) {
+	s := subresourceStatus{
+		resourceKind: "Cluster", resourceName: name, fieldUsage: c.settings.fieldUsage,
+		reportNotes: c.settings.reportNotes,
+		configErr:   c.clusterWithEndpoints.ConfigErr,
 	}
-	if c.base.lastGood != nil {
-		s.lastGoodReason = c.base.lastGood.reason
+	if c.settings.lastGoodVersionState != nil {
+		s.lastGoodFallbackReason = c.settings.lastGoodVersionState.fallbackReason
 	}
 	visit(s)
 	if c.endpointFieldUsage != nil {
-		visit(resourcePartStatus{
-			resourceKind: "ClusterLoadAssignment", resourceName: c.base.edsName,
-			fieldUsage: []*fieldUsage{c.endpointFieldUsage},
+		visit(subresourceStatus{
+			resourceKind: "ClusterLoadAssignment", resourceName: c.settings.edsName,
+			fieldUsage: []*xdsFieldUsage{c.endpointFieldUsage},
 		})
 	}
-	for _, ep := range c.result.Endpoints {
+	for _, ep := range c.clusterWithEndpoints.Endpoints {
 		if ep.ConfigErr != nil && !forwarded {
-			visit(resourcePartStatus{
-				resourceKind: "Cluster", resourceName: name, partKind: "endpoint", partName: ep.DisplayName,
-				configErr: ep.ConfigErr,
+			visit(subresourceStatus{
+				resourceKind: "Cluster", resourceName: name, subresourceKind: "endpoint",
+				subresourceName: ep.DisplayName,
+				configErr:       ep.ConfigErr,
 			})
 		}
 	}
 }
 
-func (l *compiledListener) visitPartStatuses(name string, onlyFaulty bool, visit func(resourcePartStatus)) {
-	s := resourcePartStatus{
-		resourceKind: "Listener", resourceName: name, fieldUsage: l.fieldUsage, notes: l.notes,
+func (l *compiledListener) visitSubresourceStatuses(name string, onlyFaulty bool, visit func(subresourceStatus)) {
+	s := subresourceStatus{
+		resourceKind: "Listener", resourceName: name, fieldUsage: l.fieldUsage, reportNotes: l.reportNotes,
 		configErr:    l.configErr(),
-		notifyIstiod: l.everServed,
+		notifyIstiod: l.hadValidVersion,
 	}
-	if l.forwarder != nil {
-		s.configErr = l.forwarder.err
+	if l.tunnelForwarder != nil {
+		s.configErr = l.tunnelForwarder.err
 	}
 	visit(s)
 	chains := l.chains
@@ -196,18 +198,18 @@ func (l *compiledListener) visitPartStatuses(name string, onlyFaulty bool, visit
 	}
 }
 
-func (ch *compiledChain) status(listener string) resourcePartStatus {
-	s := resourcePartStatus{
-		resourceKind: "Listener", resourceName: listener, partKind: "filter chain", partName: ch.name,
-		fieldUsage: ch.fieldUsage, notes: ch.notes,
-		configErr: ch.result.ConfigErr, routeErr: ch.routeErr,
-		notifyIstiod: ch.failedValidation || ch.everServed && len(ch.pendingResources) == 0,
+func (ch *compiledChain) status(listener string) subresourceStatus {
+	s := subresourceStatus{
+		resourceKind: "Listener", resourceName: listener, subresourceKind: "filter chain", subresourceName: ch.name,
+		fieldUsage: ch.fieldUsage, reportNotes: ch.reportNotes,
+		configErr: ch.runtimeChain.ConfigErr, routeErr: ch.routeErr,
+		notifyIstiod: ch.failedValidation || ch.hadValidVersion && len(ch.pendingResources) == 0,
 	}
 	if ch.lastGoodRoutes != nil {
-		s.lastGoodReason = ch.lastGoodRoutes.reason
+		s.lastGoodFallbackReason = ch.lastGoodRoutes.fallbackReason
 	}
 	// Waiting is not a fault until it times out.
-	if ch.warming != nil {
+	if ch.warmingState != nil {
 		s.configErr = nil
 	}
 	return s
@@ -217,10 +219,10 @@ func (ch *compiledChain) status(listener string) resourcePartStatus {
 // compilation. The first call after a compilation examines the whole
 // configuration, and the result is cached.
 func (c *Compiler) Report() *Report {
-	if c.report == nil {
-		c.report = c.buildReport(false)
+	if c.fullReport == nil {
+		c.fullReport = c.buildReport(false)
 	}
-	return c.report
+	return c.fullReport
 }
 
 // FaultReport returns a report of only the configuration problems of the last
@@ -228,27 +230,27 @@ func (c *Compiler) Report() *Report {
 // unsupported fields that have no effect. Its cost is proportional to the
 // number of problems rather than the size of the configuration, so it can be
 // called after every push.
-func (c *Compiler) FaultReport() *Report {
-	if c.faultReport == nil {
-		c.faultReport = c.buildReport(true)
-		c.faultReport.FieldCountsByClass = fieldSupportCounts{}
-		c.faultReport.UnsupportedFields = slices.DeleteFunc(c.faultReport.UnsupportedFields,
+func (c *Compiler) ProblemsOnlyReport() *Report {
+	if c.problemsOnlyReport == nil {
+		c.problemsOnlyReport = c.buildReport(true)
+		c.problemsOnlyReport.FieldCountsByClass = fieldSupportCounts{}
+		c.problemsOnlyReport.UnsupportedFields = slices.DeleteFunc(c.problemsOnlyReport.UnsupportedFields,
 			func(e UnsupportedField) bool {
-				return e.Class == xdsfields.Inert
+				return e.Class == xdsfields.IgnoredWithoutEffect
 			})
 	}
-	return c.faultReport
+	return c.problemsOnlyReport
 }
 
 func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 	r := &Report{}
 	entries := map[*xdsfields.Rule]*UnsupportedField{}
-	c.visitPartStatuses(onlyFaulty, func(s resourcePartStatus) {
+	c.visitSubresourceStatuses(onlyFaulty, func(s subresourceStatus) {
 		for _, t := range s.fieldUsage {
-			for class, n := range t.counts {
+			for class, n := range t.countsBySupportClass {
 				r.FieldCountsByClass[class] += n
 			}
-			for _, f := range t.unsupported {
+			for _, f := range t.unsupportedFields {
 				e := entries[f.Rule]
 				if e == nil {
 					e = &UnsupportedField{
@@ -263,7 +265,7 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 		if s.configErr != nil {
 			r.FailClosedResources = append(r.FailClosedResources, FailClosedResource{s.String(), s.configErr.Error()})
 		}
-		for i, reason := range [...]error{s.configErr, s.routeErr, s.lastGoodReason} {
+		for i, reason := range [...]error{s.configErr, s.routeErr, s.lastGoodFallbackReason} {
 			if reason != nil {
 				r.UnappliedResources = append(r.UnappliedResources, UnappliedResource{
 					Resource: s.String(), Reason: reason.Error(), UsesLastGood: i == 2, NotifyIstiod: s.notifyIstiod,
@@ -271,7 +273,7 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 				})
 			}
 		}
-		for _, n := range s.notes {
+		for _, n := range s.reportNotes {
 			r.Notes = append(r.Notes, Note{s.String(), n})
 		}
 	})
@@ -287,14 +289,14 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 // UnsupportedFieldFindings returns the unsupported xDS fields of the last
 // compilation, separately for each resource and filter chain.
 func (c *Compiler) UnsupportedFieldFindings() (out []FieldFinding) {
-	c.visitPartStatuses(false, func(s resourcePartStatus) {
-		for _, f := range sumFieldUsage(s.fieldUsage).unsupported {
+	c.visitSubresourceStatuses(false, func(s subresourceStatus) {
+		for _, f := range sumFieldUsage(s.fieldUsage).unsupportedFields {
 			out = append(out, FieldFinding{
 				UnsupportedField: UnsupportedField{
 					Path: f.Path, Class: f.Class, Reason: f.Reason, Count: f.count, Resource: s.String(),
 					ExampleValue: f.exampleValue,
 				},
-				TypeURL: s.typeURL(), Name: s.resourceName, FilterChainName: s.partName,
+				TypeURL: s.typeURL(), Name: s.resourceName, FilterChainName: s.subresourceName,
 			})
 		}
 	})

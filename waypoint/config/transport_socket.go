@@ -23,11 +23,11 @@ import (
 type transportSocket struct {
 	// hops lists the socket's layers in wire order. A PROXY header is sent in
 	// plaintext before TLS starts.
-	hops []compiled.Hop
+	connectionLayers []compiled.Hop
 	// passthroughNamespaces lists the endpoint metadata namespaces that are
 	// passed to an internal listener.
-	passthroughNamespaces []string
-	secrets               []SecretRef
+	passthroughMetadataNamespaces []string
+	secrets                       []SecretRef
 	// configErr, if non-nil, is the reason why the socket must not be used.
 	configErr error
 }
@@ -35,12 +35,14 @@ type transportSocket struct {
 // passesMetadata reports whether endpoint metadata in namespace is passed to
 // the internal listener.
 func (t *transportSocket) passesMetadata(namespace string) bool {
-	return slices.Contains(t.passthroughNamespaces, namespace)
+	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }
 
 // sendsProxyHeader reports whether the socket sends a PROXY protocol header.
-func (t *transportSocket) sendsProxyHeader() bool {
-	return slices.ContainsFunc(t.hops, func(h compiled.Hop) bool { return h.ProxyProtocol != compiled.NoProxyProtocol })
+func (t *transportSocket) sendsProxyProtocolHeader() bool {
+	return slices.ContainsFunc(t.connectionLayers, func(h compiled.Hop) bool {
+		return h.ProxyProtocol != compiled.NoProxyProtocol
+	})
 }
 
 // compileTransportSocket compiles the upstream transport socket ts. A nil ts
@@ -67,7 +69,7 @@ func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transpo
 	switch m := e.Message.(type) {
 	case *rawv3.RawBuffer:
 	case *tlsv3.UpstreamTlsContext:
-		t.hops = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: contentKey(m), Context: m}}}
+		t.connectionLayers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
 		t.secrets = referencedSecrets(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
 		return d.compileInternalUpstream(m)
@@ -77,10 +79,10 @@ func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transpo
 		if m.GetConfig().GetVersion() == corev3.ProxyProtocolConfig_V2 {
 			v = compiled.ProxyV2
 		}
-		inner.hops = append([]compiled.Hop{{ProxyProtocol: v}}, inner.hops...)
+		inner.connectionLayers = append([]compiled.Hop{{ProxyProtocol: v}}, inner.connectionLayers...)
 		return inner
 	default:
-		t.configErr = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
+		t.configErr = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.TypeName)
 	}
 	return t
 }
@@ -97,12 +99,12 @@ func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled
 		return nil, nil, fmt.Errorf("transport_socket.typed_config: %w", err)
 	}
 	if m, ok := e.Message.(*tlsv3.DownstreamTlsContext); ok {
-		return &compiled.ServerTLS{Key: contentKey(m), Context: m}, referencedSecrets(m.GetCommonTlsContext()), nil
+		return &compiled.ServerTLS{Key: protoContentKey(m), Context: m}, referencedSecrets(m.GetCommonTlsContext()), nil
 	}
-	if e.Type == typeRawBuffer {
+	if e.TypeName == typeRawBuffer {
 		return nil, nil, nil
 	}
-	return nil, nil, fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
+	return nil, nil, fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.TypeName)
 }
 
 func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
@@ -110,7 +112,7 @@ func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTrans
 	for _, p := range m.GetPassthroughMetadata() {
 		switch p.GetKind().GetKind().(type) {
 		case *metadatav3.MetadataKind_Host_:
-			t.passthroughNamespaces = append(t.passthroughNamespaces, p.GetName())
+			t.passthroughMetadataNamespaces = append(t.passthroughMetadataNamespaces, p.GetName())
 		case *metadatav3.MetadataKind_Cluster_:
 			// Only baggage reads cluster metadata across an internal
 			// connection, and gowaypoint identifies peers without it.
@@ -123,7 +125,7 @@ func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTrans
 }
 
 // contentKey returns a key that is equal for messages with equal content.
-func contentKey(m proto.Message) string {
+func protoContentKey(m proto.Message) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	// This cannot happen for a decoded message. A unique key keeps it distinct
 	// from all others.
@@ -168,10 +170,10 @@ const socketMatchNamespace = "envoy.transport_socket_match"
 
 // socketForEndpoint returns the first transport socket whose criteria all match
 // the metadata of ep, or the cluster's default socket if none does.
-func (b *clusterBase) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
+func (b *clusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
 	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
 next:
-	for _, m := range b.socketMatches {
+	for _, m := range b.transportSocketMatches {
 		for k, want := range m.criteria {
 			if have[k] == nil || have[k].GetStringValue() != want {
 				continue next

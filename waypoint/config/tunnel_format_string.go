@@ -63,7 +63,7 @@ func parseFormatString(s string) (formatString, error) {
 
 // eval returns the value of f in the context e. ok is false if an operator has
 // no value; as in Envoy, that operator is rendered as "-".
-func (f formatString) eval(e *forwarderContext) (value string, ok bool) {
+func (f formatString) eval(e *internalConnContext) (value string, ok bool) {
 	var b strings.Builder
 	ok = true
 	for _, p := range f {
@@ -89,7 +89,7 @@ func (f formatString) eval(e *forwarderContext) (value string, ok bool) {
 // value can differ for each connection, because the tunneling listener does not
 // set it itself. gowaypoint evaluates the format string only once per endpoint,
 // whereas Envoy's filters attach such state to each connection.
-func (f formatString) isPerConnection() bool {
+func (f formatString) variesPerConnection() bool {
 	for _, p := range f {
 		if p.operator == "FILTER_STATE" && !knownFilterStateKeys[p.args[0]] {
 			return true
@@ -106,25 +106,25 @@ var knownFilterStateKeys = map[string]bool{
 
 // A forwarderContext holds the data that Envoy would attach to a connection to
 // an internal listener.
-type forwarderContext struct {
+type internalConnContext struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
 	// socket determines which namespaces of endpointMetadata are passed to the
 	// listener.
-	socket      *transportSocket
-	filterState map[string]filterStateValue
+	transportSocket *transportSocket
+	filterState     map[string]filterStateValue
 }
 
 type filterStateValue struct {
-	value              string
-	sharedTransitively bool
+	value                          string
+	sharedWithUpstreamTransitively bool
 }
 
 // lookupMetadata returns the string at path in the endpoint's metadata. It
 // returns false if there is none or the transport socket does not pass
 // namespace through.
-func (e *forwarderContext) lookupMetadata(namespace string, path ...string) (string, bool) {
-	if e.socket == nil || !e.socket.passesMetadata(namespace) {
+func (e *internalConnContext) lookupMetadata(namespace string, path ...string) (string, bool) {
+	if e.transportSocket == nil || !e.transportSocket.passesMetadata(namespace) {
 		return "", false
 	}
 	return metadataString(e.endpointMetadata, namespace, path...)

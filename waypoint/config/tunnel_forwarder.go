@@ -35,7 +35,7 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *any
 // compileForwarder compiles a listener for which [isTunnelForwarder] is true.
 // [resourceGraph.resolveForwarder] resolves its destination cluster later.
 // baggage describes this proxy, for filters that send it upstream.
-func (d *anyDecoder) compileForwarder(
+func (d *anyDecoder) compileTunnelForwarder(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelForwarder {
 	p := &tunnelForwarder{listenerName: l.GetName()}
@@ -45,13 +45,13 @@ func (d *anyDecoder) compileForwarder(
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
-		case e.Type == typeOriginalDst && f.GetFilterDisabled() == nil:
+		case e.TypeName == typeOriginalDst && f.GetFilterDisabled() == nil:
 			p.restoresOriginalDst = true
-		case e.Type == typeHTTPInspector: // its result is unused here
+		case e.TypeName == typeHTTPInspector: // its result is unused here
 		default:
 			errs = append(errs,
 				fmt.Errorf("listener_filters %q: %s is not supported on a listener that forwards to a tunnel",
-					f.GetName(), e.Type))
+					f.GetName(), e.TypeName))
 		}
 	}
 	filters := c.GetFilters()
@@ -61,11 +61,11 @@ func (d *anyDecoder) compileForwarder(
 			errs = append(errs, fmt.Errorf("filters[%d] %q: %w", i, f.GetName(), err))
 			continue
 		}
-		if e.Type == peerMetadataFilterType {
+		if e.TypeName == peerMetadataFilterType {
 			p.addBaggage(e, baggage)
 			continue
 		}
-		if canSkipFilter(e.Type) {
+		if canSkipFilter(e.TypeName) {
 			continue
 		}
 		switch m := e.Message.(type) {
@@ -79,7 +79,8 @@ func (d *anyDecoder) compileForwarder(
 			errs = append(errs, p.compileTunneling(m))
 		default:
 			errs = append(errs, fmt.Errorf(
-				"filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i, f.GetName(), e.Type))
+				"filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i,
+				f.GetName(), e.TypeName))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -113,7 +114,7 @@ func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
 		share := v.GetSharedWithUpstream().Number()
 		p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{
 			key: v.GetObjectKey(), value: f, skipIfEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
-			sharedTransitively: share == 2,
+			sharedWithUpstreamTransitively: share == 2,
 		})
 	}
 	return nil
@@ -125,11 +126,11 @@ func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 	if tcp.GetCluster() == "" {
 		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
 	}
-	p.cluster.name = tcp.GetCluster()
+	p.destinationCluster.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
-	p.usePost, p.wantsPeerInfo = t.GetUsePost(), t.GetPropagateResponseHeaders()
+	p.usePost, p.readsPeerMetadata = t.GetUsePost(), t.GetPropagateResponseHeaders()
 	var err error
-	if p.authority, err = parseFormatString(t.GetHostname()); err != nil {
+	if p.connectAuthority, err = parseFormatString(t.GetHostname()); err != nil {
 		return fmt.Errorf("tunneling_config.hostname: %w", err)
 	}
 	for i, h := range t.GetHeadersToAdd() {
@@ -138,7 +139,7 @@ func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 		if err != nil {
 			return fmt.Errorf("tunneling_config.headers_to_add[%d] (%s): %w", i, name, err)
 		}
-		p.headers = append(p.headers, connectHeader{name, f})
+		p.connectHeaders = append(p.connectHeaders, connectHeader{name, f})
 	}
 	return nil
 }
@@ -150,9 +151,9 @@ func (g *resourceGraph) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
 		case ls.internalListener != nil:
-			g.listenerTargets[name] = internalListenerTarget{chainSelector: ls.internalListener}
+			g.internalListenerTargets[name] = internalListenerTarget{compiledInternalListener: ls.internalListener}
 		case ls.unresolvedForwarder != nil:
-			g.listenerTargets[name] = internalListenerTarget{forwarder: g.resolveForwarder(name, nil)}
+			g.internalListenerTargets[name] = internalListenerTarget{forwarder: g.resolveTunnelForwarder(name, nil)}
 		}
 	}
 }
@@ -161,7 +162,7 @@ func (g *resourceGraph) resolveInternalListeners() {
 // destination cluster and any forwarders behind that cluster. It returns the
 // same pointer as in the previous compilation if nothing has changed. The
 // argument visiting lists the listeners already traversed, to detect loops.
-func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnelForwarder {
+func (g *resourceGraph) resolveTunnelForwarder(name string, visiting []string) *tunnelForwarder {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
 		return &tunnelForwarder{
@@ -176,37 +177,37 @@ func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnel
 			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
 		}
 	}
-	if t, ok := g.listenerTargets[name]; ok {
+	if t, ok := g.internalListenerTargets[name]; ok {
 		return t.forwarder
 	}
 	p := *ls.unresolvedForwarder
 	if p.err == nil {
 		p.err = g.resolveForwarderCluster(&p, append(visiting, name))
 	}
-	if last := ls.forwarder; last == nil || last.cluster.base != p.cluster.base ||
-		last.cluster.nextForwarder != p.cluster.nextForwarder ||
-		!equalBytes(last.cluster.rawAssignment, p.cluster.rawAssignment) ||
+	if last := ls.tunnelForwarder; last == nil || last.destinationCluster.settings != p.destinationCluster.settings ||
+		last.destinationCluster.nextTunnelForwarder != p.destinationCluster.nextTunnelForwarder ||
+		!equalBytes(last.destinationCluster.serializedLoadAssignment, p.destinationCluster.serializedLoadAssignment) ||
 		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
-		ls.forwarder = &p
+		ls.tunnelForwarder = &p
 	}
-	return ls.forwarder
+	return ls.tunnelForwarder
 }
 
 // resolveForwarderCluster looks up the cluster to which the tunneling listener
 // p sends its CONNECT requests. It resolves that cluster's endpoint to an
 // address or to another tunneling listener.
 func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []string) error {
-	to := &p.cluster
+	to := &p.destinationCluster
 	res, ok := g.resources.Clusters[to.name]
 	if !ok {
 		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
 	}
-	b := g.updateClusterBase(to.name, res).base
-	to.base = b
+	b := g.updateCachedClusterSettings(to.name, res).settings
+	to.settings = b
 	cla := b.inlineAssignment
 	if b.edsName != "" {
 		e, ok := g.resources.Endpoints[b.edsName]
-		if to.rawAssignment = e.Raw; !ok {
+		if to.serializedLoadAssignment = e.Serialized; !ok {
 			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
 		}
 		var err error
@@ -214,22 +215,22 @@ func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []s
 			return fmt.Errorf("endpoints of cluster %q: %w", to.name, err)
 		}
 	}
-	if b.template.ConfigErr != nil {
-		return fmt.Errorf("cluster %q: %w", to.name, b.template.ConfigErr)
+	if b.clusterTemplate.ConfigErr != nil {
+		return fmt.Errorf("cluster %q: %w", to.name, b.clusterTemplate.ConfigErr)
 	}
 	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
-		to.socket = b.defaultTransportSocket
+		to.transportSocket = b.defaultTransportSocket
 		return nil
 	}
-	lb, err := onlyEndpoint(cla)
+	lb, err := singleEndpointOf(cla)
 	if err != nil {
 		return fmt.Errorf("cluster %q: %w", to.name, err)
 	}
-	to.socket = b.socketForEndpoint(lb)
+	to.transportSocket = b.socketForEndpoint(lb)
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.nextForwarder, to.nextEndpointMetadata = g.resolveForwarder(next, visiting), lb.GetMetadata()
+		to.nextTunnelForwarder, to.internalEndpointMetadata = g.resolveTunnelForwarder(next, visiting), lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
 			return fmt.Errorf("cluster %q: %w", to.name, err)
@@ -243,7 +244,7 @@ func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []s
 
 // onlyEndpoint returns the single endpoint of a forwarder's cluster. Any other
 // number of endpoints is an error, because a forwarder does no load balancing.
-func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
+func singleEndpointOf(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
 	var all []*endpointv3.LbEndpoint
 	for _, loc := range cla.GetEndpoints() {
 		all = append(all, loc.GetLbEndpoints()...)

@@ -32,23 +32,23 @@ type tunnelForwarder struct {
 
 	restoresOriginalDst bool // has the original_dst listener filter
 	filterStateEntries  []filterStateEntry
-	authority           formatString
-	headers             []connectHeader
+	connectAuthority    formatString
+	connectHeaders      []connectHeader
 	usePost             bool
 	// wantsPeerInfo is propagate_response_headers. Only the headers that
 	// identify the peer are used.
-	wantsPeerInfo bool
+	readsPeerMetadata bool
 
-	cluster forwarderCluster
+	destinationCluster tunnelDestinationCluster
 }
 
 // A filterStateEntry is one entry of a set_filter_state filter.
 type filterStateEntry struct {
-	key                string
-	value              formatString
-	skipIfEmpty        bool
-	shareUpstream      bool
-	sharedTransitively bool
+	key                            string
+	value                          formatString
+	skipIfEmpty                    bool
+	shareUpstream                  bool
+	sharedWithUpstreamTransitively bool
 }
 
 type connectHeader struct {
@@ -58,21 +58,21 @@ type connectHeader struct {
 
 // A forwarderCluster is the destination cluster of a tunnel forwarder. It
 // connects to the original destination unless nextForwarder or dialAddr is set.
-type forwarderCluster struct {
-	name                 string
-	base                 *clusterBase
-	socket               *transportSocket
-	nextForwarder        *tunnelForwarder // set for an internal endpoint
-	nextEndpointMetadata *corev3.Metadata // metadata of the internal endpoint
-	dialAddr             string           // set for a socket endpoint
+type tunnelDestinationCluster struct {
+	name                     string
+	settings                 *clusterSettings
+	transportSocket          *transportSocket
+	nextTunnelForwarder      *tunnelForwarder // set for an internal endpoint
+	internalEndpointMetadata *corev3.Metadata // metadata of the internal endpoint
+	dialAddr                 string           // set for a socket endpoint
 
-	rawAssignment []byte // the EDS resource with the endpoint
+	serializedLoadAssignment []byte // the EDS resource with the endpoint
 }
 
 // computeHops returns the connection layers (TCP, TLS, CONNECT), outermost
 // first, that the tunneling listener p uses to reach an endpoint. e holds the
 // endpoint's address, metadata and filter state.
-func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error) {
+func (p *tunnelForwarder) computeConnectionLayers(e internalConnContext) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
@@ -99,7 +99,7 @@ func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error
 	}
 	shared := map[string]filterStateValue{}
 	for k, v := range e.filterState {
-		if v.sharedTransitively {
+		if v.sharedWithUpstreamTransitively {
 			shared[k] = v
 		}
 	}
@@ -112,32 +112,33 @@ func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error
 			// Envoy's object factory creates nothing from a missing value.
 			v = ""
 		}
-		e.filterState[s.key] = filterStateValue{v, s.sharedTransitively}
+		e.filterState[s.key] = filterStateValue{v, s.sharedWithUpstreamTransitively}
 		if s.shareUpstream {
 			shared[s.key] = e.filterState[s.key]
 		}
 	}
-	hops, err := p.hopsToCluster(e, shared)
+	hops, err := p.connectionLayersToCluster(e, shared)
 	if err != nil {
 		return nil, err
 	}
-	hops = append(hops, p.cluster.socket.hops...)
-	authority, ok := p.authority.eval(&e)
+	hops = append(hops, p.destinationCluster.transportSocket.connectionLayers...)
+	authority, ok := p.connectAuthority.eval(&e)
 	if !ok || authority == "" {
 		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
 			"metadata has no destination", p.listenerName)
 	}
 	c := &compiled.ConnectRequest{
-		Authority: authority, UsePost: p.usePost, WantsPeerInfo: p.wantsPeerInfo, Cluster: p.cluster.name,
+		Authority: authority, UsePost: p.usePost, WantsPeerInfo: p.readsPeerMetadata,
+		Cluster: p.destinationCluster.name,
 	}
-	for _, h := range p.headers {
+	for _, h := range p.connectHeaders {
 		v, ok := h.value.eval(&e)
 		if !ok { // omit it; Envoy would send "-"
 			continue
 		}
 		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
 	}
-	to := &p.cluster.base.template
+	to := &p.destinationCluster.settings.clusterTemplate
 	return append(hops, compiled.Hop{
 		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
 	}), nil
@@ -146,14 +147,14 @@ func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error
 // hopsToCluster returns the connection layers (TCP, TLS, CONNECT) of the
 // connection on which the tunneling listener p sends its CONNECT request. The
 // argument shared is the filter state that is passed upstream.
-func (p *tunnelForwarder) hopsToCluster(
-	e forwarderContext, shared map[string]filterStateValue,
+func (p *tunnelForwarder) connectionLayersToCluster(
+	e internalConnContext, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {
-	c := &p.cluster
+	c := &p.destinationCluster
 	switch {
-	case c.nextForwarder != nil:
-		return c.nextForwarder.computeHops(forwarderContext{
-			endpointMetadata: c.nextEndpointMetadata, socket: c.socket, filterState: shared,
+	case c.nextTunnelForwarder != nil:
+		return c.nextTunnelForwarder.computeConnectionLayers(internalConnContext{
+			endpointMetadata: c.internalEndpointMetadata, transportSocket: c.transportSocket, filterState: shared,
 		})
 	case c.dialAddr != "":
 		return []compiled.Hop{{Dial: c.dialAddr}}, nil
@@ -161,7 +162,7 @@ func (p *tunnelForwarder) hopsToCluster(
 	// Envoy's precedence for ORIGINAL_DST is filter state, then metadata, then
 	// the restored local address.
 	dst := e.localAddr
-	if s, ok := originalDstFromMetadata(&e, c.base.originalDstConfig); ok {
+	if s, ok := originalDstFromMetadata(&e, c.settings.originalDstConfig); ok {
 		a, err := netip.ParseAddrPort(s)
 		if err != nil {
 			return nil, fmt.Errorf("original destination %q is not ip:port", s)
@@ -178,13 +179,13 @@ func (p *tunnelForwarder) hopsToCluster(
 	if !dst.IsValid() {
 		return nil, fmt.Errorf("cluster %q: the connection has no original destination", c.name)
 	}
-	if o := c.base.originalDstConfig.GetUpstreamPortOverride(); o != nil {
+	if o := c.settings.originalDstConfig.GetUpstreamPortOverride(); o != nil {
 		dst = netip.AddrPortFrom(dst.Addr(), uint16(o.GetValue()))
 	}
-	return directDialHops(dst), nil
+	return plainTCPConnectionLayers(dst), nil
 }
 
-func originalDstFromMetadata(e *forwarderContext, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
+func originalDstFromMetadata(e *internalConnContext, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
 	k := c.GetMetadataKey()
 	if k == nil {
 		return "", false

@@ -14,7 +14,8 @@ func TestSamplesAreValid(t *testing.T) {
 	res := loadSampleResources(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
 		for name, r := range res.ByType(typeURL, false) {
-			if problems := NewChecker().checkSerializedResource(typeURL, name, r.Raw); len(problems) > 0 {
+			if problems := NewResourceValidator().checkSerializedResource(typeURL, name,
+				r.Serialized); len(problems) > 0 {
 				t.Errorf("%s: %v", name, problems)
 			}
 		}
@@ -90,7 +91,7 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 			t.Fatalf("%s: %v", tc.in, err)
 		}
 		var got []string
-		for _, p := range NewChecker().checkSerializedResource(a.GetTypeUrl(), "res", a.GetValue()) {
+		for _, p := range NewResourceValidator().checkSerializedResource(a.GetTypeUrl(), "res", a.GetValue()) {
 			got = append(got, p.Error())
 		}
 		slices.Sort(got)
@@ -106,16 +107,18 @@ func TestResourceNameMismatchIsRejected(t *testing.T) {
 	for typeURL, name := range map[string]string{
 		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: helloPort5000Name,
 	} {
-		raw := res.ByType(typeURL, false)[name].Raw
-		if got := formatErrors(NewChecker().checkSerializedResource(typeURL, "other", raw)); !strings.Contains(got,
+		raw := res.ByType(typeURL, false)[name].Serialized
+		if got := formatErrors(NewResourceValidator().checkSerializedResource(typeURL, "other",
+			raw)); !strings.Contains(got,
 			`the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("%s: %s", name, got)
 		}
 	}
-	if len(NewChecker().checkSerializedResource(TypeListener, "encap", res.Clusters["encap"].Raw)) == 0 {
+	if len(NewResourceValidator().checkSerializedResource(TypeListener, "encap",
+		res.Clusters["encap"].Serialized)) == 0 {
 		t.Error("a cluster is a valid listener")
 	}
-	if len(NewChecker().checkSerializedResource(TypeCluster, "x", nil)) == 0 {
+	if len(NewResourceValidator().checkSerializedResource(TypeCluster, "x", nil)) == 0 {
 		t.Error("nothing is valid")
 	}
 }

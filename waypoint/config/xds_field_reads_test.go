@@ -64,7 +64,7 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 			continue
 		}
 		if !slices.ContainsFunc(dirs, func(d string) bool {
-			return slices.ContainsFunc(names, func(n string) bool { return l.usedNames[d][n] })
+			return slices.ContainsFunc(names, func(n string) bool { return l.usedIdentifiersByPackage[d][n] })
 		}) {
 			t.Errorf("%s: %q does not read it (%v)", path, where, names)
 		}
@@ -85,11 +85,11 @@ func (l *packageIndex) fieldReaderPackages(where string) ([]string, error) {
 	case "config", "compiled":
 		return []string{modulePath + "waypoint/config"}, nil
 	case "route", "identity":
-		return l.importClosure(modulePath + "waypoint/" + kind)
+		return l.transitiveImports(modulePath + "waypoint/" + kind)
 	case "filter":
-		return l.importClosure(modulePath + "waypoint/filters/" + name)
+		return l.transitiveImports(modulePath + "waypoint/filters/" + name)
 	case "telemetry":
-		return l.importClosure(modulePath + "telemetry/" + name)
+		return l.transitiveImports(modulePath + "telemetry/" + name)
 	}
 	return nil, fmt.Errorf("%q names no package", where)
 }
@@ -136,7 +136,7 @@ type packageIndex struct {
 	// usedNames maps each package to the identifiers that it uses, in the forms
 	// "import path.Type.Method", "import path.Type.Field" and "import
 	// path.Type".
-	usedNames map[string]map[string]bool
+	usedIdentifiersByPackage map[string]map[string]bool
 }
 
 type goListPackage struct {
@@ -177,7 +177,7 @@ func loadPackages(t *testing.T) *packageIndex {
 		}
 		all[p.ImportPath] = p
 	}
-	l := &packageIndex{imports: map[string][]string{}, usedNames: map[string]map[string]bool{}}
+	l := &packageIndex{imports: map[string][]string{}, usedIdentifiersByPackage: map[string]map[string]bool{}}
 	fset := token.NewFileSet()
 	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
 		return os.Open(all[path].Export)
@@ -185,7 +185,7 @@ func loadPackages(t *testing.T) *packageIndex {
 	for path, p := range all {
 		if strings.HasPrefix(path, modulePath) {
 			l.imports[path] = p.Imports
-			l.usedNames[path] = collectUsedNames(t, fset, imp, p)
+			l.usedIdentifiersByPackage[path] = collectUsedNames(t, fset, imp, p)
 		}
 	}
 	return l
@@ -193,8 +193,8 @@ func loadPackages(t *testing.T) *packageIndex {
 
 // importClosure returns path and all packages of this module that it imports,
 // directly or indirectly.
-func (l *packageIndex) importClosure(path string) ([]string, error) {
-	if l.usedNames[path] == nil {
+func (l *packageIndex) transitiveImports(path string) ([]string, error) {
+	if l.usedIdentifiersByPackage[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)
 	}
 	out := []string{path}

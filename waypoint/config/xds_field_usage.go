@@ -29,29 +29,29 @@ type fieldSupportCounts [xdsfields.FailClosed + 1]int
 // the proxy supports them. It caches each field's entry from the field support
 // table, fields.txt. It is not safe for concurrent use.
 type xdsFieldCounter struct {
-	table *xdsfields.Table
+	fieldSupportTable *xdsfields.Table
 	// rulesByField and rulesByPath cache the rules looked up so far, including
 	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
 	rulesByPath  map[string]*xdsfields.Rule
 	// internedUsage interns the results that have no unsupported fields, by
 	// their counts.
-	internedUsage map[fieldSupportCounts]*fieldUsage
+	fieldUsageByCounts map[fieldSupportCounts]*xdsFieldUsage
 }
 
 func newFieldCounter() *xdsFieldCounter {
 	return &xdsFieldCounter{
-		table: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
-		rulesByPath: map[string]*xdsfields.Rule{}, internedUsage: map[fieldSupportCounts]*fieldUsage{},
+		fieldSupportTable: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
+		rulesByPath: map[string]*xdsfields.Rule{}, fieldUsageByCounts: map[fieldSupportCounts]*xdsFieldUsage{},
 	}
 }
 
 // A fieldUsage summarizes which xDS fields are set in one listener, filter
 // chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
-type fieldUsage struct {
-	counts fieldSupportCounts
+type xdsFieldUsage struct {
+	countsBySupportClass fieldSupportCounts
 	// unsupported lists the fields that are set but not supported.
-	unsupported []unsupportedFieldUse
+	unsupportedFields []unsupportedFieldUse
 }
 
 // An unsupportedFieldUse records how often an unsupported xDS field is set, and
@@ -65,12 +65,12 @@ type unsupportedFieldUse struct {
 // failClosedError returns an error that lists the unsupported xDS fields in ts
 // that cannot safely be ignored, or nil if there are none. It omits fields for
 // which other code, such as the route compiler, already fails closed.
-func failClosedError(ts ...*fieldUsage) error {
+func failClosedError(ts ...*xdsFieldUsage) error {
 	var errs []error
 	for _, t := range ts {
 		first := len(errs)
-		for _, f := range t.unsupported {
-			if f.Class == xdsfields.FailClosed && !f.EnforcedElsewhere {
+		for _, f := range t.unsupportedFields {
+			if f.Class == xdsfields.FailClosed && !f.FailsClosedInCompiler {
 				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Reason))
 			}
 		}
@@ -81,20 +81,20 @@ func failClosedError(ts ...*fieldUsage) error {
 
 // sumFieldUsage adds up the xDS field counts in ts and merges their lists of
 // unsupported fields.
-func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
-	out := &fieldUsage{}
+func sumFieldUsage(ts []*xdsFieldUsage) *xdsFieldUsage {
+	out := &xdsFieldUsage{}
 	found := map[*xdsfields.Rule]int{}
 	for _, t := range ts {
-		for i, n := range t.counts {
-			out.counts[i] += n
+		for i, n := range t.countsBySupportClass {
+			out.countsBySupportClass[i] += n
 		}
-		for _, f := range t.unsupported {
+		for _, f := range t.unsupportedFields {
 			if i, ok := found[f.Rule]; ok {
-				out.unsupported[i].count += f.count
+				out.unsupportedFields[i].count += f.count
 				continue
 			}
-			found[f.Rule] = len(out.unsupported)
-			out.unsupported = append(out.unsupported, f)
+			found[f.Rule] = len(out.unsupportedFields)
+			out.unsupportedFields = append(out.unsupportedFields, f)
 		}
 	}
 	return out
@@ -102,23 +102,23 @@ func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
 
 // countFields counts the xDS fields that are set in the messages ms, and lists
 // the unsupported ones. It reuses the Any messages that d has already decoded.
-func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsage {
-	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupported: map[*xdsfields.Rule]*unsupportedFieldUse{}}
+func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *xdsFieldUsage {
+	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupportedFields: map[*xdsfields.Rule]*unsupportedFieldUse{}}
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
-	t := &fieldUsage{counts: w.counts}
-	if len(w.unsupported) == 0 { // similar parts often have equal counts
-		if shared := c.internedUsage[t.counts]; shared != nil {
+	t := &xdsFieldUsage{countsBySupportClass: w.countsBySupportClass}
+	if len(w.unsupportedFields) == 0 { // similar parts often have equal counts
+		if shared := c.fieldUsageByCounts[t.countsBySupportClass]; shared != nil {
 			return shared
 		}
-		c.internedUsage[t.counts] = t
+		c.fieldUsageByCounts[t.countsBySupportClass] = t
 		return t
 	}
-	for _, r := range slices.SortedFunc(maps.Keys(w.unsupported), func(a, b *xdsfields.Rule) int {
+	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.Rule) int {
 		return cmp.Compare(a.Path, b.Path)
 	}) {
-		t.unsupported = append(t.unsupported, *w.unsupported[r])
+		t.unsupportedFields = append(t.unsupportedFields, *w.unsupportedFields[r])
 	}
 	return t
 }
@@ -126,20 +126,20 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *field
 // A xdsFieldWalker holds the state of one [fieldCounter.countFields] call.
 type xdsFieldWalker struct {
 	*xdsFieldCounter
-	decoder     *anyDecoder
-	counts      fieldSupportCounts
-	unsupported map[*xdsfields.Rule]*unsupportedFieldUse
+	decoder              *anyDecoder
+	countsBySupportClass fieldSupportCounts
+	unsupportedFields    map[*xdsfields.Rule]*unsupportedFieldUse
 }
 
 func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
-	w.counts[r.Class]++
+	w.countsBySupportClass[r.Class]++
 	if r.Class == xdsfields.Supported {
 		return
 	}
-	f := w.unsupported[r]
+	f := w.unsupportedFields[r]
 	if f == nil {
 		f = &unsupportedFieldUse{Rule: r, exampleValue: example()}
-		w.unsupported[r] = f
+		w.unsupportedFields[r] = f
 	}
 	f.count++
 }
@@ -149,7 +149,7 @@ func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
 func (c *xdsFieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
 	r := c.rulesByField[fd]
 	if r == nil {
-		r = c.table.RuleForField(fd)
+		r = c.fieldSupportTable.RuleForField(fd)
 		c.rulesByField[fd] = r
 	}
 	return r
@@ -158,12 +158,12 @@ func (c *xdsFieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfiel
 // ruleForPath returns the fields.txt rule for a path that has no field
 // descriptor, such as a member of a TypedStruct.
 func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.Rule {
-	if r := c.table.Rules[path]; r != nil {
+	if r := c.fieldSupportTable.Rules[path]; r != nil {
 		return r
 	}
 	r := c.rulesByPath[path]
 	if r == nil {
-		r = c.table.UnlistedRule(message, path)
+		r = c.fieldSupportTable.DefaultRuleForUnlistedField(message, path)
 		c.rulesByPath[path] = r
 	}
 	return r
@@ -228,26 +228,26 @@ func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protorefle
 // walkAny counts the fields of the extension in a. An extension whose type is
 // not linked in is counted once, under its type name.
 func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
-	if w.decoder.skippedInFieldCount[a] {
+	if w.decoder.excludedFromFieldUsage[a] {
 		return
 	}
 	e, err := w.decoder.unpack(a)
 	if err != nil { // reported when the extension is compiled
 		return
 	}
-	if r := w.table.TypeRules[e.Type]; r != nil {
+	if r := w.fieldSupportTable.ExtensionTypeRules[e.TypeName]; r != nil {
 		w.recordField(r, func() string { return "{…}" })
 		return
 	}
-	if s, ok := e.Message.(*structpb.Struct); ok && e.Type != "google.protobuf.Struct" {
+	if s, ok := e.Message.(*structpb.Struct); ok && e.TypeName != "google.protobuf.Struct" {
 		for key, v := range s.GetFields() {
-			w.recordField(w.ruleForPath("struct:"+e.Type+"."+key, protoreflect.FullName(e.Type)),
+			w.recordField(w.ruleForPath("struct:"+e.TypeName+"."+key, protoreflect.FullName(e.TypeName)),
 				func() string { return v.String() })
 		}
 		return
 	}
 	if e.Message == nil {
-		w.recordField(w.ruleForPath(e.Type, protoreflect.FullName(e.Type)), func() string { return "" })
+		w.recordField(w.ruleForPath(e.TypeName, protoreflect.FullName(e.TypeName)), func() string { return "" })
 		return
 	}
 	w.walkMessage(e.Message.ProtoReflect())
@@ -268,7 +268,7 @@ func repeatedFieldRuleLabel(m proto.Message) string {
 	}
 	for _, h := range t.GetHeadersToAdd() {
 		f, err := parseFormatString(h.GetHeader().GetValue())
-		if err == nil && f.isPerConnection() { // a parse error already fails the listener
+		if err == nil && f.variesPerConnection() { // a parse error already fails the listener
 			return perConnectionRuleLabel
 		}
 	}
@@ -307,7 +307,7 @@ func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string 
 }
 
 // maxExampleLen limits the length, in bytes, of an example value in a report.
-const maxExampleLen = 60
+const maxExampleValueBytes = 60
 
 // formatExampleValue formats v as an example value for the report. It hides
 // strings in messages that may carry secrets: TLS material, Wasm environments,
@@ -331,8 +331,8 @@ func formatExampleValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) s
 		}
 		return "{…}"
 	}
-	if len(s) > maxExampleLen {
-		s = s[:maxExampleLen] + "…"
+	if len(s) > maxExampleValueBytes {
+		s = s[:maxExampleValueBytes] + "…"
 	}
 	return s
 }

@@ -167,13 +167,13 @@ func TestPerConnectionHeaderIsReported(t *testing.T) {
 		"waypoint": xdsfields.Supported,
 		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%": xdsfields.Supported,
 		"%FILTER_STATE(io.istio.baggage:PLAIN)%":                        xdsfields.Supported,
-		"%FILTER_STATE(my.own:PLAIN)%":                                  xdsfields.Reported,
+		"%FILTER_STATE(my.own:PLAIN)%":                                  xdsfields.IgnoredAndReported,
 	} {
 		m := &tcpv3.TcpProxy{TunnelingConfig: &tcpv3.TcpProxy_TunnelingConfig{HeadersToAdd: []*corev3.HeaderValueOption{
 			{Header: &corev3.HeaderValue{Key: "plain", Value: "x"}},
 			{Header: &corev3.HeaderValue{Key: "baggage", Value: value}}}}}
 		got := xdsfields.Supported
-		for _, f := range newFieldCounter().countFields(newAnyDecoder(), m).unsupported {
+		for _, f := range newFieldCounter().countFields(newAnyDecoder(), m).unsupportedFields {
 			if strings.HasPrefix(f.Path, path) {
 				got = f.Class
 			}

@@ -12,7 +12,7 @@ import (
 
 // IsAmbiguousStatus reports whether both the proxy and applications commonly
 // send status, so that a client cannot tell where it came from.
-func IsAmbiguousStatus(status int) bool {
+func IsStatusOriginAmbiguous(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
 
@@ -35,28 +35,28 @@ func (n appResponseEvent) LogLine() (slog.Level, string, []slog.Attr) {
 
 // LogApplicationResponse logs that the HTTP status of the request in c came
 // from the application and not from the proxy. It does nothing on a nil Log.
-func (l *Log) LogApplicationResponse(c *FailureCase) {
+func (l *Log) LogApplicationResponse(c *FailureContext) {
 	if l == nil {
 		return
 	}
-	r := c.Record
+	r := c.TelemetryRecord
 	kind := eventlog.EventKey{
 		Cause: "application " + strconv.Itoa(r.ResponseCode), Location: cmp.Or(r.UpstreamCluster, r.FilterChain),
-		Chain: r.FilterChain, Route: r.RouteName,
+		FilterChain: r.FilterChain, Route: r.RouteName,
 	}
-	if example := l.events.CountEvent(kind); example != nil {
+	if example := l.eventLog.CountEvent(kind); example != nil {
 		c.Cause = failures.EndpointError
-		example.SetExample(appResponseEvent{newLogEntry(r, c.Failure())})
+		example.SetSampleEvent(appResponseEvent{newLogEntry(r, c.DiagnoseFailure())})
 	}
 }
 
 // ApplicationResponses returns how many responses [Log.LogApplicationResponse]
 // has attributed to applications, grouped by status and route, with the most
 // recent group first.
-func (l *Log) ApplicationResponses() []FailureCount {
+func (l *Log) ApplicationResponseCounts() []FailureCount {
 	all := []FailureCount{}
-	for _, seen := range l.events.Summaries() {
-		if n, ok := seen.LatestExample.(appResponseEvent); ok {
+	for _, seen := range l.eventLog.Summaries() {
+		if n, ok := seen.LatestSampleEvent.(appResponseEvent); ok {
 			all = append(all, FailureCount{
 				LogEntry: *n.entry, GroupID: strconv.Itoa(n.entry.Status), Count: seen.Count,
 				LastSeen: seen.LastEventAt,

@@ -21,16 +21,16 @@ import (
 
 // A FailureCase holds the facts known about a failed request or TCP session. It
 // is the input of a diagnosis.
-type FailureCase struct {
-	Cause  failures.Cause
-	Record *telemetry.Record
+type FailureContext struct {
+	Cause           failures.Cause
+	TelemetryRecord *telemetry.Record
 	// Status is the HTTP status of the proxy's local reply, or 0 if none was
 	// sent. A gRPC client receives a different status.
-	Status int
+	LocalReplyStatus int
 	// Detail is a message from a filter, the client or the endpoint. If Err is
 	// set, its text is used instead.
-	Detail string
-	Err    error
+	DetailMessage string
+	Err           error
 	// Timeout and Setting are the value and name of the timeout that expired.
 	// For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
 	// [MaxConnections].
@@ -52,7 +52,7 @@ type FailureCase struct {
 	FirstAttemptStart telemetry.RelativeTime
 	// AwaitingUpload reports that the proxy was waiting for more of the request
 	// body.
-	AwaitingUpload bool
+	AwaitingRequestBody bool
 	// ReusedConnection reports that the last attempt used a pooled connection,
 	// which closed before any response data arrived.
 	ReusedConnection bool
@@ -67,11 +67,12 @@ type FailureCase struct {
 // Failure determines why the request or TCP session failed and returns a
 // description. It uses the configuration and the state of the endpoints, and
 // may return a more specific cause than c.Cause.
-func (c *FailureCase) Failure() *failures.Failure {
-	r := c.Record
+func (c *FailureContext) DiagnoseFailure() *failures.Failure {
+	r := c.TelemetryRecord
 	f := &failures.Failure{
-		Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.LimitSettingName, Status: c.Status,
-		Said: failures.Clean(c.Detail),
+		Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.LimitSettingName,
+		Status: c.LocalReplyStatus,
+		Said:   failures.Clean(c.DetailMessage),
 	}
 	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
 		// The surrounding sentence already calls the message invalid.
@@ -90,8 +91,8 @@ func (c *FailureCase) Failure() *failures.Failure {
 	if c.Cluster != nil {
 		f.Pool, _ = kubeObjectFromMetadata(c.Cluster.Config().Metadata)
 	}
-	c.fillService(f)
-	c.fillEndpoint(f)
+	c.setFailureService(f)
+	c.setFailureEndpoint(f)
 	switch c.Cause {
 	case failures.Unknown:
 		f.Said = failures.Clean(r.ResponseCodeDetails)
@@ -108,7 +109,7 @@ func (c *FailureCase) Failure() *failures.Failure {
 			f.Cause, f.Service, f.Subset = failures.ConfiguredAnswer, failures.Service{}, ""
 		}
 	case failures.CircuitBreaker:
-		f.Most = c.breakerLimit()
+		f.Most = c.circuitBreakerLimit()
 	case failures.NoEndpoints:
 		c.diagnoseNoEndpoints(f)
 	case failures.EndpointUnreachable:
@@ -118,7 +119,7 @@ func (c *FailureCase) Failure() *failures.Failure {
 		f.ReusedConnection = f.Cause == failures.EndpointReset && c.isKeepAliveRace(f)
 	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
 		if c.LimitSettingName != recheck.DrainSettingName {
-			c.diagnoseSlowPhase(f)
+			c.diagnoseSlowestRequestPhase(f)
 		}
 	case failures.ConfiguredAnswer:
 		f.RedirectLoop = c.IsRedirectLoop
@@ -136,7 +137,7 @@ func (c *FailureCase) Failure() *failures.Failure {
 
 // diagnoseNoService looks for a service at the tunnel's destination address,
 // and lists its ports in f, since the client may have used the wrong port.
-func (c *FailureCase) diagnoseNoService(f *failures.Failure) {
+func (c *FailureContext) diagnoseNoService(f *failures.Failure) {
 	f.Service = failures.Service{Port: c.TunnelDst.Port()}
 	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
 		f.Said = ""
@@ -160,15 +161,16 @@ func (c *FailureCase) diagnoseNoService(f *failures.Failure) {
 // fillService sets the Service and subset in the failure description f. It uses
 // the Service that the request was routed to. If the failure cause concerns the
 // Service that the client addressed, it uses that Service instead.
-func (c *FailureCase) fillService(f *failures.Failure) {
-	name, requested := parseClusterName(c.Record.UpstreamCluster), parseClusterName(c.Record.FilterChain)
+func (c *FailureContext) setFailureService(f *failures.Failure) {
+	name, requested := parseClusterName(c.TelemetryRecord.UpstreamCluster),
+		parseClusterName(c.TelemetryRecord.FilterChain)
 	useRequested := c.Cause.OfAskedService() && requested.host != ""
 	if name.host == "" || useRequested {
 		name = requested
 	}
 	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host,
-		cmp.Or(name.port, c.Record.DownstreamLocal.Port())
-	if s := c.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
+		cmp.Or(name.port, c.TelemetryRecord.DownstreamLocal.Port())
+	if s := c.TelemetryRecord.Service; s != nil && (!useRequested || s.Host == name.host) {
 		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
 	}
 	fillServiceKindAndName(&f.Service)
@@ -213,8 +215,8 @@ func parseClusterName(name string) (n parsedClusterName) {
 
 // fillEndpoint sets the endpoint in f to the pod or address of the last
 // attempt.
-func (c *FailureCase) fillEndpoint(f *failures.Failure) {
-	r := c.Record
+func (c *FailureContext) setFailureEndpoint(f *failures.Failure) {
+	r := c.TelemetryRecord
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
 	}
@@ -237,7 +239,7 @@ const (
 
 // breakerLimit returns the cluster's value for the circuit breaker named by
 // c.LimitSettingName, or 0 if it is unknown.
-func (c *FailureCase) breakerLimit() uint32 {
+func (c *FailureContext) circuitBreakerLimit() uint32 {
 	if c.Cluster == nil {
 		return 0
 	}
@@ -256,7 +258,7 @@ func (c *FailureCase) breakerLimit() uint32 {
 // diagnoseNoEndpoints refines the cause in f when the cluster has no usable
 // endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
 // name may not resolve.
-func (c *FailureCase) diagnoseNoEndpoints(f *failures.Failure) {
+func (c *FailureContext) diagnoseNoEndpoints(f *failures.Failure) {
 	if c.Cluster == nil {
 		return
 	}

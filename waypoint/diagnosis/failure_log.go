@@ -21,7 +21,7 @@ import (
 // Failures are grouped by cause, reason and destination. The methods may be
 // called from any goroutine.
 type Log struct {
-	events        *eventlog.Log
+	eventLog      *eventlog.Log
 	countsByCause [failures.NumCauses]atomic.Uint64
 }
 
@@ -37,14 +37,14 @@ type FailureCount struct {
 }
 
 // NewLog returns a Log that writes its lines through events.
-func NewLog(events *eventlog.Log) *Log { return &Log{events: events} }
+func NewLog(events *eventlog.Log) *Log { return &Log{eventLog: events} }
 
 // Diagnose determines why the request in c failed, stores the result in
 // c.Record, and counts it. A nil Log stores the result but counts nothing.
-func (l *Log) Diagnose(c *FailureCase) {
-	c.Record.Failure = c.Failure()
+func (l *Log) Diagnose(c *FailureContext) {
+	c.TelemetryRecord.Failure = c.DiagnoseFailure()
 	if l != nil {
-		l.RecordFailure(c.Record, c.Record.Failure)
+		l.RecordFailure(c.TelemetryRecord, c.TelemetryRecord.Failure)
 	}
 }
 
@@ -60,18 +60,18 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 		reason++
 	}
 	k := eventlog.EventKey{
-		Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain,
+		Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), FilterChain: r.FilterChain,
 		Route: r.RouteName, ReasonHash: reason,
 	}
-	if example := l.events.CountEvent(k); example != nil {
-		example.SetExample(newLogEntry(r, f))
+	if example := l.eventLog.CountEvent(k); example != nil {
+		example.SetSampleEvent(newLogEntry(r, f))
 	}
 }
 
 // Run writes the queued lines of the underlying [eventlog.Log] until ctx is
 // canceled. This includes the lines of other components that share that event
 // log.
-func (l *Log) Run(ctx context.Context) error { return l.events.Run(ctx) }
+func (l *Log) Run(ctx context.Context) error { return l.eventLog.Run(ctx) }
 
 // CountsByCause returns the number of failures so far for each cause.
 func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
@@ -85,8 +85,8 @@ func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
 // first. There are at most 500, plus one per cause.
 func (l *Log) FailureGroups() []FailureCount {
 	all := []FailureCount{}
-	for _, seen := range l.events.Summaries() {
-		if line, ok := seen.LatestExample.(*LogEntry); ok {
+	for _, seen := range l.eventLog.Summaries() {
+		if line, ok := seen.LatestSampleEvent.(*LogEntry); ok {
 			all = append(all, FailureCount{
 				LogEntry: *line, GroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count,
 				LastSeen: seen.LastEventAt,

@@ -16,21 +16,21 @@ import (
 // diagnoseProtocolMismatch checks whether the endpoint failed to respond
 // because it uses a different protocol than the name of its Service port
 // declares, and updates f accordingly.
-func (c *FailureCase) diagnoseProtocolMismatch(f *failures.Failure) {
+func (c *FailureContext) diagnoseProtocolMismatch(f *failures.Failure) {
 	if c.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
 		// shown should distinguish failures.
 		f.Said = ""
 	}
 	expected := "HTTP/1.1"
-	if c.Record.UpstreamProtocol == "HTTP/2" {
+	if c.TelemetryRecord.UpstreamProtocol == "HTTP/2" {
 		expected = "HTTP/2"
 	}
 	m := message.AsMalformed(c.Err)
 	switch {
 	case c.Cause == failures.WrongProtocol:
-		f.Protocol, f.Speaks = expected, c.Detail
-	case m != nil && strings.HasSuffix(m.Reason, h1.TLSRecordReason):
+		f.Protocol, f.Speaks = expected, c.DetailMessage
+	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
 		f.Cause, f.Protocol, f.Speaks = failures.WrongProtocol, expected, "TLS"
 	case errors.Is(c.Err, h2.ErrNotHTTP2):
 		f.Cause, f.Protocol, f.Said = failures.WrongProtocol, expected, ""

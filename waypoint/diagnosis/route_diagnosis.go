@@ -53,12 +53,12 @@ func kubeObjectForRoute(r *route.Route) failures.Object {
 // request matched no route. The limit is needed because a client can request a
 // missing path as often as it likes. It is one more than a log message lists,
 // so that the message can indicate that there are more.
-const maxRulesListed = 6
+const maxRouteRulesInDiagnosis = 6
 
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule
 // matches the request's path but not its other conditions, it names that rule.
 // Otherwise it lists the rules that exist for the request's host.
-func (c *FailureCase) diagnoseNoRoute(f *failures.Failure) {
+func (c *FailureContext) diagnoseNoRoute(f *failures.Failure) {
 	if c.Routes == nil || c.Request == nil {
 		return
 	}
@@ -71,7 +71,7 @@ func (c *FailureCase) diagnoseNoRoute(f *failures.Failure) {
 		return
 	}
 	var from []failures.Object
-	for i, r := range host.Routes[:min(len(host.Routes), maxRulesListed)] {
+	for i, r := range host.Routes[:min(len(host.Routes), maxRouteRulesInDiagnosis)] {
 		f.Has = append(f.Has, failures.Clean(r.Match.DescribePath()))
 		// Same VirtualService as the previous rule.
 		if i > 0 && r.Name == "" && istioConfigPath(r.Metadata) == istioConfigPath(host.Routes[i-1].Metadata) {

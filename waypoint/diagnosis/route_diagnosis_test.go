@@ -51,11 +51,11 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
 			"headers or query parameters",
 	} {
-		c := FailureCase{
-			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all,
+		c := FailureContext{
+			Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: all,
 			Request: &message.Head{Method: "GET", Path: path},
 		}
-		if f := c.Failure(); f.Cause.String()+": "+f.Reason() != want {
+		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("%s: %s: %s", path, f.Cause, f.Reason())
 		}
 	}
@@ -76,8 +76,8 @@ func TestNoDestinationReasons(t *testing.T) {
 			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
-		c := FailureCase{Cause: failures.NoDestination, Record: r, Status: 500, Route: to}
-		if f := c.Failure(); f.Cause.String()+": "+f.Reason() != want {
+		c := FailureContext{Cause: failures.NoDestination, TelemetryRecord: r, LocalReplyStatus: 500, Route: to}
+		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("%s: %s: %s", cluster, f.Cause, f.Reason())
 		}
 	}
@@ -90,24 +90,24 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	c := FailureCase{
-		Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
+	c := FailureContext{
+		Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
 		Request: &message.Head{Method: "GET", Path: "/x"},
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		c.Failure()
+		c.DiagnoseFailure()
 	}
 }
 
 func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
-		c := FailureCase{
-			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: routes,
+		c := FailureContext{
+			Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: routes,
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}
-		if got, want := c.Failure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {
+		if got, want := c.DiagnoseFailure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

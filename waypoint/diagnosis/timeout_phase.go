@@ -21,8 +21,8 @@ const (
 // time. If that was before the endpoint had received the whole request, it
 // stores the slow phase in f.Phase. If the client disconnected, the phase also
 // determines the failure cause.
-func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
-	r := c.Record
+func (c *FailureContext) diagnoseSlowestRequestPhase(f *failures.Failure) {
+	r := c.TelemetryRecord
 	if f.Session || f.Begun {
 		return
 	}
@@ -37,7 +37,7 @@ func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.
-	case c.AwaitingUpload,
+	case c.AwaitingRequestBody,
 		received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
 		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
 	}
@@ -48,6 +48,6 @@ func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
 
 // isKeepAliveRace reports whether the endpoint closed a reused connection right
 // after the request was written to it.
-func (c *FailureCase) isKeepAliveRace(f *failures.Failure) bool {
-	return c.ReusedConnection && f.After-c.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+func (c *FailureContext) isKeepAliveRace(f *failures.Failure) bool {
+	return c.ReusedConnection && f.After-c.TelemetryRecord.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
 }

@@ -21,12 +21,12 @@ import (
 
 const (
 	// repeatInterval is the minimum time between two lines for the same kind.
-	repeatInterval = 10 * time.Second
+	repeatedEventLogInterval = 10 * time.Second
 	// linesPerSecond and repeatBurst limit the lines for known causes. New
 	// causes have a separate limit with the same rate and the larger
 	// newCauseBurst, because one configuration change can break many things in
 	// many ways.
-	linesPerSecond, repeatBurst, newCauseBurst = 2, 5, 20
+	linesPerSecond, repeatedEventLineBurst, newCauseLineBurst = 2, 5, 20
 	// maxEventKeys limits the number of distinct kinds. maxReasonsPerCause
 	// limits the number of reasons per cause and location, because clients can
 	// influence the reason.
@@ -39,11 +39,11 @@ const (
 // together. ReasonHash is the only field that may depend on text that a client
 // chooses.
 type EventKey struct {
-	Cause      string // the failure cause, or the policy
-	Location   string // cluster, filter chain or client identity
-	Chain      string // the filter chain, which separates Services
-	Route      string
-	ReasonHash uint64 // from [HashReason]; 0 if unused
+	Cause       string // the failure cause, or the policy
+	Location    string // cluster, filter chain or client identity
+	FilterChain string // the filter chain, which separates Services
+	Route       string
+	ReasonHash  uint64 // from [HashReason]; 0 if unused
 }
 
 // An Event is one occurrence, such as a failed or denied request, that is kept
@@ -58,40 +58,40 @@ type Event interface {
 // A Log counts events and writes rate-limited lines about them. Its methods may
 // be called from any goroutine.
 type Log struct {
-	log  *slog.Logger
-	wake chan struct{}
+	log        *slog.Logger
+	wakeWriter chan struct{}
 
-	mu              sync.Mutex
-	counters        map[EventKey]*Counter
-	causeLoggedAt   map[EventKey]*time.Time // keyed by Cause and ReasonHash only
-	reasonCounts    map[EventKey]int        // distinct reasons per cause and location
-	pendingCounters []*Counter              // counters with a line to write, in order
-	repeatBucket    tokenBucket
-	newCauseBucket  tokenBucket
-	lastSweep       time.Time
+	mu                       sync.Mutex
+	counters                 map[EventKey]*EventCounter
+	causeLoggedAt            map[EventKey]*time.Time // keyed by Cause and ReasonHash only
+	distinctReasonsByCause   map[EventKey]int        // distinct reasons per cause and location
+	countersAwaitingLogLine  []*EventCounter         // counters with a line to write, in order
+	repeatedEventRateLimiter tokenBucket
+	newCauseRateLimiter      tokenBucket
+	lastCleanupTime          time.Time
 }
 
 // A Counter counts the events of one [EventKey].
-type Counter struct {
-	log           *Log
-	key           EventKey
-	count         uint64
-	lastEventAt   time.Time
-	latestExample Event // returned by Log.Summaries
+type EventCounter struct {
+	log               *Log
+	key               EventKey
+	count             uint64
+	lastEventAt       time.Time
+	latestSampleEvent Event // returned by Log.Summaries
 
-	countSinceLastLine int
-	pendingExample     Event      // for the next line
-	exampleRequested   bool       // until the next line is written
-	lastLoggedAt       time.Time  // time of the last line
-	causeLoggedAt      *time.Time // shared by kinds with this cause and reason
+	countSinceLastLine   int
+	eventForNextLogLine  Event      // for the next line
+	sampleEventRequested bool       // until the next line is written
+	lastLoggedAt         time.Time  // time of the last line
+	causeLoggedAt        *time.Time // shared by kinds with this cause and reason
 }
 
 // A Summary describes the events of one [EventKey] that have occurred so far.
 type Summary struct {
-	Key           EventKey
-	LatestExample Event
-	Count         uint64 // total number of events
-	LastEventAt   time.Time
+	Key               EventKey
+	LatestSampleEvent Event
+	Count             uint64 // total number of events
+	LastEventAt       time.Time
 }
 
 // New returns a Log that writes to log. If log is nil, events are only counted.
@@ -100,10 +100,11 @@ func New(log *slog.Logger) *Log {
 		log = slog.New(slog.DiscardHandler)
 	}
 	return &Log{
-		log: log, wake: make(chan struct{}, 1), counters: map[EventKey]*Counter{},
-		causeLoggedAt: map[EventKey]*time.Time{},
-		reasonCounts:  map[EventKey]int{},
-		repeatBucket:  tokenBucket{size: repeatBurst}, newCauseBucket: tokenBucket{size: newCauseBurst},
+		log: log, wakeWriter: make(chan struct{}, 1), counters: map[EventKey]*EventCounter{},
+		causeLoggedAt:            map[EventKey]*time.Time{},
+		distinctReasonsByCause:   map[EventKey]int{},
+		repeatedEventRateLimiter: tokenBucket{capacity: repeatedEventLineBurst},
+		newCauseRateLimiter:      tokenBucket{capacity: newCauseLineBurst},
 	}
 }
 
@@ -111,31 +112,31 @@ func New(log *slog.Logger) *Log {
 // log line shows one example occurrence. If the next line for k has no example
 // yet, CountEvent returns the Counter for k, and the caller must pass the event
 // to [Counter.SetExample]. Otherwise it returns nil.
-func (l *Log) CountEvent(k EventKey) *Counter {
+func (l *Log) CountEvent(k EventKey) *EventCounter {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := l.counterLocked(k, now)
+	t := l.getOrCreateCounterLocked(k, now)
 	t.count++
 	t.countSinceLastLine++
 	t.lastEventAt = now
-	if t.exampleRequested {
+	if t.sampleEventRequested {
 		return nil
 	}
-	t.exampleRequested = true
+	t.sampleEventRequested = true
 	return t
 }
 
 // SetExample stores e as the example of the events that the Counter counts, and
 // queues a log line for writing.
-func (t *Counter) SetExample(e Event) {
+func (t *EventCounter) SetSampleEvent(e Event) {
 	l := t.log
 	l.mu.Lock()
-	t.pendingExample, t.latestExample = e, e
-	l.pendingCounters = append(l.pendingCounters, t)
+	t.eventForNextLogLine, t.latestSampleEvent = e, e
+	l.countersAwaitingLogLine = append(l.countersAwaitingLogLine, t)
 	l.mu.Unlock()
 	select {
-	case l.wake <- struct{}{}:
+	case l.wakeWriter <- struct{}{}:
 	default: // a wakeup is already pending
 	}
 }
@@ -143,46 +144,46 @@ func (t *Counter) SetExample(e Event) {
 // counterLocked returns the Counter for k, creating it if necessary. If
 // maxEventKeys or maxReasonsPerCause is reached, it returns the Counter of a
 // more general key. The caller must hold l.mu.
-func (l *Log) counterLocked(k EventKey, now time.Time) *Counter {
+func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter {
 	if t := l.counters[k]; t != nil {
 		return t
 	}
 	// A sweep is costly, so limit its rate.
-	if len(l.counters) >= maxEventKeys && now.Sub(l.lastSweep) >= time.Minute {
-		l.sweepLocked(now)
+	if len(l.counters) >= maxEventKeys && now.Sub(l.lastCleanupTime) >= time.Minute {
+		l.removeExpiredCountersLocked(now)
 	}
 	location := k
 	location.ReasonHash = 0
 	if len(l.counters) >= maxEventKeys {
 		k = EventKey{Cause: k.Cause}
-	} else if k.ReasonHash != 0 && l.reasonCounts[location] >= maxReasonsPerCause {
+	} else if k.ReasonHash != 0 && l.distinctReasonsByCause[location] >= maxReasonsPerCause {
 		k = location
 	}
 	if t := l.counters[k]; t != nil {
 		return t
 	}
-	l.reasonCounts[location]++
+	l.distinctReasonsByCause[location]++
 	cause := EventKey{Cause: k.Cause, ReasonHash: k.ReasonHash}
 	if l.causeLoggedAt[cause] == nil {
 		l.causeLoggedAt[cause] = new(time.Time)
 	}
-	t := &Counter{log: l, key: k, causeLoggedAt: l.causeLoggedAt[cause]}
+	t := &EventCounter{log: l, key: k, causeLoggedAt: l.causeLoggedAt[cause]}
 	l.counters[k] = t
 	return t
 }
 
 // sweepLocked removes the counters that have had no event for eventKeyTTL. The
 // caller must hold l.mu.
-func (l *Log) sweepLocked(now time.Time) {
-	l.lastSweep = now
-	maps.DeleteFunc(l.counters, func(_ EventKey, t *Counter) bool {
-		return !t.exampleRequested && now.Sub(t.lastEventAt) > eventKeyTTL
+func (l *Log) removeExpiredCountersLocked(now time.Time) {
+	l.lastCleanupTime = now
+	maps.DeleteFunc(l.counters, func(_ EventKey, t *EventCounter) bool {
+		return !t.sampleEventRequested && now.Sub(t.lastEventAt) > eventKeyTTL
 	})
-	clear(l.reasonCounts)
+	clear(l.distinctReasonsByCause)
 	used := map[*time.Time]bool{}
 	for k, t := range l.counters {
 		k.ReasonHash = 0
-		l.reasonCounts[k]++
+		l.distinctReasonsByCause[k]++
 		used[t.causeLoggedAt] = true
 	}
 	maps.DeleteFunc(l.causeLoggedAt, func(_ EventKey, at *time.Time) bool { return !used[at] })
@@ -190,20 +191,21 @@ func (l *Log) sweepLocked(now time.Time) {
 
 // Run writes log lines until ctx is canceled.
 func (l *Log) Run(ctx context.Context) error {
-	timer := time.NewTimer(repeatInterval)
+	timer := time.NewTimer(repeatedEventLogInterval)
 	defer timer.Stop()
 	for {
-		t, times, event, wait := l.nextLine(time.Now())
+		t, times, event, wait := l.dequeueLogLine(time.Now())
 		if t != nil {
 			l.writeLine(event, times)
 			continue
 		}
 		timer.Reset(wait)
 		select {
-		case <-l.wake:
+		case <-l.wakeWriter:
 		case <-timer.C:
 		case <-ctx.Done():
-			for t, times, event, _ := l.nextLine(time.Now()); t != nil; t, times, event, _ = l.nextLine(time.Now()) {
+			for t, times, event, _ := l.dequeueLogLine(time.Now()); t !=
+				nil; t, times, event, _ = l.dequeueLogLine(time.Now()) {
 				l.writeLine(event, times)
 			}
 			return nil
@@ -221,37 +223,37 @@ func (l *Log) writeLine(e Event, times int) {
 
 // nextLine dequeues a line that the rate limits allow to be written now. If
 // there is none, t is nil and wait is the time until the next check.
-func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait time.Duration) {
+func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event Event, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait = time.Hour
 	first, next := -1, -1 // candidates with a new and a known cause
-	for i, t := range l.pendingCounters {
-		left := t.lastLoggedAt.Add(repeatInterval).Sub(now)
+	for i, t := range l.countersAwaitingLogLine {
+		left := t.lastLoggedAt.Add(repeatedEventLogInterval).Sub(now)
 		switch {
 		case left > 0:
 			wait = min(wait, left)
 		case now.Sub(*t.causeLoggedAt) > eventKeyTTL && first < 0:
 			first = i
-		case next < 0 || t.lastLoggedAt.IsZero() && !l.pendingCounters[next].lastLoggedAt.IsZero():
+		case next < 0 || t.lastLoggedAt.IsZero() && !l.countersAwaitingLogLine[next].lastLoggedAt.IsZero():
 			next = i
 		}
 	}
 	var i int
 	switch {
-	case first >= 0 && l.newCauseBucket.take(now):
+	case first >= 0 && l.newCauseRateLimiter.take(now):
 		i = first
-	case next >= 0 && l.repeatBucket.take(now):
+	case next >= 0 && l.repeatedEventRateLimiter.take(now):
 		i = next
 	case first >= 0 || next >= 0:
 		return nil, 0, nil, time.Second / linesPerSecond
 	default:
 		return nil, 0, nil, wait
 	}
-	t = l.pendingCounters[i]
-	l.pendingCounters = slices.Delete(l.pendingCounters, i, i+1)
-	times, event = t.countSinceLastLine, t.pendingExample
-	t.pendingExample, t.countSinceLastLine, t.exampleRequested, t.lastLoggedAt, *t.causeLoggedAt = nil,
+	t = l.countersAwaitingLogLine[i]
+	l.countersAwaitingLogLine = slices.Delete(l.countersAwaitingLogLine, i, i+1)
+	times, event = t.countSinceLastLine, t.eventForNextLogLine
+	t.eventForNextLogLine, t.countSinceLastLine, t.sampleEventRequested, t.lastLoggedAt, *t.causeLoggedAt = nil,
 		0, false, now, now
 	return t, times, event, 0
 }
@@ -263,8 +265,8 @@ func (l *Log) Summaries() []Summary {
 	defer l.mu.Unlock()
 	all := make([]Summary, 0, len(l.counters))
 	for _, t := range l.counters {
-		if t.latestExample != nil {
-			all = append(all, Summary{t.key, t.latestExample, t.count, t.lastEventAt})
+		if t.latestSampleEvent != nil {
+			all = append(all, Summary{t.key, t.latestSampleEvent, t.count, t.lastEventAt})
 		}
 	}
 	slices.SortFunc(all, func(a, b Summary) int { return b.LastEventAt.Compare(a.LastEventAt) })
@@ -273,14 +275,14 @@ func (l *Log) Summaries() []Summary {
 
 // A tokenBucket limits the rate of log lines. It starts full.
 type tokenBucket struct {
-	size, usedTokens float64
-	updatedAt        time.Time
+	capacity, usedTokens float64
+	updatedAt            time.Time
 }
 
 func (b *tokenBucket) take(now time.Time) bool {
 	b.usedTokens = max(b.usedTokens-now.Sub(b.updatedAt).Seconds()*linesPerSecond, 0)
 	b.updatedAt = now
-	if b.usedTokens > b.size-1 {
+	if b.usedTokens > b.capacity-1 {
 		return false
 	}
 	b.usedTokens++

@@ -49,7 +49,7 @@ func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.Lev
 
 func recordEvent(l *Log, k EventKey, text string) {
 	if t := l.CountEvent(k); t != nil {
-		t.SetExample(testEvent(text))
+		t.SetSampleEvent(testEvent(text))
 	}
 }
 
@@ -67,12 +67,13 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 		for i := range 1000 {
 			recordEvent(l, a, fmt.Sprint("then", i))
 		}
-		time.Sleep(repeatInterval + time.Second)
+		time.Sleep(repeatedEventLogInterval + time.Second)
 		synctest.Wait()
 		if len(b.lines) != 2 || !strings.Contains(b.lines[1], "msg=then0 times=1000") {
 			t.Fatalf("%q", b.lines)
 		}
-		if all := l.Summaries(); len(all) != 1 || all[0].Count != 1001 || all[0].LatestExample != testEvent("then0") {
+		if all := l.Summaries(); len(all) != 1 || all[0].Count != 1001 ||
+			all[0].LatestSampleEvent != testEvent("then0") {
 			t.Errorf("%+v", all)
 		}
 	})
@@ -116,7 +117,7 @@ func TestLineRateIsLimited(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		synctest.Wait()
-		if n := len(b.lines); n < 60 || n > repeatBurst+newCauseBurst+60*2*linesPerSecond {
+		if n := len(b.lines); n < 60 || n > repeatedEventLineBurst+newCauseLineBurst+60*2*linesPerSecond {
 			t.Errorf("%d lines in a minute", n)
 		}
 		if n := len(l.counters); n > maxEventKeys+50 {

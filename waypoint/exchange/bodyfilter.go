@@ -29,9 +29,9 @@ type bodyFilterChain struct {
 	trailer        *header.Fields // after filtering; nil if there are none
 	reservedBytes  int64          // reserved from Env.MemoryBudget
 
-	sizeDelta int64         // net bytes that filters have added
-	readErr   error         // error from reading ahead in a response
-	detached  *detachedBody // nil unless a filter took the body
+	sizeDelta int64            // net bytes that filters have added
+	readErr   error            // error from reading ahead in a response
+	detached  *filterOwnedBody // nil unless a filter took the body
 }
 
 // A bodyReader is the source of a body: the peer's stream, or the replacement
@@ -109,7 +109,7 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 
 // filterBuffered passes the buffered bytes through the filters that were added
 // after those bytes were read.
-func (p *bodyFilterChain) filterBuffered() error {
+func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
 		return nil
@@ -159,7 +159,7 @@ var errNoMemory = filter.ErrNoMemory
 func (p *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget *h2.Budget, received func(n int, err error),
 ) error {
-	if err := p.filterBuffered(); err != nil {
+	if err := p.applyNewFiltersToBuffer(); err != nil {
 		return err
 	}
 	for !p.complete {
@@ -217,7 +217,7 @@ func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
 // release clears p for the next message and returns its reserved memory to the
 // shared budget. It keeps a small buffer for reuse.
 func (p *bodyFilterChain) release(budget *h2.Budget) {
-	p.releaseBudget(budget)
+	p.releaseReservedMemory(budget)
 	clear(p.filters)
 	if cap(p.buffered) > maxFilterChunkBytes {
 		p.buffered = nil
@@ -229,7 +229,7 @@ func (p *bodyFilterChain) release(budget *h2.Budget) {
 }
 
 // releaseBudget returns the memory that p has reserved to budget.
-func (p *bodyFilterChain) releaseBudget(budget *h2.Budget) {
+func (p *bodyFilterChain) releaseReservedMemory(budget *h2.Budget) {
 	if p.reservedBytes > 0 {
 		budget.Release(p.reservedBytes)
 		p.reservedBytes = 0

@@ -62,11 +62,11 @@ func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCounter)},
 		}
 		for range 2 {
-			if err := p.filterBuffered(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
+			if err := p.applyNewFiltersToBuffer(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
 				p.trailer == nil || p.trailer.Len() != 1 {
 				t.Errorf("%s became %s, with%s; %v", abbreviateRepeatedChars(body),
 					abbreviateRepeatedChars(string(p.buffered)),
-					formatFields(p.trailer), err)
+					formatHeaderFields(p.trailer), err)
 			}
 		}
 	}
@@ -123,7 +123,9 @@ func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
 		"failed": {passage: bodyFilterChain{readErr: io.ErrUnexpectedEOF}},
 	} {
 		aborts := 0
-		body := &takenBodySource{src: streamBodySource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage}
+		body := &filterOwnedBodySource{
+			src: streamBodySource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage,
+		}
 		body.Close()
 		if body.Close(); aborts != c.want {
 			t.Errorf("%s: the peer is told %d times", name, aborts)

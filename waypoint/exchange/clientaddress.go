@@ -17,7 +17,7 @@ func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	fields := &e.req.Fields
 	for i := range e.http.AddressDetectors {
 		d := &e.http.AddressDetectors[i]
-		client, ok := runAddressDetector(d, fields, e.x.Conn.Remote.Addr().Unmap())
+		client, ok := runAddressDetector(d, fields, e.x.Conn.RemoteAddr.Addr().Unmap())
 		if d.AppendPeer {
 			e.appendPeerToXFF()
 		}
@@ -66,7 +66,7 @@ func parseClientIP(s string) (netip.Addr, bool) {
 
 // appendPeerToXFF adds the address of the connection's peer to X-Forwarded-For.
 func (e *exchange) appendPeerToXFF() {
-	peer := e.x.Conn.Remote.Addr().Unmap()
+	peer := e.x.Conn.RemoteAddr.Addr().Unmap()
 	if !peer.IsValid() {
 		return
 	}

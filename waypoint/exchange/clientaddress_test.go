@@ -97,7 +97,7 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 func TestConnectIgnoresXFF(t *testing.T) {
 	e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
 	e.req.Method = "CONNECT"
-	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.Remote {
+	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.RemoteAddr {
 		t.Errorf("the client is %v", e.rec.DownstreamRemote)
 	}
 }
@@ -105,8 +105,8 @@ func TestConnectIgnoresXFF(t *testing.T) {
 func newExchangeWithXFF(h *compiled.HTTPManager, peer, forwarded string) *exchange {
 	e := &exchange{requestState: requestState{http: h}}
 	e.env = &Env{}
-	e.x.Conn = &filter.Conn{Remote: netip.MustParseAddrPort(peer)}
-	e.rec.DownstreamRemote = e.x.Conn.Remote
+	e.x.Conn = &filter.Conn{RemoteAddr: netip.MustParseAddrPort(peer)}
+	e.rec.DownstreamRemote = e.x.Conn.RemoteAddr
 	for line := range strings.SplitSeq(forwarded, "|") {
 		e.req.Fields.Append("x-forwarded-for", line)
 	}

@@ -16,14 +16,14 @@ const cacheLineSize = 64
 // A cacheLineCounter measures how many CPU cache lines a request uses. It is
 // installed as an access log, and records which cache lines of the request's
 // exchange struct are non-zero when the request is logged.
-type cacheLineCounter struct{ usedLines []int }
+type cacheLineCounter struct{ usedCacheLines []int }
 
 func (l *cacheLineCounter) Log(r *telemetry.Record) {
 	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.rec))))
 	all := unsafe.Slice((*byte)(unsafe.Pointer(e)), unsafe.Sizeof(*e))
 	for i := 0; i < len(all); i += cacheLineSize {
 		if slices.ContainsFunc(all[i:min(len(all), i+cacheLineSize)], func(b byte) bool { return b != 0 }) {
-			l.usedLines = append(l.usedLines, i/cacheLineSize)
+			l.usedCacheLines = append(l.usedCacheLines, i/cacheLineSize)
 		}
 	}
 }
@@ -44,10 +44,10 @@ func TestExchangeCacheFootprint(t *testing.T) {
 		w.httpManager.AccessLogs = []filter.AccessLog{l}
 		w.sendRequests([]string{"GET /"})
 	})
-	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.usedLines),
-		unsafe.Sizeof(exchange{})/cacheLineSize, l.usedLines)
-	if len(l.usedLines) > maxLines || len(l.usedLines) == 0 {
-		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.usedLines), maxLines)
+	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.usedCacheLines),
+		unsafe.Sizeof(exchange{})/cacheLineSize, l.usedCacheLines)
+	if len(l.usedCacheLines) > maxLines || len(l.usedCacheLines) == 0 {
+		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.usedCacheLines), maxLines)
 	}
 	if n := unsafe.Sizeof(exchange{}); n > maxBytes {
 		t.Errorf("an exchange has %d bytes, and may have %d", n, maxBytes)

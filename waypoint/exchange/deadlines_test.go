@@ -15,10 +15,10 @@ import (
 // A resetCountingStream is an upstream stream that counts its resets.
 type resetCountingStream struct {
 	message.Stream
-	resets atomic.Int32
+	resetCount atomic.Int32
 }
 
-func (s *resetCountingStream) Reset(message.ResetCode) { s.resets.Add(1) }
+func (s *resetCountingStream) Reset(message.ResetCode) { s.resetCount.Add(1) }
 
 // advanceClock advances simulated time by d and waits for the timers that fire.
 func advanceClock(d time.Duration) {
@@ -32,13 +32,13 @@ func TestPerTryTimeoutAfterAttemptEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, up := &deadlines{}, &resetCountingStream{}
 		d.attachUpstream(up)
-		d.startTimer(time.Second, perTryTimeout)
+		d.startTimer(time.Second, endReasonPerTryTimeout)
 		d.detachUpstream()
 		if !d.Wait(2 * time.Second) {
 			t.Error("the timer interrupted the backoff before the retry")
 		}
-		if _, expired := d.attachUpstream(&resetCountingStream{}); expired != nil || up.resets.Load() != 0 {
-			t.Errorf("expired = %v with %d resets, want neither", expired, up.resets.Load())
+		if _, expired := d.attachUpstream(&resetCountingStream{}); expired != nil || up.resetCount.Load() != 0 {
+			t.Errorf("expired = %v with %d resets, want neither", expired, up.resetCount.Load())
 		}
 	})
 }
@@ -50,12 +50,12 @@ func TestPerTryIdleTimerSparesNextAttempt(t *testing.T) {
 		d, next := &deadlines{}, &resetCountingStream{}
 		d.markRequestComplete(1)
 		d.attachUpstream(&resetCountingStream{})
-		d.startIdleTimer(time.Second, perTryIdleTimeout)
+		d.startIdleTimer(time.Second, endReasonPerTryIdleTimeout)
 		d.detachUpstream()
 		d.attachUpstream(next)
 		advanceClock(time.Minute)
-		if expired := d.expiredReason(); expired != nil || next.resets.Load() != 0 {
-			t.Errorf("expired = %v with %d resets, want neither", expired, next.resets.Load())
+		if expired := d.expiredTimeoutReason(); expired != nil || next.resetCount.Load() != 0 {
+			t.Errorf("expired = %v with %d resets, want neither", expired, next.resetCount.Load())
 		}
 	})
 }
@@ -67,10 +67,10 @@ func TestTimeoutsThatSurviveTheAttempt(t *testing.T) {
 		order []*endReason
 		want  *endReason
 	}{
-		"per-try":             {[]*endReason{perTryTimeout}, nil},
-		"route":               {[]*endReason{routeTimeout}, routeTimeout},
-		"route, then per-try": {[]*endReason{routeTimeout, perTryTimeout}, routeTimeout},
-		"per-try, then route": {[]*endReason{perTryTimeout, routeTimeout}, routeTimeout},
+		"per-try":             {[]*endReason{endReasonPerTryTimeout}, nil},
+		"route":               {[]*endReason{endReasonRouteTimeout}, endReasonRouteTimeout},
+		"route, then per-try": {[]*endReason{endReasonRouteTimeout, endReasonPerTryTimeout}, endReasonRouteTimeout},
+		"per-try, then route": {[]*endReason{endReasonPerTryTimeout, endReasonRouteTimeout}, endReasonRouteTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -98,8 +98,8 @@ func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
 		wantResets int32
 	}{
 		"not aborted":     {func(*deadlines) {}, 0},
-		"per-try timeout": {func(d *deadlines) { d.startTimer(time.Second, perTryTimeout) }, 1},
-		"route timeout":   {func(d *deadlines) { d.startTimer(time.Second, routeTimeout) }, 1},
+		"per-try timeout": {func(d *deadlines) { d.startTimer(time.Second, endReasonPerTryTimeout) }, 1},
+		"route timeout":   {func(d *deadlines) { d.startTimer(time.Second, endReasonRouteTimeout) }, 1},
 		"client reset":    {func(d *deadlines) { go d.onDownstreamReset(&message.ResetError{}) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
 				c.abort(d)
 				advanceClock(time.Second)
 				d.detachUpstream()
-				if got := up.resets.Load(); got != c.wantResets {
+				if got := up.resetCount.Load(); got != c.wantResets {
 					t.Errorf("%d resets when the attempt ended, want %d", got, c.wantResets)
 				}
 			})
@@ -130,7 +130,7 @@ func TestRouteTimeoutDoesNotStartAfterResponse(t *testing.T) {
 		d.stopRouteTimeout()
 		d.markRequestComplete(1)
 		advanceClock(time.Minute)
-		if expired := d.expiredReason(); expired != nil {
+		if expired := d.expiredTimeoutReason(); expired != nil {
 			t.Errorf("expired = %v, want nil", expired)
 		}
 	})

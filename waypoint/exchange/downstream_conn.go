@@ -17,7 +17,7 @@ import (
 // inside a tunnel.
 type Connection struct {
 	Conn          message.Conn
-	Info          *filter.Conn
+	ConnInfo      *filter.Conn
 	ChainResolver ChainResolver
 	// AlreadyReadBytes holds the bytes that have already been read from Conn.
 	AlreadyReadBytes []byte
@@ -52,7 +52,7 @@ func (env *Env) isDraining(c *Connection) bool {
 // ErrParked is returned by [Env.ServeConn] when an idle connection has released
 // its goroutine to save memory. The connection stays open, and is served on a
 // new goroutine when the client sends data.
-var ErrParked = errors.New("parked")
+var ErrIdleConnSuspended = errors.New("parked")
 
 // A parkableConn is a connection that can release its goroutine while it is
 // idle; see [h2.Parkable].
@@ -75,7 +75,7 @@ func (env *Env) ServeConn(c *Connection) error {
 	if c.IsHTTP2 {
 		return env.serveHTTP2(c, chain.HTTP)
 	}
-	var used connUsage
+	var used connLifetimeUsage
 	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
 		used.expiresAt = time.Now().Add(age)
 	}
@@ -84,7 +84,7 @@ func (env *Env) ServeConn(c *Connection) error {
 		p.CloseIdle(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
 	o := h1.Options{
-		Prefix: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
+		AlreadyReadBytes: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
 		MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
 		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: env.MemoryBudget,
 		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
@@ -99,9 +99,9 @@ func (env *Env) ServeConn(c *Connection) error {
 // serveHTTP1 serves requests on an HTTP/1.1 connection. The connection is
 // either new or was idle and had released its goroutine. The last argument
 // holds its request count and expiry time so far.
-func (env *Env) serveHTTP1(c *Connection, o h1.Options, used connUsage) error {
+func (env *Env) serveHTTP1(c *Connection, o h1.Options, used connLifetimeUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
-	l.env, l.c, l.connUsage = env, c, used
+	l.env, l.c, l.connLifetimeUsage = env, c, used
 	l.codec.Reset(c.Conn, o)
 	l.parkable, _ = c.Conn.(parkableConn)
 	return l.run()
@@ -114,11 +114,11 @@ type http1Loop struct {
 	c        *Connection
 	codec    h1.ServerConn
 	parkable parkableConn // nil if parking is unsupported
-	connUsage
+	connLifetimeUsage
 }
 
 // connUsage tracks a connection's request count and age against their limits.
-type connUsage struct {
+type connLifetimeUsage struct {
 	requestCount uint32    // counted only if there is a limit
 	expiresAt    time.Time // zero if there is no age limit
 }
@@ -138,8 +138,8 @@ func (l *http1Loop) release() {
 // goroutine when run returns.
 func (l *http1Loop) run() error {
 	for {
-		if l.parkable != nil && l.awaitRequest() {
-			return ErrParked
+		if l.parkable != nil && l.awaitNextRequest() {
+			return ErrIdleConnSuspended
 		}
 		if keepAlive, err := l.serveOneRequest(); !keepAlive {
 			l.codec.Close()
@@ -152,7 +152,7 @@ func (l *http1Loop) run() error {
 // awaitRequest waits for the headers of the next request while holding almost
 // no memory. It reports whether the idle connection was parked instead, which
 // means that it resumes on a new goroutine when data arrives.
-func (l *http1Loop) awaitRequest() (parked bool) {
+func (l *http1Loop) awaitNextRequest() (parked bool) {
 	for !l.codec.HeadersReady() {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
 			return false
@@ -176,7 +176,7 @@ func (l *http1Loop) Park() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }
 	}
-	env, c, o, used := l.env, l.c, l.codec.Options(), l.connUsage
+	env, c, o, used := l.env, l.c, l.codec.Options(), l.connLifetimeUsage
 	c.Conn.OnReset(nil)
 	return func() { _ = env.serveHTTP1(c, o, used) }
 }
@@ -200,16 +200,16 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 		s.Reset(message.ConnectError)
 		return false, errors.New("no filter chain matches the connection after a configuration update")
 	}
-	if l.env.isDraining(l.c) || l.isLastRequest(chain.HTTP.Lifetime.MaxRequests) {
+	if l.env.isDraining(l.c) || l.countRequestAndCheckLimits(chain.HTTP.Lifetime.MaxRequests) {
 		l.codec.CloseAfter()
 	}
-	l.env.serveRequest(s, l.c.Info, false, chain, l.c.ChainResolver)
+	l.env.serveRequest(s, l.c.ConnInfo, false, chain, l.c.ChainResolver)
 	return l.codec.Finish(), nil
 }
 
 // isLastRequest counts a request and reports whether the connection has reached
 // its maximum age or its limit of requests. A limit of 0 means unlimited.
-func (l *connUsage) isLastRequest(requests uint32) bool {
+func (l *connLifetimeUsage) countRequestAndCheckLimits(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++
 	}
@@ -234,7 +234,7 @@ func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
 			s.Reset(message.RefusedStream)
 			return
 		}
-		env.serveRequest(s, c.Info, false, chain, c.ChainResolver)
+		env.serveRequest(s, c.ConnInfo, false, chain, c.ChainResolver)
 	})
 	return conn.ServeWithPrefix(c.AlreadyReadBytes)
 }

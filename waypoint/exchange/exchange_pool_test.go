@@ -19,8 +19,8 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	e := env.exchangePool.get()
 	e.env, e.downstream, e.chain = env, stubStream{}, &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
-	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotShared)
-	e.req.Fields.AppendID(header.Authorization, "Bearer somebody")
+	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotSharedWithUpstream)
+	e.req.Fields.AppendByID(header.Authorization, "Bearer somebody")
 	e.resp.CopyFrom(&e.req)
 	e.checkedChain = e.chain
 	e.release()
@@ -42,14 +42,14 @@ func TestReleaseClearsRequestData(t *testing.T) {
 // request has ended does not abort the next request.
 func TestLateTimerSparesNextRequest(t *testing.T) {
 	for name, begin := range map[string]func(d *deadlines){
-		"a timer": func(d *deadlines) { d.startTimer(time.Hour, maxStreamDuration).Stop() },
+		"a timer": func(d *deadlines) { d.startTimer(time.Hour, endReasonMaxStreamDuration).Stop() },
 		"the route's": func(d *deadlines) {
 			d.routeLimit = time.Hour
 			d.markRequestComplete(1)
 			d.stopRouteTimeout()
 		},
-		"an idle timeout":   func(d *deadlines) { d.startIdleTimer(time.Hour, streamIdleTimeout).Stop() },
-		"an attempt's idle": func(d *deadlines) { d.startIdleTimer(time.Hour, perTryIdleTimeout).Stop() },
+		"an idle timeout":   func(d *deadlines) { d.startIdleTimer(time.Hour, endReasonStreamIdleTimeout).Stop() },
+		"an attempt's idle": func(d *deadlines) { d.startIdleTimer(time.Hour, endReasonPerTryIdleTimeout).Stop() },
 	} {
 		d := &deadlines{}
 		begin(d)
@@ -57,8 +57,8 @@ func TestLateTimerSparesNextRequest(t *testing.T) {
 		d.release()
 		ended := false
 		d.OnAbort(func() { ended = true })
-		d.expire(generation, maxStreamDuration)
-		if expired := d.expiredReason(); ended || expired != nil {
+		d.abortOnTimeout(generation, endReasonMaxStreamDuration)
+		if expired := d.expiredTimeoutReason(); ended || expired != nil {
 			t.Errorf("%s of the last request: ended %v, by %v", name, ended, expired)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 // retainedFields lists the fields of an exchange that may be non-zero while it
 // is in the pool.
-var retainedFields = []string{
+var fieldsKeptInPooledExchange = []string{
 	// These are the same for all requests.
 	".onReset", ".x.Callbacks", ".attempt.body.e", ".x.Request", ".x.Record", ".attempt.deadlines.generation",
 	// Each request sets these before it reads them.
@@ -24,7 +24,7 @@ func checkExchangeCleared(t *testing.T, e *exchange) {
 	var visit func(path string, v reflect.Value)
 	visit = func(path string, v reflect.Value) {
 		switch {
-		case slices.Contains(retainedFields, path):
+		case slices.Contains(fieldsKeptInPooledExchange, path):
 		case v.Kind() == reflect.Struct:
 			for i := range v.NumField() {
 				visit(path+"."+v.Type().Field(i).Name, v.Field(i))

@@ -12,13 +12,13 @@ import (
 // although no reset has been reported yet.
 type failingStream struct {
 	*h2.Stream
-	d *stepScriptRunner
+	scriptRunner *stepScriptRunner
 }
 
-func (s failingStream) failOrRun(operation string, do func() error) error {
-	s.d.mu.Lock()
-	fails := s.d.failingWriteKind == operation
-	s.d.mu.Unlock()
+func (s failingStream) failOrRunWrite(operation string, do func() error) error {
+	s.scriptRunner.mu.Lock()
+	fails := s.scriptRunner.failingWriteKind == operation
+	s.scriptRunner.mu.Unlock()
 	if fails {
 		return io.ErrClosedPipe
 	}
@@ -26,11 +26,11 @@ func (s failingStream) failOrRun(operation string, do func() error) error {
 }
 
 func (s failingStream) WriteHead(h *message.Head, end bool) error {
-	return s.failOrRun("heads", func() error { return s.Stream.WriteHead(h, end) })
+	return s.failOrRunWrite("heads", func() error { return s.Stream.WriteHead(h, end) })
 }
 
 func (s failingStream) Write(p []byte) (n int, err error) {
-	err = s.failOrRun("bodies", func() error { n, err = s.Stream.Write(p); return err })
+	err = s.failOrRunWrite("bodies", func() error { n, err = s.Stream.Write(p); return err })
 	return n, err
 }
 
@@ -40,8 +40,8 @@ func (s failingStream) WriteBlock(b message.Block) error {
 	return err
 }
 
-func (s failingStream) Flush() error { return s.failOrRun("flushes", s.Stream.Flush) }
+func (s failingStream) Flush() error { return s.failOrRunWrite("flushes", s.Stream.Flush) }
 
 func (s failingStream) CloseWrite(trailer *header.Fields) error {
-	return s.failOrRun("ends", func() error { return s.Stream.CloseWrite(trailer) })
+	return s.failOrRunWrite("ends", func() error { return s.Stream.CloseWrite(trailer) })
 }

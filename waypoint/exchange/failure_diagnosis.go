@@ -22,12 +22,12 @@ type failureInfo struct {
 	cause failures.Cause
 	// status is the HTTP status of the local reply before any conversion to
 	// gRPC, or 0 if there is none.
-	status           int
-	reason           string
-	err              error         // the upstream error
-	host             *cluster.Host // the host that failed to connect or respond
-	expiredTimeout   *endReason
-	poolLimitSetting string // the connection pool limit that was hit
+	status                int
+	reason                string
+	err                   error         // the upstream error
+	host                  *cluster.Host // the host that failed to connect or respond
+	expiredTimeout        *endReason
+	exceededPoolLimitName string // the connection pool limit that was hit
 
 	// See the fields with the same names in [diagnosis.FailureCase].
 	firstAttemptStart telemetry.RelativeTime
@@ -68,23 +68,25 @@ func (e *exchange) diagnoseFailure() {
 			t.cause = failures.EndpointError
 		}
 	}
-	c := diagnosis.FailureCase{
-		Cause: t.cause, Record: r, Status: t.status, Detail: t.reason, Err: t.err, Request: &e.req,
-		Routes: e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
-		AwaitingUpload: e.isAwaitingUpload(), ReusedConnection: t.reusedConnection, IsRedirectLoop: t.isRedirectLoop,
+	c := diagnosis.FailureContext{
+		Cause: t.cause, TelemetryRecord: r, LocalReplyStatus: t.status, DetailMessage: t.reason, Err: t.err,
+		Request: &e.req,
+		Routes:  e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
+		AwaitingRequestBody: e.isAwaitingRequestBody(), ReusedConnection: t.reusedConnection,
+		IsRedirectLoop:    t.isRedirectLoop,
 		FirstAttemptStart: t.firstAttemptStart,
 	}
 	if t.cause == failures.NoService {
 		c.TunnelDst, _ = netip.ParseAddrPort(e.req.Authority)
 		c.Listener = e.cluster.Config().InternalListener
 	}
-	c.Timeout, c.LimitSettingName = e.exceededLimit()
+	c.Timeout, c.LimitSettingName = e.expiredTimeoutSetting()
 	e.env.FailureLog.Diagnose(&c)
 }
 
 // isAwaitingUpload reports whether the request ended while the proxy was
 // waiting for more of its body, and not for the endpoint to accept the data.
-func (e *exchange) isAwaitingUpload() bool {
+func (e *exchange) isAwaitingRequestBody() bool {
 	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
 		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
 		return false
@@ -107,44 +109,44 @@ func (e *exchange) checkRedirectLoop(status int) {
 // exceededLimit returns the value and the setting name of the timeout that made
 // the request fail. If a connection pool limit made it fail, it returns only
 // the setting name.
-func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
+func (e *exchange) expiredTimeoutSetting() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {
 		forward = *e.route.Forward
 	}
 	k := e.cold.expiredTimeout
 	if k != nil {
-		setting = k.explanation
+		setting = k.failureLogExplanation
 	}
 	switch k {
-	case routeTimeout:
+	case endReasonRouteTimeout:
 		if limit = e.routeLimit; forward.Timeout != limit {
 			setting = "grpc-timeout"
 		}
-	case perTryTimeout:
+	case endReasonPerTryTimeout:
 		limit = e.perTryLimit
-	case perTryIdleTimeout:
+	case endReasonPerTryIdleTimeout:
 		limit = e.retry.policy.PerTryIdleTimeout
-	case streamIdleTimeout:
+	case endReasonStreamIdleTimeout:
 		if limit = e.http.StreamIdleTimeout; forward.IdleTimeout > 0 {
 			limit, setting = forward.IdleTimeout, "idle_timeout"
 		}
-	case maxStreamDuration:
+	case endReasonMaxStreamDuration:
 		if limit = e.http.MaxStreamDuration; forward.MaxStreamDuration > 0 {
 			limit = forward.MaxStreamDuration
 		}
-	case upstreamMaxStreamDuration:
+	case endReasonUpstreamMaxDuration:
 		limit = e.cluster.Config().MaxStreamDuration
-	case configChanged:
+	case endReasonConfigChanged:
 		limit = cmp.Or(e.env.DrainTime, recheck.DefaultDrainTime)
-	case filterTimeout: // only the filter knows the duration
-	case requestTimeout:
+	case endReasonFilterTimeout: // only the filter knows the duration
+	case endReasonRequestTimeout:
 		limit = e.http.RequestTimeout
 	default:
 		if e.cold.cause == failures.SlowClient {
 			return e.http.RequestHeadersTimeout, "request_headers_timeout"
 		}
-		return 0, e.cold.poolLimitSetting
+		return 0, e.cold.exceededPoolLimitName
 	}
 	return limit, setting
 }

@@ -19,7 +19,7 @@ import (
 
 // simpleFilters holds the test filters that have no argument, under the names
 // by which test scripts refer to them.
-var simpleFilters = map[string]filter.HTTP{
+var testFiltersByName = map[string]filter.HTTP{
 	"upper":        upperCaseFilter{},           // converts bodies to upper case
 	"refuses bad":  requestBodyRejecter{},       // rejects a request body with "bad"
 	"dislikes bad": failingResponseBodyFilter{}, // fails on a response body with "bad"
@@ -36,14 +36,14 @@ var simpleFilters = map[string]filter.HTTP{
 
 // filterFactories holds the constructors of the test filters that have an
 // argument, under the names by which test scripts refer to them.
-var filterFactories = map[string]func(string) filter.HTTP{
+var testFilterConstructorsByName = map[string]func(string) filter.HTTP{
 	// This filter reads up to v bytes of both bodies and reports them in a
 	// header.
-	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} },
+	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
 	"sets": func(v string) filter.HTTP { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			x.Request.Fields.SetName(name, value)
+			x.Request.Fields.SetByName(name, value)
 			return filter.Continue
 		})
 	},
@@ -59,7 +59,9 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		n, _ := strconv.Atoi(v)
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.HoldMemory(n) {
-				return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Body: "no room", Details: "no_room"})
+				return x.Reply(filter.Reply{
+					Status: http.StatusServiceUnavailable, Body: "no room", ResponseCodeDetails: "no_room",
+				})
 			}
 			return filter.Continue
 		})
@@ -67,10 +69,10 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"leads": func(v string) filter.HTTP { // reroutes by setting the header "to"
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			before, cluster := x.Route()
-			x.Request.Fields.SetName("to", v)
+			x.Request.Fields.SetByName("to", v)
 			x.ClearRoute()
 			after, now := x.Route()
-			x.Request.Fields.SetName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
+			x.Request.Fields.SetByName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
 			return filter.Continue
 		})
 	},
@@ -79,14 +81,14 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	},
 	"denies": func(v string) filter.HTTP { // v is the response code details
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v})
+			return x.Reply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: v})
 		})
 	},
 	"takes-once": func(string) filter.HTTP { // simulates a single-use token
 		var used atomic.Bool
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if used.Swap(true) {
-				return x.Reply(filter.Reply{Status: http.StatusUnauthorized, Details: "used_up"})
+				return x.Reply(filter.Reply{Status: http.StatusUnauthorized, ResponseCodeDetails: "used_up"})
 			}
 			return filter.Continue
 		})
@@ -96,9 +98,9 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		name, value, _ := strings.Cut(v, ":")
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if got, _ := x.Request.Get(name); got != value {
-				return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: "not_wanted"})
+				return x.Reply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: "not_wanted"})
 			}
-			x.Request.Fields.SetName(name, "seen")
+			x.Request.Fields.SetByName(name, "seen")
 			return filter.Continue
 		})
 	},
@@ -108,7 +110,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.Reply(filter.Reply{
-				Status: http.StatusForbidden, Details: v,
+				Status: http.StatusForbidden, ResponseCodeDetails: v,
 				Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v],
 			})
 		})
@@ -124,8 +126,8 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
 			return x.Reply(filter.Reply{Status: http.StatusOK,
-				Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
-					route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatFields(x.Trailer())))})
+				ResponseCodeDetails: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
+					route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatHeaderFields(x.Trailer())))})
 		})
 	},
 	"stands-by": func(v string) filter.HTTP { return localReplyObserverFilter{replacesReply: v == "and-answers"} },
@@ -146,13 +148,13 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"remembers": func(string) filter.HTTP { // stores client data in all filter storage
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("token", "sub", "ann")
-			x.State.Set("user", "ann", filter.NotShared)
-			x.SetLocal("test", "ann")
+			x.State.Set("user", "ann", filter.NotSharedWithUpstream)
+			x.SetPerFilterValue("test", "ann")
 			return filter.Continue
 		})
 	},
 	// panics if a body contains v.
-	"panics": func(v string) filter.HTTP { return panickingFilter{triggerText: v} },
+	"panics": func(v string) filter.HTTP { return panickingFilter{panicTriggerText: v} },
 }
 
 // A localReplyObserverFilter is a test filter that acts on local replies to
@@ -164,7 +166,7 @@ func (localReplyObserverFilter) Name() string                           { return
 func (localReplyObserverFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
 func (b localReplyObserverFilter) OnLocalReply(x *filter.Exchange) {
 	if b.replacesReply {
-		x.Reply(filter.Reply{Status: http.StatusTeapot, Details: "instead"})
+		x.Reply(filter.Reply{Status: http.StatusTeapot, ResponseCodeDetails: "instead"})
 		return
 	}
 	x.Response.Fields.Append("x-stood-by", "yes")
@@ -177,7 +179,7 @@ func (f requestFilterFunc) Request(x *filter.Exchange) filter.Action { return f(
 
 type panickingFilter struct {
 	testFilterBase
-	triggerText string
+	panicTriggerText string
 }
 
 func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
@@ -185,7 +187,7 @@ func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 func (f panickingFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if bytes.Contains(p, []byte(f.triggerText)) {
+	if bytes.Contains(p, []byte(f.panicTriggerText)) {
 		panic("a mistake")
 	}
 	return p, nil
@@ -208,22 +210,24 @@ func (upperCaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 
 type bodyReadingFilter struct {
 	testFilterBase
-	limit int
+	maxReadBytes int
 }
 
-func (f bodyReadingFilter) readAndReport(x *filter.Exchange, h *header.Fields) bool {
-	body, all, err := x.ReadBody(f.limit)
+func (f bodyReadingFilter) readBodyAndReportInHeader(x *filter.Exchange, h *header.Fields) bool {
+	body, all, err := x.ReadBody(f.maxReadBytes)
 	h.Append("x-filter", fmt.Sprintf("%q,%v", abbreviateRepeatedChars(string(body)), all))
 	return err == nil
 }
 
 func (f bodyReadingFilter) Request(x *filter.Exchange) filter.Action {
-	if !f.readAndReport(x, &x.Request.Fields) {
+	if !f.readBodyAndReportInHeader(x, &x.Request.Fields) {
 		return filter.Abandon
 	}
 	return filter.Continue
 }
-func (f bodyReadingFilter) Response(x *filter.Exchange) { f.readAndReport(x, &x.Response.Fields) }
+func (f bodyReadingFilter) Response(x *filter.Exchange) {
+	f.readBodyAndReportInHeader(x, &x.Response.Fields)
+}
 
 type requestBodyRejecter struct{ testFilterBase }
 
@@ -233,7 +237,9 @@ func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
 }
 func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if bytes.Contains(p, []byte("bad")) {
-		return nil, &filter.Reply{Status: http.StatusUnprocessableEntity, Body: "it is bad", Details: "bad_body"}
+		return nil, &filter.Reply{
+			Status: http.StatusUnprocessableEntity, Body: "it is bad", ResponseCodeDetails: "bad_body",
+		}
 	}
 	return p, nil
 }
@@ -272,7 +278,7 @@ type responseReplacer struct{ testFilterBase }
 
 func (responseReplacer) Request(*filter.Exchange) filter.Action { return filter.Continue }
 func (responseReplacer) Response(x *filter.Exchange) {
-	x.Reply(filter.Reply{Status: http.StatusTeapot, Body: "tea", Details: "no_coffee"})
+	x.Reply(filter.Reply{Status: http.StatusTeapot, Body: "tea", ResponseCodeDetails: "no_coffee"})
 }
 
 type bodyDelayingFilter struct{ testFilterBase }
@@ -321,7 +327,7 @@ func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 type alwaysRateLimitFilter struct{ testFilterBase }
 
 func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.Action {
-	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, Details: "limited"})
+	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, ResponseCodeDetails: "limited"})
 }
 
 type failingResponseBodyFilter struct{ testFilterBase }

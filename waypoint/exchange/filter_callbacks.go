@@ -40,16 +40,16 @@ func (e *exchange) HasBody() bool {
 
 // currentBody returns the body filter chain of the message that the filters are
 // processing, which is the response if there is one and the request otherwise.
-func (e *exchange) currentBody() *bodyFilterChain {
+func (e *exchange) currentBodyFilterChain() *bodyFilterChain {
 	if e.x.Response != nil {
-		return e.responseBody()
+		return e.responseBodyFilterChain()
 	}
 	return &e.body.bodyFilterChain
 }
 
 func (e *exchange) AddBodyFilter(b filter.BodyFilter) {
 	if e.HasBody() {
-		p := e.currentBody()
+		p := e.currentBodyFilterChain()
 		p.filters = append(p.filters, b)
 	}
 }
@@ -68,20 +68,20 @@ func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
 // client reset interrupts the read.
 func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
 	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete &&
-		!e.body.hasReplacement() {
-		e.sendContinue()
+		!e.body.hasReplacementBody() {
+		e.send100Continue()
 	}
 	down := e.downstream
 	if !e.OnAbort(func() { stopReading(down) }) {
 		return nil, false, errRequestAborted
 	}
 	defer e.OnAbort(nil)
-	defer e.invalidateClock()
+	defer e.invalidateCachedElapsed()
 	err = e.body.readAhead(e.body.source(), limit, e.env.MemoryBudget, func(n int, _ error) {
-		if !e.body.hasReplacement() {
+		if !e.body.hasReplacementBody() {
 			e.rec.BytesReceived += uint64(n)
 		}
-		e.markActive()
+		e.markStreamActivity()
 	})
 	if err != nil {
 		e.body.outOfMemory = err == errNoMemory //nolint:errorlint // this error is never wrapped
@@ -101,7 +101,7 @@ var errRequestAborted = errors.New("client is no longer waiting for the response
 
 // responseBody returns the body filter chain of the response. It is allocated
 // on first use, because few responses need it.
-func (e *exchange) responseBody() *bodyFilterChain {
+func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 	if e.responseFilters == nil {
 		e.responseFilters = &bodyFilterChain{}
 	}
@@ -116,15 +116,15 @@ func (e *exchange) responseBody() *bodyFilterChain {
 // readResponseBody implements ReadBody while the filters are processing the
 // response headers.
 func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
-	p := e.responseBody()
+	p := e.responseBodyFilterChain()
 	if p.readErr == nil {
-		from := p.sourceOr(e.lease.Stream)
+		from := p.replacementBodyOr(e.lease.Stream)
 		p.readErr = p.readAhead(from, limit, e.env.MemoryBudget, func(n int, err error) {
-			if !p.hasReplacement() {
+			if !p.hasReplacementBody() {
 				e.rec.UpstreamWireBytesReceived += uint64(n)
 			}
-			e.markActive()
-			e.invalidateClock()
+			e.markStreamActivity()
+			e.invalidateCachedElapsed()
 			if err == io.EOF {
 				e.recordResponseEnd(from.Trailer())
 			}
@@ -141,7 +141,7 @@ func (e *exchange) Trailer() *header.Fields {
 	if !e.HasBody() {
 		return nil
 	}
-	return e.currentBody().trailer
+	return e.currentBodyFilterChain().trailer
 }
 
 func (e *exchange) OnEnd(f func()) {

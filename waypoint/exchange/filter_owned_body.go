@@ -16,23 +16,23 @@ import (
 // A detachedBody tracks a body that filters have detached from its message with
 // [filter.Callbacks.TakeBody]. If several filters take the body, each reads the
 // output of the previous one.
-type detachedBody struct {
-	takenSources []*takenBodySource
+type filterOwnedBody struct {
+	sourcesGivenToFilters []*filterOwnedBodySource
 	// replacement is the body to send instead. It is nil until a filter calls
 	// SetBodySource.
-	replacement filter.BodySource
+	replacementBody filter.BodySource
 }
 
 // A takenBodySource is the [filter.BodySource] that TakeBody returns to a
 // filter. Reading it yields the message body as processed by the body filters
 // that were added earlier. The filter may read it on any goroutine. Once Close
 // has returned, it no longer accesses the request's state.
-type takenBodySource struct {
-	src       filter.BodySource // nil if the whole body is buffered
-	onRead    func()            // called after each read from src
-	budget    *h2.Budget
-	closed    atomic.Bool
-	srcFailed atomic.Bool // src failed before Close was called
+type filterOwnedBodySource struct {
+	src          filter.BodySource // nil if the whole body is buffered
+	onRead       func()            // called after each read from src
+	memoryBudget *h2.Budget
+	closed       atomic.Bool
+	srcFailed    atomic.Bool // src failed before Close was called
 
 	mu sync.Mutex // held during Read
 	bodyFilterChain
@@ -46,9 +46,9 @@ var errMessageEnded = errors.New("message has already ended")
 // takeBody moves the buffered part of the body and its body filters from p to a
 // new takenBodySource. The first argument is the client's or upstream's stream,
 // which supplies the rest of the body.
-func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *takenBodySource {
-	t := &takenBodySource{src: from, onRead: onRead, budget: budget}
-	p.readErr = p.filterBuffered()
+func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *filterOwnedBodySource {
+	t := &filterOwnedBodySource{src: from, onRead: onRead, memoryBudget: budget}
+	p.readErr = p.applyNewFiltersToBuffer()
 	t.bodyFilterChain = *p
 	t.detached = nil
 	if p.trailer != nil { // the trailers may point into p
@@ -56,16 +56,16 @@ func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget
 	}
 	*p = bodyFilterChain{detached: p.detached}
 	if p.detached == nil {
-		p.detached = &detachedBody{}
-	} else if p.detached.replacement != nil {
-		t.src, t.onRead = p.detached.replacement, func() {}
+		p.detached = &filterOwnedBody{}
+	} else if p.detached.replacementBody != nil {
+		t.src, t.onRead = p.detached.replacementBody, func() {}
 	}
-	p.detached.takenSources = append(p.detached.takenSources, t)
+	p.detached.sourcesGivenToFilters = append(p.detached.sourcesGivenToFilters, t)
 	return t
 }
 
 // Read implements [filter.BodySource].
-func (t *takenBodySource) Read(p []byte) (_ int, readErr error) {
+func (t *filterOwnedBodySource) Read(p []byte) (_ int, readErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer func() {
@@ -110,7 +110,7 @@ func (t *takenBodySource) Read(p []byte) (_ int, readErr error) {
 }
 
 // Buffered implements [filter.BodySource].
-func (t *takenBodySource) Buffered() (n int, complete bool) {
+func (t *filterOwnedBodySource) Buffered() (n int, complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.buffered) > 0 || t.complete || len(t.filters) > 0 {
@@ -120,7 +120,7 @@ func (t *takenBodySource) Buffered() (n int, complete bool) {
 }
 
 // Trailer implements [filter.BodySource].
-func (t *takenBodySource) Trailer() *header.Fields {
+func (t *filterOwnedBodySource) Trailer() *header.Fields {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.trailer
@@ -128,7 +128,7 @@ func (t *takenBodySource) Trailer() *header.Fields {
 
 // Close implements [filter.BodySource]. It waits for a concurrent Read to
 // return, and abandons the part of the body that has not arrived.
-func (t *takenBodySource) Close() {
+func (t *filterOwnedBodySource) Close() {
 	if t.closed.Swap(true) {
 		return
 	}
@@ -139,35 +139,35 @@ func (t *takenBodySource) Close() {
 		t.src.Close()
 	}
 	defer t.mu.Unlock()
-	t.releaseBudget(t.budget)
+	t.releaseReservedMemory(t.memoryBudget)
 }
 
 // close closes all body sources of d, and returns the number of bytes that were
 // read from the peer. It must be called before any state that the filters'
 // goroutines use is reused for another message. d may be nil.
-func (d *detachedBody) close() (read uint64) {
+func (d *filterOwnedBody) close() (read uint64) {
 	if d == nil {
 		return 0
 	}
-	for _, t := range d.takenSources {
+	for _, t := range d.sourcesGivenToFilters {
 		t.Close()
 	}
-	if d.replacement != nil {
-		d.replacement.Close()
+	if d.replacementBody != nil {
+		d.replacementBody.Close()
 	}
-	if len(d.takenSources) > 0 {
-		read = d.takenSources[0].bytesRead
+	if len(d.sourcesGivenToFilters) > 0 {
+		read = d.sourcesGivenToFilters[0].bytesRead
 	}
-	d.takenSources = nil
+	d.sourcesGivenToFilters = nil
 	return read
 }
 
 // isFullyRead reports whether the peer's whole body has been read.
-func (d *detachedBody) isFullyRead() bool {
-	if len(d.takenSources) == 0 {
+func (d *filterOwnedBody) isFullyRead() bool {
+	if len(d.sourcesGivenToFilters) == 0 {
 		return true
 	}
-	t := d.takenSources[0]
+	t := d.sourcesGivenToFilters[0]
 	if !t.mu.TryLock() { // a Read is waiting for more
 		return false
 	}
@@ -177,28 +177,28 @@ func (d *detachedBody) isFullyRead() bool {
 
 // hasReplacement reports whether a filter supplies the body through
 // SetBodySource.
-func (p *bodyFilterChain) hasReplacement() bool {
-	return p.detached != nil && p.detached.replacement != nil
+func (p *bodyFilterChain) hasReplacementBody() bool {
+	return p.detached != nil && p.detached.replacementBody != nil
 }
 
 // sourceOr returns the replacement body that a filter has supplied, or peer if
 // there is none.
-func (p *bodyFilterChain) sourceOr(peer message.Stream) bodyReader {
-	if p.hasReplacement() {
-		return p.detached.replacement
+func (p *bodyFilterChain) replacementBodyOr(peer message.Stream) bodyReader {
+	if p.hasReplacementBody() {
+		return p.detached.replacementBody
 	}
 	return peer
 }
 
 // failedLocally reports whether the body ended early with err because of a
 // filter or a lack of memory, and not because of the peer. p may be nil.
-func (p *bodyFilterChain) failedLocally(err error) bool {
+func (p *bodyFilterChain) isFilterOrMemoryError(err error) bool {
 	if p == nil {
 		return false
 	}
 	d := p.detached
 	return p.filterFailed || errors.Is(err, errNoMemory) ||
-		d != nil && len(d.takenSources) > 0 && !d.takenSources[0].srcFailed.Load()
+		d != nil && len(d.sourcesGivenToFilters) > 0 && !d.sourcesGivenToFilters[0].srcFailed.Load()
 }
 
 // A streamBodySource adapts a [message.Stream] to [filter.BodySource].
@@ -217,13 +217,13 @@ func (e *exchange) TakeBody() filter.BodySource {
 		return nil
 	case e.x.Response == nil:
 		if !e.body.complete {
-			e.sendContinue()
+			e.send100Continue()
 		}
 		down := e.downstream
 		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime,
 			e.env.MemoryBudget)
 	}
-	p := e.responseBody()
+	p := e.responseBodyFilterChain()
 	if p.complete {
 		return p.takeBody(nil, nil, e.env.MemoryBudget)
 	}
@@ -233,7 +233,9 @@ func (e *exchange) TakeBody() filter.BodySource {
 }
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
-func (e *exchange) SetBodySource(s filter.BodySource) { e.currentBody().detached.replacement = s }
+func (e *exchange) SetBodySource(s filter.BodySource) {
+	e.currentBodyFilterChain().detached.replacementBody = s
+}
 
 // SetBody implements [filter.Callbacks.SetBody].
 func (e *exchange) SetBody(b []byte) {
@@ -247,7 +249,7 @@ func (e *exchange) SetBody(b []byte) {
 	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {
 		return
 	}
-	p := e.responseBody()
+	p := e.responseBodyFilterChain()
 	if e.noResponseBody {
 		e.noResponseBody, p.complete = false, true
 	}
@@ -260,7 +262,7 @@ func (p *bodyFilterChain) replaceBody(b []byte) error {
 		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
 		return nil
 	}
-	err := p.filterBuffered()
+	err := p.applyNewFiltersToBuffer()
 	p.buffered, p.filtersApplied = b, len(p.filters)
 	return err
 }

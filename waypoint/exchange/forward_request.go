@@ -24,7 +24,7 @@ func (e *exchange) forwardRequest() TunnelHandler {
 	r := e.matchRoute()
 	e.passedFilters = true
 	switch {
-	case e.replyFromRoute(r):
+	case e.sendRouteLocalReply(r):
 	case r.Forward.TerminatesConnect && e.req.Method == http.MethodConnect:
 		return e.terminateConnect(r)
 	default:
@@ -36,19 +36,20 @@ func (e *exchange) forwardRequest() TunnelHandler {
 // replyFromRoute sends a local reply if the request cannot be forwarded on r,
 // and reports whether it did. That is the case if r is nil, is unsupported, is
 // a redirect or a direct response, or forbids the requested upgrade.
-func (e *exchange) replyFromRoute(r *route.Route) bool {
+func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 	switch {
 	case r == nil:
-		e.sendLocalReply(noRoute.reply())
+		e.sendLocalReply(endReasonNoRoute.localReply())
 	case r.ConfigErr != nil:
 		e.failClosed(r.ConfigErr)
 	case r.Redirect != nil:
 		e.checkRedirectLoop(r.Redirect.Status)
-		e.sendConfiguredReply(redirectResponse, r.Redirect.Status, "", r.Redirect.Location(&e.req))
+		e.sendRedirectOrDirectResponse(endReasonRedirect, r.Redirect.Status, "", r.Redirect.Location(&e.req))
 	case r.Direct != nil:
-		e.sendConfiguredReply(directResponse, r.Direct.Status, r.Direct.Body, r.Direct.Location(&e.req))
+		e.sendRedirectOrDirectResponse(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
+			r.Direct.Location(&e.req))
 	case e.routeForbidsUpgrade(r.Forward):
-		e.sendLocalReply(upgradeRejected.replyWithReason(e.req.Upgrade))
+		e.sendLocalReply(endReasonUpgradeRejected.replyWithReason(e.req.Upgrade))
 	default:
 		return false
 	}
@@ -56,8 +57,8 @@ func (e *exchange) replyFromRoute(r *route.Route) bool {
 }
 
 // sendConfiguredReply sends a route's redirect or direct response.
-func (e *exchange) sendConfiguredReply(k *endReason, status int, body, location string) {
-	a := k.reply()
+func (e *exchange) sendRedirectOrDirectResponse(k *endReason, status int, body, location string) {
+	a := k.localReply()
 	a.Status, a.Body = status, body
 	if location != "" {
 		a.Headers = []string{"location", location}
@@ -126,7 +127,7 @@ func (e *exchange) clusterName(r *route.Route) string {
 func (e *exchange) resolveCluster(r *route.Route) bool {
 	e.recordDestination(r)
 	if e.cluster == nil {
-		a := noCluster.reply()
+		a := endReasonNoCluster.localReply()
 		a.Status = r.Forward.NotFoundStatus
 		e.sendLocalReply(a)
 		return false
@@ -150,9 +151,9 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 		return nil
 	}
 	var handler TunnelHandler
-	noDestination := noService.reply()
+	noDestination := endReasonNoService.localReply()
 	if to := e.cluster.Config().InternalListener; to != nil {
-		if handler = e.env.NewTunnelHandler(&e.x, e.tunnelAdmission(), to); to.ConfigErr != nil {
+		if handler = e.env.NewTunnelHandler(&e.x, e.newTunnelRecheckState(), to); to.ConfigErr != nil {
 			noDestination.Cause, noDestination.Reason = failures.RefusedConfig, to.ConfigErr.Error()
 		}
 	}
@@ -164,7 +165,7 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 	e.resp.Status = http.StatusOK
 	e.rec.ResponseCodeDetails = "via_upstream"
 	e.rec.Attempts, e.rec.UpstreamHost, e.rec.Link = 1,
-		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", internalListenerLink
+		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", internalListenerUpstreamConn
 	// Send only :status and the headers that filters add, as Envoy does.
 	// ztunnel fails if the response has content-length.
 	if !e.runResponseFilters(&e.resp, true) {
@@ -183,7 +184,7 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 // CONNECT request in logs. They match how Envoy logs an internal listener.
 const internalHostPrefix = "envoy://"
 
-var internalListenerLink = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
+var internalListenerUpstreamConn = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
 
 // A tunnelCapableStream is a stream that can be converted to a tunnel.
 type tunnelCapableStream interface{ Tunnel() message.Conn }
@@ -215,14 +216,14 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 		defer e.stopRouteTimeout()
 	}
 	e.applyRouteTimeouts(f)
-	pick := e.pickContext(f)
-	e.binding = e.cluster.BindingForRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local)
+	pick := e.newLoadBalancerContext(f)
+	e.binding = e.cluster.ReuseConstraintForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 	for e.perTryLimit = perTry; ; e.attemptIndex++ {
 		isRetry := e.retry.holdsRetrySlot
 		e.retry.holdsRetrySlot = false
-		failed := e.runAttempt(&pick)
-		for moves := 0; failed != nil && failed.endpointUnresponsive && moves < cluster.MaxHostRepicks; moves++ {
-			failed = e.runAttempt(&pick)
+		failed := e.runUpstreamAttempt(&pick)
+		for moves := 0; failed != nil && failed.endpointUnresponsive && moves < cluster.MaxHostReselections; moves++ {
+			failed = e.runUpstreamAttempt(&pick)
 		}
 		if isRetry {
 			e.cluster.EndRetry()
@@ -239,7 +240,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 			e.ensureRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
 		}
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
-			e.req.Fields.SetName("x-envoy-is-timeout-retry", strconv.FormatBool(failed.hasClass(classTimeout)))
+			e.req.Fields.SetByName("x-envoy-is-timeout-retry", strconv.FormatBool(failed.hasProperty(reasonIsTimeout)))
 		}
 	}
 	// The retry was allowed, but the client disconnected before it started.
@@ -256,7 +257,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 // from the connection pool, sends the request and waits for the response
 // headers. It returns nil if it has forwarded a response to the client, even if
 // only in part.
-func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
+func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure {
 	host, f := e.pickHost(pick)
 	if f != nil {
 		return f
@@ -275,13 +276,13 @@ func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
 	clientAborted, expired := e.attachUpstream(up)
 	defer e.detachUpstream()
 	if clientAborted {
-		expired = downstreamAborted
+		expired = endReasonDownstreamAborted
 	}
 	if expired == nil && e.chainResolver != nil {
 		// This must follow attachUpstream, after which Env.Recheck sees the
 		// request.
 		if chain, tunnel := e.chainResolver.Current(); chain != e.chain || tunnel.Action != recheck.Keep {
-			expired = e.recheckBeforeAttempt(chain, tunnel)
+			expired = e.recheckConfigBeforeAttempt(chain, tunnel)
 		}
 	}
 	if expired != nil {
@@ -289,14 +290,14 @@ func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
 		return &attemptFailure{endReason: expired}
 	}
 	if e.perTryLimit > 0 {
-		e.perTryTimer = e.startTimer(e.perTryLimit, perTryTimeout)
+		e.perTryTimer = e.startTimer(e.perTryLimit, endReasonPerTryTimeout)
 		defer e.perTryTimer.Stop()
 	}
 	if idle := e.retry.policy.PerTryIdleTimeout; idle > 0 {
-		defer e.startIdleTimer(idle, perTryIdleTimeout).Stop()
+		defer e.startIdleTimer(idle, endReasonPerTryIdleTimeout).Stop()
 	}
 	if d := e.cluster.Config().MaxStreamDuration; d > 0 {
-		defer e.startTimer(d, upstreamMaxStreamDuration).Stop()
+		defer e.startTimer(d, endReasonUpstreamMaxDuration).Stop()
 	}
 	if f := e.sendRequest(); f != nil {
 		return f
@@ -306,7 +307,7 @@ func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
 		// The client has disconnected.
 		if e.writeHead(&e.resp, false) != nil || e.downstream.Flush() != nil {
 			up.Reset(message.Cancel)
-			return &attemptFailure{endReason: downstreamAborted}
+			return &attemptFailure{endReason: endReasonDownstreamAborted}
 		}
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
@@ -323,7 +324,7 @@ func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
 		if !end {
 			up.Reset(message.Cancel)
 		}
-		return &attemptFailure{endReason: retriableResponse}
+		return &attemptFailure{endReason: endReasonRetriableResponse}
 	}
 	e.forwardResponse(up, end)
 	return nil
@@ -331,14 +332,14 @@ func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
 
 // pickContext returns the request attributes for load balancing. All attempts
 // use the hash that is computed for the first one.
-func (e *exchange) pickContext(f *route.Forward) cluster.PickContext {
-	p := cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}
+func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext {
+	p := cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}
 	if f.Retry != nil {
 		p.SkipAttempts = f.Retry.MaxHostPicks
 	}
 	if len(f.HashPolicies) > 0 {
 		p.Hash, p.HasHash = f.Hash(&e.req, e.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
-			v := route.CookieValue(e.x.Conn.Remote, e.x.Conn.Local)
+			v := route.CookieValue(e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 			e.ensureRarelyUsedState().hashCookies = append(e.ensureRarelyUsedState().hashCookies, h.SetCookie(v))
 			return v
 		})
@@ -356,8 +357,9 @@ func (e *exchange) rejectInvalidEnvoyHeader() bool {
 		if !ok || isValidEnvoyHeader(name, v) {
 			continue
 		}
-		r := strictHeaderCheckFailed.replyWithReason("a filter set header " + name + " to an invalid value")
-		r.Body, r.Details = fmt.Sprintf("invalid header '%s' with value '%s'", name, v), r.Details+"{"+name+"}"
+		r := endReasonStrictHeaderCheck.replyWithReason("a filter set header " + name + " to an invalid value")
+		r.Body, r.ResponseCodeDetails = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
+			r.ResponseCodeDetails+"{"+name+"}"
 		e.sendLocalReply(r)
 		return true
 	}
@@ -387,9 +389,9 @@ func (e *exchange) dropForOverload() bool {
 	if drop < 1 && rand.Float64() >= drop {
 		return false
 	}
-	r, header := dropOverload.reply(), "x-envoy-drop-overload"
+	r, header := endReasonDropOverload.localReply(), "x-envoy-drop-overload"
 	if drop >= 1 {
-		r, header = unconditionalDropOverload.reply(), "x-envoy-unconditional-drop-overload"
+		r, header = endReasonUnconditionalDrop.localReply(), "x-envoy-unconditional-drop-overload"
 	}
 	if !e.http.SuppressEnvoyHeaders {
 		r.Headers = []string{header, "true"}

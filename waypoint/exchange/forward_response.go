@@ -23,7 +23,7 @@ import (
 func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	h := &e.resp
 	since := e.elapsed()
-	e.markActive()
+	e.markStreamActivity()
 	e.stopRequestTimeout()
 	if e.body.pumpStarted {
 		e.body.releaseRetryBuffer()
@@ -55,7 +55,7 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	if !proceed {
 		up.Reset(message.Cancel)
 		// The end of the drain time interrupted the filter.
-		if e.expiredReason() == configChanged {
+		if e.expiredTimeoutReason() == endReasonConfigChanged {
 			e.x.TakeReply()
 			e.abortForConfigChange()
 			return
@@ -67,8 +67,8 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 		e.abortResponse(e.responseFilters.readErr)
 		return
 	}
-	if e.responseFilters != nil && e.responseFilters.hasReplacement() {
-		replacement := e.responseFilters.detached.replacement
+	if e.responseFilters != nil && e.responseFilters.hasReplacementBody() {
+		replacement := e.responseFilters.detached.replacementBody
 		// Once the upstream has finished, nothing else would interrupt a read
 		// from the filter.
 		e.OnAbort(replacement.Close)
@@ -108,13 +108,13 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !e.sendBufferedResponse(up) {
 			return
 		}
-		from, maxSize = e.responseFilters.sourceOr(up), e.responseFilters.maxChunkSize()
+		from, maxSize = e.responseFilters.replacementBodyOr(up), e.responseFilters.maxChunkSize()
 	}
 	blocks, _ := from.(message.BlockReader)
 	for {
 		if long && blocks != nil {
-			e.invalidateClock()
-			if p, ok := message.ReadBlockChunk(blocks, maxSize); ok {
+			e.invalidateCachedElapsed()
+			if p, ok := message.ReadChunkZeroCopy(blocks, maxSize); ok {
 				if !e.forwardChunk(p, up) {
 					return
 				}
@@ -126,7 +126,7 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !complete || !whole {
 			// The request blocks for more data, or has blocked while writing to
 			// the client.
-			e.invalidateClock()
+			e.invalidateCachedElapsed()
 		}
 		whole = complete
 		// Flush the headers now, because the body may be slow to start, as with
@@ -199,7 +199,7 @@ func (e *exchange) forwardChunk(p message.Chunk, up message.Stream) bool {
 // read ahead. It returns false if that was the whole body or if sending failed.
 func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 	p := e.responseFilters
-	if err := p.filterBuffered(); err != nil {
+	if err := p.applyNewFiltersToBuffer(); err != nil {
 		e.abortResponse(err)
 		return false
 	}
@@ -228,7 +228,7 @@ func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
 		}
 	}
 	e.rec.UpstreamWireBytesReceived += uint64(len(p))
-	e.markActive()
+	e.markStreamActivity()
 	if e.responseFilters != nil && len(e.responseFilters.filters) > 0 {
 		var err error
 		if p, err = e.responseFilters.runFilters(0, p, nil); err != nil {
@@ -264,7 +264,7 @@ func (e *exchange) finishResponseBody(from bodyReader) {
 func (e *exchange) closeResponse(trailer *header.Fields) {
 	if trailer != nil {
 		e.rec.ResponseTrailers = trailer
-		e.rec.HeaderBytesSent += namesAndValuesSize(trailer)
+		e.rec.HeaderBytesSent += headerNamesAndValuesSize(trailer)
 	}
 	if e.downstream.CloseWrite(trailer) == nil {
 		e.phase = phaseComplete
@@ -294,7 +294,8 @@ func (e *exchange) switchProtocols(up message.Stream) {
 		// Envoy logs every HTTP/1.1 WebSocket close as a message that was cut
 		// short.
 		if up.Version() != message.HTTP2 {
-			e.recordFlagAndDetails(connTerminated.responseFlag, connTerminated.lateResetDetails())
+			e.recordFlagAndDetails(endReasonConnTerminated.responseFlag,
+				endReasonConnTerminated.detailsForResetAfterResponse())
 		}
 		// The endpoint may still be reading, because a WebSocket server closes
 		// its side first (RFC 6455, 7.1.1).
@@ -308,7 +309,7 @@ func (e *exchange) writeHead(h *message.Head, end bool) error {
 	if !h.IsInformational() {
 		e.phase = max(e.phase, phaseSendingResponse)
 		e.rec.ResponseCode = h.Status
-		e.rec.ResponseHeaders = (*joinedHeaders)(h)
+		e.rec.ResponseHeaders = (*telemetryHeaderView)(h)
 		all, fields := sentHeaderSize(h, e.downstream.Version())
 		e.rec.WireBytesSent += all
 		e.rec.HeaderBytesSent = fields
@@ -337,7 +338,7 @@ func (e *exchange) addStandardHeaders(h *message.Head) {
 		} else {
 			now = time.Now()
 		}
-		h.Fields.AppendID(header.Date, e.env.dateHeaderCache.get(now))
+		h.Fields.AppendByID(header.Date, e.env.dateHeaderCache.get(now))
 	}
 	if r := e.route; r != nil && e.http.Tracer != nil && e.operation == "" && r.Operation != "" &&
 		r.PropagateOperation {
@@ -354,7 +355,7 @@ func (e *exchange) setServerHeader(h *message.Head) {
 	case hcmv3.HttpConnectionManager_PASS_THROUGH:
 	case hcmv3.HttpConnectionManager_APPEND_IF_ABSENT:
 		if !h.Fields.Has(header.Server) {
-			h.Fields.AppendID(header.Server, e.http.ServerName)
+			h.Fields.AppendByID(header.Server, e.http.ServerName)
 		}
 	default:
 		h.Fields.Set(header.Server, e.http.ServerName)

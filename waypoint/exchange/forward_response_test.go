@@ -26,7 +26,7 @@ func TestDisconnectAfterLastByteIsComplete(t *testing.T) {
 		{"no content-length: the end was still to come", "", 285, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			gone := &message.ResetError{Code: message.Cancel, Remote: true}
+			gone := &message.ResetError{Code: message.Cancel, ResetByPeer: true}
 			e := &exchange{}
 			e.downstreamReset.Store(gone)
 			if c.length != "" {
@@ -112,20 +112,20 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 // bytes.
 type socketResponseStream struct {
 	stubStream
-	remaining, reads int
+	remainingBytes, readCount int
 }
 
-func (s *socketResponseStream) Buffered() (int, bool) { return 0, s.remaining == 0 }
+func (s *socketResponseStream) Buffered() (int, bool) { return 0, s.remainingBytes == 0 }
 
 func (s *socketResponseStream) ReadBlock(int64) (message.Block, error) { return nil, nil }
 
 func (s *socketResponseStream) Read(p []byte) (int, error) {
-	if s.remaining == 0 {
+	if s.remainingBytes == 0 {
 		return 0, io.EOF
 	}
-	n := min(len(p), s.remaining)
-	s.remaining -= n
-	s.reads++
+	n := min(len(p), s.remainingBytes)
+	s.remainingBytes -= n
+	s.readCount++
 	return n, nil
 }
 
@@ -135,9 +135,9 @@ func (s *socketResponseStream) Read(p []byte) (int, error) {
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
 	e, up := &exchange{requestState: requestState{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}}},
-		&socketResponseStream{remaining: size}
+		&socketResponseStream{remainingBytes: size}
 	e.copyResponseBody(up)
-	if e.phase != phaseComplete || e.rec.BytesSent != size || up.reads > size/maxFilterChunkBytes+1 {
-		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.phase == phaseComplete)
+	if e.phase != phaseComplete || e.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {
+		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.readCount, e.phase == phaseComplete)
 	}
 }

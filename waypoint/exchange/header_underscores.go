@@ -14,13 +14,13 @@ import (
 // treat an underscore like a dash, so they could mistake a client's X_User for
 // the X-User that a filter has checked. The check is not in the codecs, because
 // a connection may be older than the setting.
-type underscoreFilter struct{ rejectsRequest bool }
+type headerUnderscoreFilter struct{ rejectsRequest bool }
 
 // checkUnderscores drops or rejects request headers with an underscore in their
 // name, and adds a body filter that does the same for the trailers. It returns
 // false if it has rejected the request.
-func (e *exchange) checkUnderscores() bool {
-	u := underscoreFilter{rejectsRequest: e.http.RejectUnderscores}
+func (e *exchange) checkHeaderNameUnderscores() bool {
+	u := headerUnderscoreFilter{rejectsRequest: e.http.RejectUnderscores}
 	if u.apply(&e.req.Fields) {
 		e.AddBodyFilter(u)
 		return true
@@ -34,7 +34,7 @@ func (e *exchange) checkUnderscores() bool {
 	if c, ok := e.downstream.(http1Stream); ok {
 		c.CloseAfter()
 	}
-	e.sendLocalReply(e.malformedReply(&message.MalformedError{
+	e.sendLocalReply(e.malformedRequestReply(&message.MalformedError{
 		Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name",
 	}))
 	return false
@@ -43,7 +43,7 @@ func (e *exchange) checkUnderscores() bool {
 // apply handles the headers in f that have an underscore in their name. If
 // u.rejectsRequest is set, it returns false if there are any. Otherwise it
 // removes them and returns true.
-func (u underscoreFilter) apply(f *header.Fields) bool {
+func (u headerUnderscoreFilter) apply(f *header.Fields) bool {
 	hasUnderscore := func(l *header.Field) bool { return strings.IndexByte(l.Name, '_') >= 0 }
 	if !u.rejectsRequest {
 		f.DelFunc(hasUnderscore)
@@ -53,10 +53,10 @@ func (u underscoreFilter) apply(f *header.Fields) bool {
 }
 
 // Data implements [filter.BodyFilter]. It checks only the trailers.
-func (u underscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+func (u headerUnderscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil && !u.apply(trailers) {
 		return nil, &filter.Reply{
-			Status: http.StatusBadRequest, Details: "unexpected_underscore",
+			Status: http.StatusBadRequest, ResponseCodeDetails: "unexpected_underscore",
 			Body: http.StatusText(http.StatusBadRequest),
 		}
 	}

@@ -140,16 +140,16 @@ func (w *testEnv) applyConfigLine(word, rest string) bool {
 	bare := strings.TrimSuffix(strings.TrimPrefix(rest, "{"), "}")
 	switch word {
 	case "route":
-		w.actionJSON = "," + bare
+		w.routeActionJSON = "," + bare
 	case "answers":
 		w.routeJSON = bare
 	case "host":
 		w.virtualHostJSON = "," + bare
 	case "chain", "cluster":
 		name, value, _ := strings.Cut(rest, " ")
-		scriptSettings[word+" "+name](w, value)
+		scriptSettingFuncsByName[word+" "+name](w, value)
 	case "shows":
-		w.shownHeaders = strings.Fields(rest)
+		w.responseHeadersToPrint = strings.Fields(rest)
 	case "filter":
 		addFilter(w.httpManager, rest)
 	default:
@@ -159,49 +159,49 @@ func (w *testEnv) applyConfigLine(word, rest string) bool {
 }
 
 func testFilterByName(words string) compiled.Filter {
-	if f := simpleFilters[words]; f != nil {
+	if f := testFiltersByName[words]; f != nil {
 		return compiled.NewFilter(f)
 	}
 	name, value, _ := strings.Cut(words, " ")
-	return compiled.NewFilter(filterFactories[name](value))
+	return compiled.NewFilter(testFilterConstructorsByName[name](value))
 }
 
 // compileConfiguredRoute compiles the route and virtual host that the
 // configuration lines of the test script have specified.
 func (w *testEnv) compileConfiguredRoute() {
-	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.actionJSON+`}`), w.virtualHostJSON)
+	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.routeActionJSON+`}`), w.virtualHostJSON)
 }
 
 // A testEnv provides the filter chain, the endpoint and the access log for a
 // test connection.
 type testEnv struct {
-	t               *testing.T
-	httpManager     *compiled.HTTPManager
-	cluster         *compiled.Cluster
-	shownHeaders    []string // response headers to print
-	budget          *h2.Budget
-	chain           compiled.Chain // wraps http
-	clientUsesHTTP2 bool           // the client uses HTTP/2
-	onHBONEPort     bool           // the client does not use a tunnel
-	memoryExhausted bool           // no memory for another request
-	usesTLS         bool           // the connection itself uses TLS
+	t                      *testing.T
+	httpManager            *compiled.HTTPManager
+	cluster                *compiled.Cluster
+	responseHeadersToPrint []string // response headers to print
+	memoryBudget           *h2.Budget
+	chain                  compiled.Chain // wraps http
+	clientUsesHTTP2        bool           // the client uses HTTP/2
+	onHBONEPort            bool           // the client does not use a tunnel
+	memoryExhausted        bool           // no memory for another request
+	usesTLS                bool           // the connection itself uses TLS
 
-	actionJSON, routeJSON, virtualHostJSON string // parts of the route configuration
+	routeActionJSON, routeJSON, virtualHostJSON string // parts of the route configuration
 
-	connections    sync.WaitGroup
-	mu             sync.Mutex
-	endpointScript []string // remaining actions of the endpoint
-	mirrorScript   []string // remaining actions of cluster "m"
-	logLines       []string
-	mirroredLines  []string
+	activeConnsWaitGroup sync.WaitGroup
+	mu                   sync.Mutex
+	endpointScript       []string // remaining actions of the endpoint
+	mirrorScript         []string // remaining actions of cluster "m"
+	logLines             []string
+	mirroredRequestLines []string
 }
 
 func newTestEnv(t *testing.T) *testEnv {
 	w := &testEnv{t: t}
 	w.cluster = &compiled.Cluster{Name: "c",
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: unreachableBreakerLimit, MaxPending: unreachableBreakerLimit,
-			MaxRequests: unreachableBreakerLimit, MaxRetries: unreachableBreakerLimit,
+			MaxConnections: veryHighCircuitBreakerLimit, MaxPending: veryHighCircuitBreakerLimit,
+			MaxRequests: veryHighCircuitBreakerLimit, MaxRetries: veryHighCircuitBreakerLimit,
 		},
 		Endpoints: []*compiled.Endpoint{{
 			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
@@ -216,7 +216,7 @@ func newTestEnv(t *testing.T) *testEnv {
 }
 
 // unreachableBreakerLimit is a circuit breaker limit that tests never reach.
-const unreachableBreakerLimit = 1 << 30
+const veryHighCircuitBreakerLimit = 1 << 30
 
 // compileRoute compiles a virtual host with one route. action and host are JSON
 // fields of the route and the virtual host.
@@ -281,7 +281,7 @@ func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn,
 		return nil, ctx.Err()
 	}
 	local, remote := net.Pipe()
-	w.connections.Go(func() { w.serveEndpoint(remote, script) })
+	w.activeConnsWaitGroup.Go(func() { w.serveEndpoint(remote, script) })
 	return local, nil
 }
 
@@ -301,8 +301,9 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		}
 		if script == &w.mirrorScript {
 			w.mu.Lock()
-			w.mirroredLines = append(w.mirroredLines, strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method,
-				r.RequestURI, r.Host, abbreviateTrailingRepeat(string(body)))))
+			w.mirroredRequestLines = append(w.mirroredRequestLines,
+				strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method,
+					r.RequestURI, r.Host, abbreviateTrailingRepeat(string(body)))))
 			w.mu.Unlock()
 		}
 		action, rest, _ := strings.Cut(w.popScriptAction(script), " ")
@@ -358,10 +359,10 @@ func (w *testEnv) sendRequests(requests []string) string {
 			out.WriteString(w.roundTrip(client, in, r))
 			synctest.Wait()
 			w.mu.Lock()
-			for _, l := range slices.Concat(w.logLines, w.mirroredLines) {
+			for _, l := range slices.Concat(w.logLines, w.mirroredRequestLines) {
 				out.WriteString(l + "\n")
 			}
-			w.logLines, w.mirroredLines = nil, nil
+			w.logLines, w.mirroredRequestLines = nil, nil
 			w.mu.Unlock()
 		}
 	})
@@ -380,14 +381,14 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 		}}}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
 	env := &Env{
-		Clusters: m, Logger: logger, MemoryBudget: w.budget,
+		Clusters: m, Logger: logger, MemoryBudget: w.memoryBudget,
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {
-		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, Info: &filter.Conn{
-			Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
+		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, ConnInfo: &filter.Conn{
+			LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
 		close(served)
 	}()
@@ -397,13 +398,14 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	<-served
 	c, copied := m.Get("c"), m.Get("m")
 	m.Close()
-	w.connections.Wait()
+	w.activeConnsWaitGroup.Wait()
 	synctest.Wait() // a mirror may still be releasing its stream
 	checkGaugesZero(w.t, &env.Stats)
 	checkGaugesZero(w.t, &c.Stats)
 	checkGaugesZero(w.t, &copied.Stats)
-	if w.budget != nil && (w.budget.HeldBytes() != 0 || w.budget.QueuedBytes() != 0) {
-		w.t.Errorf("%d and %d bytes are still counted when all is over", w.budget.HeldBytes(), w.budget.QueuedBytes())
+	if w.memoryBudget != nil && (w.memoryBudget.HeldBytes() != 0 || w.memoryBudget.QueuedBytes() != 0) {
+		w.t.Errorf("%d and %d bytes are still counted when all is over", w.memoryBudget.HeldBytes(),
+			w.memoryBudget.QueuedBytes())
 	}
 }
 
@@ -465,7 +467,8 @@ func (w *testEnv) roundTrip(c net.Conn, in *bufio.Reader, request string) string
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
 	out := before + fmt.Sprint("< ", resp.StatusCode)
-	for _, name := range append([]string{"Content-Length", "X-Filter", "X-Envoy-Overloaded"}, w.shownHeaders...) {
+	for _, name := range append([]string{"Content-Length", "X-Filter", "X-Envoy-Overloaded"},
+		w.responseHeadersToPrint...) {
 		if v := resp.Header.Get(name); v != "" {
 			out += " " + strings.ToLower(name) + ":" + v
 		}

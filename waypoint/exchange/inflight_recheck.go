@@ -45,9 +45,9 @@ type recheckState struct {
 // attempt. Recheck does not wait for the network.
 func (env *Env) Recheck() {
 	for _, e := range env.exchangePool.liveExchanges() {
-		if generation, chains := e.identifyCurrentRequest(); chains != nil {
+		if generation, chains := e.generationAndChainResolver(); chains != nil {
 			chain, tunnel := chains.Current()
-			e.recheck(generation, chain, tunnel, true)
+			e.recheckAgainstNewConfig(generation, chain, tunnel, true)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func (env *Env) Recheck() {
 // pooled struct e. It returns the request's sequence number within e (its
 // generation) and the resolver for its filter chain. The resolver is nil if no
 // request with an upstream stream is using e.
-func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainResolver) {
+func (e *exchange) generationAndChainResolver() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -71,10 +71,10 @@ func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainReso
 // recheckBeforeAttempt checks the request against a new filter chain that was
 // pushed while the request had no upstream stream. It returns the reason for
 // ending the request if the request must not be sent, and nil otherwise.
-func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
-	generation, _ := e.identifyCurrentRequest()
-	e.recheck(generation, chain, tunnel, e.wasSentUpstream())
-	return e.expiredReason()
+func (e *exchange) recheckConfigBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
+	generation, _ := e.generationAndChainResolver()
+	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())
+	return e.expiredTimeoutReason()
 }
 
 // wasSentUpstream reports whether an attempt has sent the request upstream.
@@ -85,7 +85,7 @@ func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent >
 // request, because e may have been reused for another one. The argument tunnel
 // is the result of the same check for the tunnel that carries the request. The
 // argument sent is true if the upstream may have received the request.
-func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
+func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
 	if d.upstream == nil || d.generation != generation {
@@ -94,7 +94,7 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 	}
 	result := tunnel.MoreSevere(e.recheckResultLocked(chain))
 	resetNow := result.Action == recheck.Deny && (!sent || e.requestSnapshots.IsUpgrade() || e.responseStarted.Load())
-	if !e.lease.DialGeneration().AllowsLongLivedStreams() {
+	if !e.lease.ConnSettingsVersion().AllowsLongLivedStreams() {
 		// The upstream now requires stricter TLS than this connection has.
 		result = result.MoreSevere(recheck.Result{Action: recheck.Drain})
 		resetNow = resetNow || e.requestSnapshots.IsUpgrade()
@@ -102,13 +102,13 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 	e.denial = result.Denial
 	switch {
 	case resetNow:
-		d.expired = configChanged
+		d.expired = endReasonConfigChanged
 		d.abortAndUnlock() // It unlocks d.mu.
 		return
 	case result.Action == recheck.Keep:
 		e.drainTimer.Stop()
 	default:
-		e.drainTimer.Start(e.env.DrainTime, func() { d.expire(generation, configChanged) })
+		e.drainTimer.Start(e.env.DrainTime, func() { d.abortOnTimeout(generation, endReasonConfigChanged) })
 	}
 	d.mu.Unlock()
 }
@@ -123,7 +123,7 @@ func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 	if chain != e.checkedChain {
 		e.checkedChain = chain
 		e.result = recheck.CheckRequest(e.http.RecheckPlan, chain.HTTP.RecheckPlan, &e.requestSnapshots,
-			recheck.FixedAttributes{
+			recheck.ImmutableRequestAttributes{
 				Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
 				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
 			})
@@ -134,17 +134,17 @@ func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 // recordConfigChange stores in the telemetry record that a configuration change
 // ended the request. It returns the policy's denial, or nil if no policy denied
 // the request.
-func (e *exchange) recordConfigChange() *filter.Denial {
+func (e *exchange) recordEndedByConfigChange() *filter.Denial {
 	e.deadlines.mu.Lock()
 	denial := e.denial
 	e.deadlines.mu.Unlock()
 	if denial == nil {
-		e.recordFlagAndDetails(configChanged.responseFlag, configChanged.responseCodeDetails)
+		e.recordFlagAndDetails(endReasonConfigChanged.responseFlag, endReasonConfigChanged.responseCodeDetails)
 		t := e.ensureRarelyUsedState()
-		t.cause, t.expiredTimeout = configChanged.cause, configChanged
+		t.cause, t.expiredTimeout = endReasonConfigChanged.cause, endReasonConfigChanged
 		return nil
 	}
-	e.recordFlagAndDetails(denial.Flag, denial.Details)
+	e.recordFlagAndDetails(denial.ResponseFlag, denial.TerminationDetails)
 	e.rec.Authz = denial.Authz
 	return denial
 }
@@ -153,9 +153,9 @@ func (e *exchange) recordConfigChange() *filter.Denial {
 // began. A denied request that was never sent upstream gets a 403, and any
 // other request is reset.
 func (e *exchange) abortForConfigChange() {
-	if denial := e.recordConfigChange(); denial != nil && !e.wasSentUpstream() {
+	if denial := e.recordEndedByConfigChange(); denial != nil && !e.wasSentUpstream() {
 		e.sendLocalReply(filter.Reply{
-			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details,
+			Status: http.StatusForbidden, Body: "RBAC: access denied", ResponseCodeDetails: denial.TerminationDetails,
 		})
 		return
 	}
@@ -165,13 +165,13 @@ func (e *exchange) abortForConfigChange() {
 // A TunnelAdmission holds the state that a tunnel needs to check the CONNECT
 // request that opened it against a new configuration. It is not safe for
 // concurrent use.
-type TunnelAdmission struct {
+type TunnelRecheckState struct {
 	// ChainResolver finds the chain that would serve the CONNECT request now.
 	ChainResolver ChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
 	// NetworkPlan describes the network filters that Conn has passed.
-	NetworkPlan *recheck.FilterPlan
+	NetworkFilterPlan *recheck.FilterPlan
 
 	httpFilterPlan   *recheck.FilterPlan
 	requestSnapshots *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
@@ -179,11 +179,11 @@ type TunnelAdmission struct {
 
 // tunnelAdmission returns the state needed to check the current CONNECT request
 // against later configurations. The result stays valid after e is reused.
-func (e *exchange) tunnelAdmission() *TunnelAdmission {
-	a := &TunnelAdmission{
-		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
+func (e *exchange) newTunnelRecheckState() *TunnelRecheckState {
+	a := &TunnelRecheckState{
+		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkFilterPlan: e.chain.NetworkPlan,
 		httpFilterPlan:   e.http.RecheckPlan,
-		requestSnapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.requestSnapshots),
+		requestSnapshots: e.env.connectRequestSnapshotCache.Clone(e.x.Conn.ID, &e.requestSnapshots),
 	}
 	if a.Conn == &e.connCopy {
 		a.Conn = e.sharedConn
@@ -195,7 +195,7 @@ func (e *exchange) tunnelAdmission() *TunnelAdmission {
 // change, must be drained or must be reset. It compares the HTTP filters of the
 // new connection manager h with the filters that the tunnel's CONNECT request
 // originally passed.
-func (a *TunnelAdmission) Recheck(h *compiled.HTTPManager) recheck.Result {
+func (a *TunnelRecheckState) Recheck(h *compiled.HTTPManager) recheck.Result {
 	return recheck.CheckRequest(a.httpFilterPlan, h.RecheckPlan, a.requestSnapshots,
-		recheck.FixedAttributes{Conn: a.Conn})
+		recheck.ImmutableRequestAttributes{Conn: a.Conn})
 }

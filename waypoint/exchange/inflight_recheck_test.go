@@ -42,12 +42,12 @@ func addFilter(h *compiled.HTTPManager, spec string) {
 // headerDenyPolicy denies requests that have the header NAME:VALUE.
 type headerDenyPolicy string
 
-func (headerDenyPolicy) Name() string        { return "policy" }
-func (headerDenyPolicy) MarksRequests() bool { return false }
+func (headerDenyPolicy) Name() string                { return "policy" }
+func (headerDenyPolicy) WritesRequestMetadata() bool { return false }
 
 func (p headerDenyPolicy) Request(x *filter.Exchange) filter.Action {
 	if denial, _ := p.Reevaluate(x, false); denial != nil {
-		return x.Reply(filter.Reply{Status: 403, Details: denial.Details})
+		return x.Reply(filter.Reply{Status: 403, ResponseCodeDetails: denial.TerminationDetails})
 	}
 	return filter.Continue
 }
@@ -58,15 +58,15 @@ func (p headerDenyPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.De
 		return nil, !stale
 	}
 	return &filter.Denial{
-		Details: "new_policy", Authz: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
+		TerminationDetails: "new_policy", Authz: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
 	}, true
 }
 
 // A stubStream is a stream without data that records how it is reset.
 type stubStream struct {
 	message.Stream
-	version message.Version
-	resets  *[]message.ResetCode
+	version            message.Version
+	recordedResetCodes *[]message.ResetCode
 }
 
 func (s stubStream) Version() message.Version          { return s.version }
@@ -78,8 +78,8 @@ func (stubStream) Buffered() (int, bool)               { return 0, true }
 func (stubStream) OnReset(func(*message.ResetError))   {}
 
 func (s stubStream) Reset(code message.ResetCode) {
-	if s.resets != nil {
-		*s.resets = append(*s.resets, code)
+	if s.recordedResetCodes != nil {
+		*s.recordedResetCodes = append(*s.recordedResetCodes, code)
 	}
 }
 
@@ -101,12 +101,13 @@ func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 		var resets []message.ResetCode
 		e := newExchange()
 		if e.generation = c.generation; c.hasUpstream {
-			e.upstream = stubStream{resets: &resets}
+			e.upstream = stubStream{recordedResetCodes: &resets}
 		}
-		e.recheck(1, nil, recheck.Result{Action: recheck.Deny, Denial: &filter.Denial{}}, false)
-		if (e.expiredReason() == configChanged) != c.wantReset ||
+		e.recheckAgainstNewConfig(1, nil, recheck.Result{Action: recheck.Deny, Denial: &filter.Denial{}}, false)
+		if (e.expiredTimeoutReason() == endReasonConfigChanged) != c.wantReset ||
 			slices.Contains(resets, message.Cancel) != c.wantReset {
-			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.expiredReason(), resets, c.wantReset)
+			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.expiredTimeoutReason(),
+				resets, c.wantReset)
 		}
 	}
 }
@@ -114,11 +115,11 @@ func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 func TestPinRequestNeedsUpstream(t *testing.T) {
 	e := newExchange()
 	e.chainResolver, e.generation = newTestEnv(t), 5
-	if _, chains := e.identifyCurrentRequest(); chains != nil || e.hasTimers {
+	if _, chains := e.generationAndChainResolver(); chains != nil || e.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
 	e.upstream = stubStream{}
-	if generation, chains := e.identifyCurrentRequest(); generation != 5 || chains == nil {
+	if generation, chains := e.generationAndChainResolver(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
 	if e.deadlines.release(); e.generation == 5 {

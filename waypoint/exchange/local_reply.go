@@ -17,7 +17,7 @@ import (
 // status and a text/plain body. If response headers have already been sent, it
 // resets the stream instead.
 func (e *exchange) sendLocalReply(r filter.Reply) {
-	e.recordReply(&r)
+	e.recordLocalReplyTelemetry(&r)
 	if e.phase >= phaseSendingResponse {
 		e.downstream.Reset(message.InternalError)
 		return
@@ -40,15 +40,15 @@ func (e *exchange) sendLocalReply(r filter.Reply) {
 // replaced the response. No filter sees this reply.
 func (e *exchange) sendReplacementReply() {
 	r := e.x.TakeReply()
-	e.recordReply(&r)
+	e.recordLocalReplyTelemetry(&r)
 	h, body := e.buildLocalReply(&r)
 	e.writeLocalReply(h, []byte(body), nil)
 }
 
 // recordReply stores the response flag, the response code details and the
 // failure cause of the local reply r in the telemetry record.
-func (e *exchange) recordReply(r *filter.Reply) {
-	e.recordFlagAndDetails(r.Flag, r.Details)
+func (e *exchange) recordLocalReplyTelemetry(r *filter.Reply) {
+	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
 	e.recordReplyFailure(r)
 }
 
@@ -62,13 +62,13 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	// reply, but before the headers of a filter's reply.
 	fromRoute := e.passedFilters && e.route != nil && e.route.Forward == nil
 	if !fromRoute {
-		e.addRouteHeaders(h)
+		e.addRouteResponseHeaders(h)
 	}
 	for i := 0; i+1 < len(r.Headers); i += 2 {
 		h.Fields.Append(r.Headers[i], r.Headers[i+1])
 	}
 	if fromRoute {
-		e.addRouteHeaders(h)
+		e.addRouteResponseHeaders(h)
 	}
 	body = e.applyLocalReplyConfig(h, r)
 	if statusForbidsBody(r.Status) {
@@ -90,7 +90,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	} else if body != "" {
 		h.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 		if !h.Fields.Has(header.ContentType) {
-			h.Fields.AppendID(header.ContentType, "text/plain")
+			h.Fields.AppendByID(header.ContentType, "text/plain")
 		}
 	} else {
 		h.Fields.Del(header.ContentType) // a filter may have set it; there is no body
@@ -143,7 +143,7 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 // addRouteHeaders applies the response header rules of the request's route to a
 // local reply. This includes a filter's denial, for which it routes the request
 // first.
-func (e *exchange) addRouteHeaders(h *message.Head) {
+func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 	r := e.route
 	if !e.passedFilters {
 		if !e.isRoutable() || e.http.Routes == nil || !e.http.Routes.ChangesResponses {
@@ -177,10 +177,10 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 		return []byte(body), nil, true
 	}
 	if p.readErr == nil {
-		p.readErr = p.filterBuffered()
+		p.readErr = p.applyNewFiltersToBuffer()
 	}
-	if p.readErr == nil && p.hasReplacement() {
-		p.readErr = p.readAhead(p.detached.replacement, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
+	if p.readErr == nil && p.hasReplacementBody() {
+		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
 	}
 	return p.buffered, p.trailer, p.readErr == nil
 }
@@ -202,5 +202,5 @@ type http1Stream interface {
 // unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
 	e.env.Stats.Refused.Add(1)
-	e.sendLocalReply(unsupportedConfig.replyWithReason(err.Error()))
+	e.sendLocalReply(endReasonUnsupportedConfig.replyWithReason(err.Error()))
 }

@@ -48,7 +48,7 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 		w.httpManager.Filters = []compiled.Filter{
 			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
 				x.Metadata.SetString("mine", "from", "filter")
-				x.State.Set("who", "me", filter.NotShared)
+				x.State.Set("who", "me", filter.NotSharedWithUpstream)
 				return filter.Continue
 			})),
 		}

@@ -47,19 +47,21 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		}
 		e.env.Stats.Mirrors.Add(1)
 		// Uses the authority without "-shadow".
-		bound := c.BindingForRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local)
-		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}, bound, head,
+		bound := c.ReuseConstraintForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+		go sendMirror(c,
+			cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}, bound, head,
 			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
 	}
 }
 
 func sendMirror(
-	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.ConnBinding, head *message.Head, body *mirrorBody,
+	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.ConnReuseConstraint, head *message.Head,
+	body *mirrorBody,
 	noBody bool, v message.Version,
 ) {
 	defer body.release()
 	ctx, cancel := context.WithTimeout(body.ctx, mirrorTimeout)
-	lease, err := c.Lease(ctx, &pick, v, bound)
+	lease, err := c.AcquireUpstreamStream(ctx, &pick, v, bound)
 	cancel()
 	if err != nil {
 		return
@@ -128,21 +130,21 @@ const maxMirrorBacklogBytes = 1 << 20
 // but have not yet been sent to a mirror. Adding bytes never blocks the
 // original request.
 type mirrorBody struct {
-	budget *h2.Budget         // charged for pending
-	ctx    context.Context    //nolint:containedctx // done when the mirrored request ends
-	cancel context.CancelFunc // aborts the mirrored request
+	memoryBudget *h2.Budget         // charged for pending
+	ctx          context.Context    //nolint:containedctx // done when the mirrored request ends
+	cancel       context.CancelFunc // aborts the mirrored request
 
-	mu           sync.Mutex
-	cond         sync.Cond
-	pendingBytes []byte
-	trailer      *header.Fields
-	complete     bool // the whole body has been queued
+	mu              sync.Mutex
+	cond            sync.Cond
+	pendingBytes    []byte
+	trailer         *header.Fields
+	bodyFullyQueued bool // the whole body has been queued
 }
 
 // newMirrorBody returns a mirror body that starts with the bytes received so
 // far. Bytes that arrive later are added to it.
 func (b *requestBody) newMirrorBody() *mirrorBody {
-	c := &mirrorBody{budget: b.e.env.MemoryBudget}
+	c := &mirrorBody{memoryBudget: b.e.env.MemoryBudget}
 	c.cond.L = &c.mu
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	context.AfterFunc(c.ctx, func() {
@@ -150,7 +152,7 @@ func (b *requestBody) newMirrorBody() *mirrorBody {
 		defer c.mu.Unlock()
 		c.cond.Signal()
 	})
-	whole := b.readIfComplete()
+	whole := b.bufferIfFullyReceived()
 	c.enqueue(b.buffered)
 	if whole {
 		c.markComplete(b.trailer)
@@ -179,7 +181,7 @@ func (c *mirrorBody) enqueue(p []byte) {
 	defer c.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil || len(p) == 0:
-	case len(c.pendingBytes)+len(p) > maxMirrorBacklogBytes || !c.budget.Hold(int64(len(p))):
+	case len(c.pendingBytes)+len(p) > maxMirrorBacklogBytes || !c.memoryBudget.Hold(int64(len(p))):
 		c.cancel()
 	default:
 		c.pendingBytes = append(c.pendingBytes, p...)
@@ -191,7 +193,7 @@ func (c *mirrorBody) enqueue(p []byte) {
 func (c *mirrorBody) isComplete() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.complete
+	return c.bodyFullyQueued
 }
 
 func (c *mirrorBody) markComplete(trailer *header.Fields) {
@@ -200,7 +202,7 @@ func (c *mirrorBody) markComplete(trailer *header.Fields) {
 	if trailer != nil {
 		c.trailer = new(trailer.Clone())
 	}
-	c.complete = true
+	c.bodyFullyQueued = true
 	timer := time.AfterFunc(mirrorTimeout, c.cancel)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 	c.cond.Signal()
@@ -211,7 +213,7 @@ func (c *mirrorBody) release() {
 	c.cancel()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.budget.Release(int64(len(c.pendingBytes)))
+	c.memoryBudget.Release(int64(len(c.pendingBytes)))
 	c.pendingBytes = nil
 }
 
@@ -224,14 +226,14 @@ func (c *mirrorBody) send(up message.Stream) {
 	var spare []byte
 	for {
 		c.mu.Lock()
-		for len(c.pendingBytes) == 0 && !c.complete && c.ctx.Err() == nil {
+		for len(c.pendingBytes) == 0 && !c.bodyFullyQueued && c.ctx.Err() == nil {
 			c.cond.Wait()
 		}
-		p, last := c.pendingBytes, c.complete
+		p, last := c.pendingBytes, c.bodyFullyQueued
 		c.pendingBytes = spare[:0]
 		c.mu.Unlock()
 		_, err := up.Write(p)
-		c.budget.Release(int64(len(p)))
+		c.memoryBudget.Release(int64(len(p)))
 		switch {
 		case err != nil || c.ctx.Err() != nil:
 			return

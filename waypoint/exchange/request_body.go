@@ -17,7 +17,7 @@ import (
 // replayLimitBytes is the size up to which a request body is always buffered
 // for a retry, and is sent without a separate goroutine if it has already
 // arrived. Larger bodies are buffered only if reserveForRetry allows it.
-const replayLimitBytes = 64 << 10
+const alwaysBufferedBodyBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
 // a request after the response is complete, before its connection is closed. It
@@ -108,7 +108,7 @@ func (b *requestBody) send(upstream message.Stream) error {
 		// The previous attempt was reset, which ends the pump's last write.
 		<-b.pumpDone
 	}
-	if !b.complete && !b.readIfComplete() || len(b.buffered) > replayLimitBytes {
+	if !b.complete && !b.bufferIfFullyReceived() || len(b.buffered) > alwaysBufferedBodyBytes {
 		// Flush the headers first, because the pump is the stream's only writer
 		// from now on.
 		err := upstream.Flush()
@@ -120,7 +120,7 @@ func (b *requestBody) send(upstream message.Stream) error {
 			return err
 		}
 	}
-	e.invalidateClock() // Write may have blocked
+	e.invalidateCachedElapsed() // Write may have blocked
 	e.markRequestComplete(e.elapsed())
 	return upstream.CloseWrite(b.trailer)
 }
@@ -128,11 +128,11 @@ func (b *requestBody) send(upstream message.Stream) error {
 // readIfComplete reads the body into the buffer if all of it has arrived and it
 // fits replayLimitBytes. It never blocks, and reports whether the body has been
 // read completely.
-func (b *requestBody) readIfComplete() bool {
+func (b *requestBody) bufferIfFullyReceived() bool {
 	if b.none || b.complete {
 		return true
 	}
-	if n, all := b.source().Buffered(); !all || n > replayLimitBytes {
+	if n, all := b.source().Buffered(); !all || n > alwaysBufferedBodyBytes {
 		return false
 	}
 	return b.readAll() == nil
@@ -140,7 +140,7 @@ func (b *requestBody) readIfComplete() bool {
 
 // source returns the reader of the body: the downstream stream, or the
 // replacement that a filter has supplied.
-func (b *requestBody) source() bodyReader { return b.sourceOr(b.e.downstream) }
+func (b *requestBody) source() bodyReader { return b.replacementBodyOr(b.e.downstream) }
 
 // readAll reads a body that has fully arrived into the buffer.
 func (b *requestBody) readAll() error {
@@ -149,7 +149,7 @@ func (b *requestBody) readAll() error {
 			b.buffered = append(b.buffered, 0)[:len(b.buffered)]
 		}
 		n, err := b.source().Read(b.buffered[len(b.buffered):cap(b.buffered)])
-		p, failed := b.processRead(b.buffered[len(b.buffered):len(b.buffered)+n], err)
+		p, failed := b.filterAndMirrorChunk(b.buffered[len(b.buffered):len(b.buffered)+n], err)
 		if failed != nil {
 			b.recordReadError(failed)
 			return failed
@@ -165,10 +165,10 @@ func (b *requestBody) readAll() error {
 // filters and on to the mirrors. It returns the bytes to send upstream. If err
 // is io.EOF, it ends the body and returns a nil error. Other errors are passed
 // through.
-func (b *requestBody) processRead(p []byte, err error) (_ []byte, failed error) {
+func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, failed error) {
 	// Otherwise the bytes are counted when the filter that took the body reads
 	// them.
-	if !b.hasReplacement() {
+	if !b.hasReplacementBody() {
 		b.e.rec.BytesReceived += uint64(len(p))
 	}
 	if p, failed = b.filterChunk(p, err == io.EOF, b.source()); failed != nil {
@@ -234,9 +234,9 @@ func (b *requestBody) copyToUpstream() {
 	keep := !b.discarded && e.req.Upgrade == "" && b.mayFitRetryBuffer()
 	for {
 		p, err := b.readChunk()
-		out, err := b.processRead(p.Bytes, err)
+		out, err := b.filterAndMirrorChunk(p.Bytes, err)
 		if len(p.Bytes) > 0 {
-			e.markActive()
+			e.markStreamActivity()
 		}
 		p.Bytes = out
 		if n := len(out); n > 0 {
@@ -296,11 +296,11 @@ func (b *requestBody) mayFitRetryBuffer() bool {
 // it waits for a slow client it holds only a small buffer. It holds none if the
 // downstream stream can hand over its own buffers.
 func (b *requestBody) readChunk() (message.Chunk, error) {
-	if b.hasReplacement() {
-		return message.ReadChunk(b.detached.replacement.Read, maxFilterChunkBytes)
+	if b.hasReplacementBody() {
+		return message.ReadChunk(b.detached.replacementBody.Read, maxFilterChunkBytes)
 	}
 	blocks, _ := b.e.downstream.(message.BlockReader)
-	if p, ok := message.ReadBlockChunk(blocks, b.maxChunkSize()); ok {
+	if p, ok := message.ReadChunkZeroCopy(blocks, b.maxChunkSize()); ok {
 		return p, nil
 	}
 	available, _ := b.e.downstream.Buffered()
@@ -354,14 +354,14 @@ func (b *requestBody) recordReadError(err error) {
 		return
 	}
 	if m := message.AsMalformed(err); m != nil {
-		b.errorReply.Store(new(b.e.malformedReply(m)))
+		b.errorReply.Store(new(b.e.malformedRequestReply(m)))
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
 	} else if b.filterFailed {
-		b.errorReply.Store(new(filterError.replyWithReason(err.Error())))
-	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.ConnLost) &&
+		b.errorReply.Store(new(endReasonFilterError.replyWithReason(err.Error())))
+	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
 		// A timeout also interrupts the read, but is not a client reset.
-		b.e.expiredReason() == nil {
+		b.e.expiredTimeoutReason() == nil {
 		// The reader may see the reset before the connection's OnReset callback
 		// runs.
 		b.e.onDownstreamReset(r)
@@ -400,7 +400,7 @@ func (b *requestBody) stopBackgroundCopy() {
 	// The filter that took the body may be blocked on the client or on a
 	// service.
 	if b.detached != nil {
-		b.closeTakenBodies()
+		b.closeFilterOwnedBodies()
 		<-b.pumpDone
 		return
 	}
@@ -426,7 +426,7 @@ func (b *requestBody) stopBackgroundCopy() {
 // closeTakenBodies closes the body sources that filters obtained from TakeBody,
 // so that the filters' goroutines no longer use the downstream stream or the
 // telemetry record.
-func (b *requestBody) closeTakenBodies() { b.e.rec.BytesReceived += b.detached.close() }
+func (b *requestBody) closeFilterOwnedBodies() { b.e.rec.BytesReceived += b.detached.close() }
 
 // waitForUploadEnd waits up to delayedCloseTimeout for the client to finish
 // sending after the response, and reports whether it did. The wait does not

@@ -73,7 +73,8 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
-			0: "(end)", 1: "x(end)", replayLimitBytes: "x*65536(end)", replayLimitBytes + 1: "(flush)x*65537",
+			0: "(end)", 1: "x(end)", alwaysBufferedBodyBytes: "x*65536(end)",
+			alwaysBufferedBodyBytes + 1: "(flush)x*65537",
 		} {
 			e := newExchangeWithBody(strings.Repeat("x", size))
 			if readAhead {
@@ -82,7 +83,7 @@ func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 				}
 			}
 			got, pumped := sendBody(t, e)
-			long := size > replayLimitBytes
+			long := size > alwaysBufferedBodyBytes
 			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
 				e.body.canReplay() == long {
 				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got,
@@ -98,7 +99,7 @@ func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 // TestReadAheadBytesAreSentFirst verifies that the bytes that a filter has read
 // from a large body are sent first, even if there is only one.
 func TestReadAheadBytesAreSentFirst(t *testing.T) {
-	e := newExchangeWithBody("a" + strings.Repeat("x", replayLimitBytes+1))
+	e := newExchangeWithBody("a" + strings.Repeat("x", alwaysBufferedBodyBytes+1))
 	if _, all, err := e.ReadBody(1); all || err != nil {
 		t.Fatal(all, err)
 	}

@@ -32,19 +32,19 @@ type endReason struct {
 	cause               failures.Cause // for the failure log
 	// explanation is added to the failure log. For a timeout, it is the name of
 	// the setting.
-	explanation string
-	class       endReasonClass
-	retryOn     route.RetryOn // retry conditions that match this reason
+	failureLogExplanation string
+	properties            endReasonProperties
+	retryOn               route.RetryOn // retry conditions that match this reason
 }
 
 // endReasonClass is a bit set of the properties of an [endReason].
-type endReasonClass uint8
+type endReasonProperties uint8
 
 const (
-	classTimeout       endReasonClass = 1 << iota // a timer ended the request or attempt
-	classPerTryTimeout                            // a per-try timeout; a retry may follow
-	classStreamLevel                              // a timeout of the whole stream
-	classEndpoint                                 // attributable to the attempt's endpoint
+	reasonIsTimeout       endReasonProperties = 1 << iota // a timer ended the request or attempt
+	reasonIsPerTryTimeout                                 // a per-try timeout; a retry may follow
+	reasonIsStreamLevel                                   // a timeout of the whole stream
+	classEndpoint                                         // attributable to the attempt's endpoint
 )
 
 // retryOnAnyReset holds the retry conditions that match every attempt that ends
@@ -60,102 +60,105 @@ const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryRe
 // status of 408 becomes 504 if the request has been fully received.
 var (
 	// Timeouts.
-	perTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
-		failures.TryTimeout, "perTryTimeout", classTimeout|classPerTryTimeout, retryOnAnyReset)
-	perTryIdleTimeout = newEndReason(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout",
-		failures.IdleTimeout, "per_try_idle_timeout", classTimeout|classPerTryTimeout, retryOnAnyReset)
-	routeTimeout = newEndReason(504, "UT", "response_timeout", "upstream request timeout",
-		failures.RouteTimeout, "timeout", classTimeout, 0)
-	streamIdleTimeout = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout,
-		"stream_idle_timeout", classTimeout|classStreamLevel, 0)
-	maxStreamDuration = newEndReason(408, "", "max_duration_timeout", "downstream duration timeout",
-		failures.DurationLimit, "max_stream_duration", classTimeout|classStreamLevel, 0)
-	upstreamMaxStreamDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached",
+	endReasonPerTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
+		failures.TryTimeout, "perTryTimeout", reasonIsTimeout|reasonIsPerTryTimeout, retryOnAnyReset)
+	endReasonPerTryIdleTimeout = newEndReason(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout",
+		failures.IdleTimeout, "per_try_idle_timeout", reasonIsTimeout|reasonIsPerTryTimeout, retryOnAnyReset)
+	endReasonRouteTimeout = newEndReason(504, "UT", "response_timeout", "upstream request timeout",
+		failures.RouteTimeout, "timeout", reasonIsTimeout, 0)
+	endReasonStreamIdleTimeout = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout,
+		"stream_idle_timeout", reasonIsTimeout|reasonIsStreamLevel, 0)
+	endReasonMaxStreamDuration = newEndReason(408, "", "max_duration_timeout", "downstream duration timeout",
+		failures.DurationLimit, "max_stream_duration", reasonIsTimeout|reasonIsStreamLevel, 0)
+	endReasonUpstreamMaxDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached",
 		"upstream max stream duration reached", failures.DurationLimit, "max_stream_duration",
-		classTimeout|classStreamLevel, 0)
-	requestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
-		"request_timeout", classTimeout|classStreamLevel, 0)
+		reasonIsTimeout|reasonIsStreamLevel, 0)
+	endReasonRequestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
+		"request_timeout", reasonIsTimeout|reasonIsStreamLevel, 0)
 	// filterTimeout means that a filter called Interrupt.
-	filterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout,
-		"a timeout set by an extension", classTimeout|classStreamLevel, 0)
+	endReasonFilterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout",
+		failures.RouteTimeout,
+		"a timeout set by an extension", reasonIsTimeout|reasonIsStreamLevel, 0)
 
 	// configChanged means that a push ended the request. See
 	// inflight_recheck.go.
-	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
+	endReasonConfigChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
 		recheck.DrainSettingName, 0, 0)
 
 	// Failures of an attempt before the response headers arrive. The client
 	// receives the reply only if there is no retry.
-	connectFailure = newEndReason(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "",
+	endReasonConnectFailure = newEndReason(503, "UF", "{}", "remote connection failure",
+		failures.EndpointUnreachable, "",
 		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
-	connectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
+	endReasonConnectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
 		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
-	refusedStream = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "",
+	endReasonRefusedStream = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "",
 		classEndpoint, retryOnAnyReset|route.RetryRefusedStream)
-	remoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", classEndpoint,
+	endReasonRemoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", classEndpoint,
 		retryOnAnyReset)
-	localReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", classEndpoint,
+	endReasonLocalReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", classEndpoint,
 		retryOnAnyReset)
-	connTerminated = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "",
+	endReasonConnTerminated = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "",
 		classEndpoint, retryOnAnyReset)
-	protocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
+	endReasonProtocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
 		retryOnAnyReset)
-	unsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
+	endReasonUnsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
 	// retriableResponse means that the retry policy matches the upstream
 	// response. Such a response reaches the client only if no retry is allowed.
-	retriableResponse = newEndReason(0, "", "", "", failures.Unknown, "", 0, 0)
+	endReasonRetriableResponse = newEndReason(0, "", "", "", failures.Unknown, "", 0, 0)
 	// downstreamAborted means that the client disconnected or sent an invalid
 	// body. The endpoint is not at fault.
-	downstreamAborted = newEndReason(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
+	endReasonDownstreamAborted = newEndReason(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
 
 	// Failures that prevent an attempt from starting.
-	noHealthyUpstream = newEndReason(503, "UH", "no_healthy_upstream", "no healthy upstream",
+	endReasonNoHealthyUpstream = newEndReason(503, "UH", "no_healthy_upstream", "no healthy upstream",
 		failures.NoEndpoints, "", 0, 0)
-	dnsOverflow = newEndReason(503, "UO", "dns_cache_overflow", "DNS cache overflow",
+	endReasonDNSCacheOverflow = newEndReason(503, "UO", "dns_cache_overflow", "DNS cache overflow",
 		failures.NameNotFound, "", 0, 0)
-	dnsFailure = newEndReason(503, "DF", "dns_resolution_failure", "DNS resolution failure",
+	endReasonDNSFailure = newEndReason(503, "DF", "dns_resolution_failure", "DNS resolution failure",
 		failures.NameNotFound, "", 0, 0)
-	poolOverflow              = newEndReason(503, "UO", "{}", "overflow", failures.CircuitBreaker, "", 0, 0)
-	unconditionalDropOverload = newEndReason(503, "UDO", "unconditional_drop_overload", "unconditional drop overload",
+	endReasonConnPoolOverflow  = newEndReason(503, "UO", "{}", "overflow", failures.CircuitBreaker, "", 0, 0)
+	endReasonUnconditionalDrop = newEndReason(503, "UDO", "unconditional_drop_overload", "unconditional drop overload",
 		failures.Dropped, "", 0, 0)
-	dropOverload = newEndReason(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
+	endReasonDropOverload = newEndReason(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
 
 	// The request has no destination to be forwarded to.
-	noRoute   = newEndReason(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
-	noCluster = newEndReason(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
-	noService = newEndReason(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "",
+	endReasonNoRoute   = newEndReason(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
+	endReasonNoCluster = newEndReason(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
+	endReasonNoService = newEndReason(503, "UF",
+		"upstream_reset_before_response_started{remote_connection_failure}", "",
 		failures.NoService, "", 0, 0)
-	redirectResponse  = newEndReason(0, "", "direct_response", "", failures.Unknown, "", 0, 0)
-	directResponse    = newEndReason(0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0)
-	unsupportedConfig = newEndReason(500, "NFCF", "config_refused",
+	endReasonRedirect          = newEndReason(0, "", "direct_response", "", failures.Unknown, "", 0, 0)
+	endReasonDirectResponse    = newEndReason(0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0)
+	endReasonUnsupportedConfig = newEndReason(500, "NFCF", "config_refused",
 		"the waypoint does not support the configuration for this request; see its log and /census",
 		failures.RefusedConfig, "", 0, 0)
 
 	// The request is rejected.
-	requestHeadersTimeout = newEndReason(408, "", "request_header_timeout", "request header timeout",
+	endReasonRequestHeadersTimeout = newEndReason(408, "", "request_header_timeout", "request header timeout",
 		failures.SlowClient, "", 0, 0)
-	missingHost = newEndReason(400, "", "missing_host_header", "", failures.BadRequest,
+	endReasonMissingHost = newEndReason(400, "", "missing_host_header", "", failures.BadRequest,
 		"the Host header is missing", 0, 0)
-	badAuthority = newEndReason(400, "DPE", "invalid_authority", "", failures.BadRequest,
+	endReasonBadAuthority = newEndReason(400, "DPE", "invalid_authority", "", failures.BadRequest,
 		"the authority is not a valid host[:port]", 0, 0)
-	missingPath = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest,
+	endReasonMissingPath = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest,
 		"the path is missing", 0, 0)
-	relativePath = newEndReason(404, "", "absolute_path_rejected", "", failures.BadRequest,
+	endReasonRelativePath = newEndReason(404, "", "absolute_path_rejected", "", failures.BadRequest,
 		"the path does not start with /", 0, 0)
-	badPath = newEndReason(400, "", "path_normalization_failed", "", failures.BadRequest,
+	endReasonBadPath = newEndReason(400, "", "path_normalization_failed", "", failures.BadRequest,
 		"the path contains invalid characters or escaped slashes", 0, 0)
-	escapedSlashRedirect = newEndReason(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
-	upgradeRejected      = newEndReason(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
-	noClientIP           = newEndReason(0, "", "rejecting_because_detection_failed", "", failures.BadRequest,
+	endReasonEscapedSlashRedirect = newEndReason(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
+	endReasonUpgradeRejected      = newEndReason(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
+	endReasonNoClientIP           = newEndReason(0, "", "rejecting_because_detection_failed", "", failures.BadRequest,
 		"the header with the client's address is missing or invalid", 0, 0)
-	strictHeaderCheckFailed = newEndReason(400, "IH", "request_headers_failed_strict_check", "",
+	endReasonStrictHeaderCheck = newEndReason(400, "IH", "request_headers_failed_strict_check", "",
 		failures.BadRequest, "", 0, 0)
-	overloaded  = newEndReason(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
-	filterError = newEndReason(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
+	endReasonOverloaded  = newEndReason(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
+	endReasonFilterError = newEndReason(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
 
 	// The client aborted the request, so no response is sent.
-	clientReset        = newEndReason(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
-	clientDisconnected = newEndReason(0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0)
+	endReasonClientReset        = newEndReason(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
+	endReasonClientDisconnected = newEndReason(0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0)
 )
 
 // allEndReasons lists every end reason that newEndReason has created.
@@ -164,7 +167,7 @@ var allEndReasons []*endReason
 // newEndReason creates an end reason and adds it to allEndReasons. flag is the
 // short name of a response flag, such as "UT".
 func newEndReason(
-	status int, flag, details, text string, cause failures.Cause, explanation string, kind endReasonClass,
+	status int, flag, details, text string, cause failures.Cause, explanation string, kind endReasonProperties,
 	retry route.RetryOn,
 ) *endReason {
 	f, err := telemetry.ParseFlag(flag)
@@ -176,19 +179,22 @@ func newEndReason(
 	return k
 }
 
-func (k *endReason) hasClass(class endReasonClass) bool { return k != nil && k.class&class != 0 }
+func (k *endReason) hasProperty(class endReasonProperties) bool {
+	return k != nil && k.properties&class != 0
+}
 
 // reply returns the local reply that the client receives when its request ends
 // for the reason k.
-func (k *endReason) reply() filter.Reply {
+func (k *endReason) localReply() filter.Reply {
 	if k.responseCodeDetails == "{}" {
-		return k.resetReply("", false)
+		return k.localReplyForUpstreamReset("", false)
 	}
 	a := filter.Reply{
-		Status: k.status, Flag: k.responseFlag, Details: k.responseCodeDetails, Body: k.replyBody, Cause: k.cause,
+		Status: k.status, ResponseFlag: k.responseFlag, ResponseCodeDetails: k.responseCodeDetails,
+		Body: k.replyBody, Cause: k.cause,
 	}
-	if !k.hasClass(classTimeout) {
-		a.Reason = k.explanation
+	if !k.hasProperty(reasonIsTimeout) {
+		a.Reason = k.failureLogExplanation
 	}
 	return a
 }
@@ -197,7 +203,7 @@ func (k *endReason) reply() filter.Reply {
 // reason k. The argument reason replaces the default explanation in the failure
 // log.
 func (k *endReason) replyWithReason(reason string) filter.Reply {
-	r := k.reply()
+	r := k.localReply()
 	r.Reason = reason
 	return r
 }
@@ -205,7 +211,7 @@ func (k *endReason) replyWithReason(reason string) filter.Reply {
 // resetReply returns the local reply for an attempt that was reset. transport
 // is the connection's error, or "". retried is true if there were earlier
 // attempts.
-func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
+func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) filter.Reply {
 	reported, details := "reset reason: ", k.replyBody
 	if retried {
 		reported = "retried and the latest reset reason: "
@@ -214,41 +220,42 @@ func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
 		details += "|" + transport
 	}
 	return filter.Reply{
-		Status: k.status, Flag: k.responseFlag, Cause: k.cause, Details: resetDetails("before", details),
-		Body: "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
+		Status: k.status, ResponseFlag: k.responseFlag, Cause: k.cause,
+		ResponseCodeDetails: formatUpstreamResetDetails("before", details),
+		Body:                "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
 	}
 }
 
 // lateResetDetails returns the response code details for an attempt that was
 // reset after its response had started.
-func (k *endReason) lateResetDetails() string {
+func (k *endReason) detailsForResetAfterResponse() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
 	}
-	return resetDetails("after", k.replyBody)
+	return formatUpstreamResetDetails("after", k.replyBody)
 }
 
-func resetDetails(when, reason string) string {
+func formatUpstreamResetDetails(when, reason string) string {
 	return "upstream_reset_" + when + "_response_started{" + strings.ReplaceAll(reason, " ", "_") + "}"
 }
 
 // malformedReply counts a request whose headers or body violate the protocol,
 // and returns its local reply. m is the codec's error.
-func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
+func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply {
 	e.env.Stats.Malformed.Add(1)
-	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details,
-		Flag:  telemetry.FlagDownstreamProtocolError,
-		Cause: failures.BadRequest, Reason: m.Reason}
+	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), ResponseCodeDetails: m.Details,
+		ResponseFlag: telemetry.FlagDownstreamProtocolError,
+		Cause:        failures.BadRequest, Reason: m.Reason}
 	if m.Status == http.StatusNotFound {
 		r.Body = ""
 	}
 	// Envoy detects this in its connection manager, not in its codec.
-	if m.Details == missingHost.responseCodeDetails {
-		r.Body, r.Flag = "", telemetry.FlagNone
+	if m.Details == endReasonMissingHost.responseCodeDetails {
+		r.Body, r.ResponseFlag = "", telemetry.FlagNone
 	}
 	// The headers are valid, but there is no memory for them.
 	if m.Status == http.StatusServiceUnavailable {
-		r.Flag, r.Cause = overloaded.responseFlag, failures.Overload
+		r.ResponseFlag, r.Cause = endReasonOverloaded.responseFlag, failures.Overload
 	}
 	return r
 }
@@ -256,8 +263,8 @@ func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 // timeoutReply records the expired timeout k and returns its local reply.
 func (e *exchange) timeoutReply(k *endReason) filter.Reply {
 	e.ensureRarelyUsedState().expiredTimeout = k
-	r := k.reply()
-	if k.hasClass(classStreamLevel) && k != requestTimeout && e.requestDuration() > 0 {
+	r := k.localReply()
+	if k.hasProperty(reasonIsStreamLevel) && k != endReasonRequestTimeout && e.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
 	return r
@@ -267,20 +274,20 @@ func (e *exchange) timeoutReply(k *endReason) filter.Reply {
 // client.
 type attemptFailure struct {
 	*endReason
-	transportReason string // the connection's error, for logs
+	transportFailureReason string // the connection's error, for logs
 
 	// staleConn is true if a reused connection closed before any byte of the
 	// response arrived.
-	staleConn bool
+	reusedConnWasClosed bool
 	// requestNotSent is true if the connection stopped accepting requests
 	// before the headers were written, so the endpoint received nothing.
 	requestNotSent bool
 	// endpointUnresponsive is true if the endpoint was found to be unresponsive
 	// while the request waited for a connection, and other endpoints exist.
-	endpointUnresponsive bool
-	host                 *cluster.Host // the host that failed to connect or respond
-	err                  error         // the connection or response error
-	poolLimitSetting     string        // the connection pool limit that was hit
+	endpointUnresponsive  bool
+	host                  *cluster.Host // the host that failed to connect or respond
+	err                   error         // the connection or response error
+	exceededPoolLimitName string        // the connection pool limit that was hit
 }
 
 // waitForRetry decides whether to retry after the failed attempt f. If so, it
@@ -297,10 +304,10 @@ type attemptFailure struct {
 func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	s := &e.retry
 	switch {
-	case f.endReason == retriableResponse: // decided when the response arrived
+	case f.endReason == endReasonRetriableResponse: // decided when the response arrived
 	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
-	case (f.requestNotSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
+	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
 		!s.resentOutsidePolicy:
 		s.resentOutsidePolicy = true
 		e.env.Stats.Retries.Add(1)
@@ -310,9 +317,9 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	}
 	e.env.Stats.Retries.Add(1)
 	e.Wait(s.nextBackoff(e.attemptIndex))
-	e.invalidateClock()
+	e.invalidateCachedElapsed()
 	// The timeout becomes the cause of the failure.
-	if expired := e.expiredReason(); expired != nil {
+	if expired := e.expiredTimeoutReason(); expired != nil {
 		f.endReason = expired
 		return false
 	}
@@ -400,24 +407,24 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 		return
 	}
 	t := e.ensureRarelyUsedState()
-	t.host, t.err, t.poolLimitSetting = f.host, f.err, f.poolLimitSetting
-	t.reusedConnection = f.staleConn && !e.retry.resentOutsidePolicy // two in a row are not a race
+	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.exceededPoolLimitName
+	t.reusedConnection = f.reusedConnWasClosed && !e.retry.resentOutsidePolicy // two in a row are not a race
 	var r filter.Reply
 	switch {
-	case f.endReason == configChanged:
+	case f.endReason == endReasonConfigChanged:
 		e.abortForConfigChange()
 		return
-	case f.hasClass(classTimeout):
+	case f.hasProperty(reasonIsTimeout):
 		r = e.timeoutReply(f.endReason)
 	case f.responseCodeDetails == "{}":
-		r = f.resetReply(f.transportReason, e.attemptIndex > 0)
+		r = f.localReplyForUpstreamReset(f.transportFailureReason, e.attemptIndex > 0)
 	default:
-		r = f.reply()
+		r = f.localReply()
 	}
-	if f.endReason == poolOverflow {
+	if f.endReason == endReasonConnPoolOverflow {
 		r.Headers = []string{"x-envoy-overloaded", "true"}
 	}
-	e.rec.UpstreamTransportFailureReason = f.transportReason
+	e.rec.UpstreamTransportFailureReason = f.transportFailureReason
 	e.sendLocalReply(r)
 }
 
@@ -435,20 +442,21 @@ func (e *exchange) abortResponse(err error) {
 		return
 	}
 	switch reason := e.classifyStreamError(err).endReason; {
-	case reason == configChanged:
-		e.recordConfigChange()
-	case !reason.hasClass(classTimeout) && reason != downstreamAborted && e.responseFilters.failedLocally(err):
+	case reason == endReasonConfigChanged:
+		e.recordEndedByConfigChange()
+	case !reason.hasProperty(reasonIsTimeout) && reason != endReasonDownstreamAborted &&
+		e.responseFilters.isFilterOrMemoryError(err):
 		e.recordBodyFilterError(err)
 	default:
 		t := e.ensureRarelyUsedState()
 		t.cause = failures.CutOff
-		if reason.hasClass(classTimeout) {
+		if reason.hasProperty(reasonIsTimeout) {
 			t.cause, t.expiredTimeout = reason.cause, reason
 		}
-		if reason == connTerminated && e.lease.Stream.Version() != message.HTTP2 {
-			reason = protocolError // the HTTP/1.1 body ended prematurely
+		if reason == endReasonConnTerminated && e.lease.Stream.Version() != message.HTTP2 {
+			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}
-		e.recordFlagAndDetails(reason.responseFlag, reason.lateResetDetails())
+		e.recordFlagAndDetails(reason.responseFlag, reason.detailsForResetAfterResponse())
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
@@ -457,16 +465,17 @@ func (e *exchange) abortResponse(err error) {
 // recordBodyFilterError records why the response body could not be passed
 // through the filters.
 func (e *exchange) recordBodyFilterError(err error) {
-	r := filterError.replyWithReason("a filter failed to process the response body: " + err.Error())
+	r := endReasonFilterError.replyWithReason("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoMemory) {
-		r = overloaded.reply()
+		r = endReasonOverloaded.localReply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {
 		r = filter.Reply{
-			Flag: reported.Flag, Details: cmp.Or(reported.Details, r.Details), Cause: cmp.Or(reported.Cause, r.Cause),
+			ResponseFlag: reported.ResponseFlag, ResponseCodeDetails: cmp.Or(reported.ResponseCodeDetails,
+				r.ResponseCodeDetails), Cause: cmp.Or(reported.Cause, r.Cause),
 			Reason: reported.Reason,
 		}
 	}
-	e.recordFlagAndDetails(r.Flag, r.Details)
+	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
 	t := e.ensureRarelyUsedState()
 	t.cause, t.reason = r.Cause, r.Reason
 }
@@ -475,10 +484,10 @@ func (e *exchange) recordBodyFilterError(err error) {
 // disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
 	e.env.Stats.DownstreamReset.Add(1)
-	k := clientDisconnected
-	if reason := e.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.Remote &&
+	k := endReasonClientDisconnected
+	if reason := e.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.ResetByPeer &&
 		!reason.ConnLost {
-		k = clientReset
+		k = endReasonClientReset
 	}
 	e.recordFlagAndDetails(k.responseFlag, k.responseCodeDetails)
 }

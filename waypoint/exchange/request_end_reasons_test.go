@@ -14,10 +14,10 @@ import (
 // code details, and that every error has a cause for the failure log.
 func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 	for k, r := range allEndReasons {
-		if r == retriableResponse { // the upstream response is forwarded
+		if r == endReasonRetriableResponse { // the upstream response is forwarded
 			continue
 		}
-		if r.responseCodeDetails == "" || r.status >= 400 && r.cause == failures.Unknown && r != filterError ||
+		if r.responseCodeDetails == "" || r.status >= 400 && r.cause == failures.Unknown && r != endReasonFilterError ||
 			r.responseCodeDetails == "{}" && r.replyBody == "" {
 			t.Errorf("ending %d: %+v", k, r)
 		}
@@ -27,21 +27,22 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 // TestResetRepliesMatchEnvoy verifies the details and body for an attempt that
 // is reset before or during its response.
 func TestResetRepliesMatchEnvoy(t *testing.T) {
-	r := connectFailure.resetReply("delayed connect error: Connection refused", true)
-	if r.Status != 503 || r.Flag != telemetry.FlagUpstreamConnectionFailure ||
-		r.Details != "upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
+	r := endReasonConnectFailure.localReplyForUpstreamReset("delayed connect error: Connection refused", true)
+	if r.Status != 503 || r.ResponseFlag != telemetry.FlagUpstreamConnectionFailure ||
+		r.ResponseCodeDetails !=
+			"upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
 		r.Body != "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
 			"remote connection failure" {
 		t.Errorf("%+v", r)
 	}
-	if got := connTerminated.lateResetDetails(); got !=
+	if got := endReasonConnTerminated.detailsForResetAfterResponse(); got !=
 		"upstream_reset_after_response_started{connection_termination}" {
 		t.Error(got)
 	}
-	if got := streamIdleTimeout.lateResetDetails(); got != "stream_idle_timeout" {
+	if got := endReasonStreamIdleTimeout.detailsForResetAfterResponse(); got != "stream_idle_timeout" {
 		t.Error(got)
 	}
-	if got := poolOverflow.reply().Body; got !=
+	if got := endReasonConnPoolOverflow.localReply().Body; got !=
 		"upstream connect error or disconnect/reset before headers. reset reason: overflow" {
 		t.Error(got)
 	}

@@ -158,11 +158,11 @@ func (e *exchange) run() (handler TunnelHandler) {
 	e.startStreamTimers(e.http, end)
 	defer e.deadlines.stopStreamTimers()
 	if errors.Is(err, errHeadersTimeout) {
-		e.sendLocalReply(requestHeadersTimeout.reply())
+		e.sendLocalReply(endReasonRequestHeadersTimeout.localReply())
 	} else if err != nil {
-		e.sendLocalReply(e.malformedReply(message.AsMalformed(err)))
-	} else if !e.env.MemoryGate.Admit(active, e.x.Conn.Remote) {
-		e.shedRequest()
+		e.sendLocalReply(e.malformedRequestReply(message.AsMalformed(err)))
+	} else if !e.env.MemoryAdmission.Admit(active, e.x.Conn.RemoteAddr) {
+		e.rejectForLowMemory()
 	} else if e.prepareRequest() && e.runRequestFilters() {
 		handler = e.forwardRequest()
 	}
@@ -178,7 +178,7 @@ func (e *exchange) initRequest(end bool) {
 	e.isHEAD = e.req.Method == http.MethodHead
 
 	e.start = time.Now()
-	e.recordRequest()
+	e.initTelemetryRecord()
 	if e.http.Routes != nil {
 		e.x.IgnorePathParameters = e.http.Routes.IgnorePathParameters
 	}
@@ -194,7 +194,7 @@ func (e *exchange) runRequestFilters() bool {
 		return false
 	}
 	// Filters may block, and the clock is not read until they have all run.
-	e.invalidateClock()
+	e.invalidateCachedElapsed()
 	e.requestSnapshots.Save(&e.x)
 	for i := range e.http.Filters {
 		f := &e.http.Filters[i]
@@ -214,7 +214,7 @@ func (e *exchange) runRequestFilters() bool {
 	if !e.body.none {
 		// A body filter failed, either now or when a later filter read or
 		// replaced the body.
-		if e.body.recordReadError(e.body.filterBuffered()); e.body.errorReply.Load() != nil {
+		if e.body.recordReadError(e.body.applyNewFiltersToBuffer()); e.body.errorReply.Load() != nil {
 			e.abandonRequest()
 			return false
 		}
@@ -234,22 +234,22 @@ func (e *exchange) abandonRequest() {
 		e.sendLocalReply(*r)
 		return
 	}
-	switch expired := e.expiredReason(); {
-	case expired.hasClass(classStreamLevel):
+	switch expired := e.expiredTimeoutReason(); {
+	case expired.hasProperty(reasonIsStreamLevel):
 		e.sendLocalReply(e.timeoutReply(expired))
 	case e.body.outOfMemory:
-		e.sendLocalReply(overloaded.reply())
+		e.sendLocalReply(endReasonOverloaded.localReply())
 	default: // the client is about to disconnect
 		e.downstream.Reset(message.InternalError)
 	}
 }
 
 // shedRequest rejects a request with a 503 because there is not enough memory.
-func (e *exchange) shedRequest() {
+func (e *exchange) rejectForLowMemory() {
 	if c, ok := e.downstream.(interface{ CloseForOverload() }); ok {
 		c.CloseForOverload()
 	}
-	e.sendLocalReply(overloaded.reply())
+	e.sendLocalReply(endReasonOverloaded.localReply())
 }
 
 // runResponseFilters runs the filters on the response headers in reverse order.
@@ -310,7 +310,7 @@ func (e *exchange) release() {
 	}
 	e.x.Reset()
 	e.requestState = requestState{}
-	env.exchangePool.free.Put(e)
+	env.exchangePool.idleExchanges.Put(e)
 }
 
 // reset clears s so that the next request can use it. A concurrent check after
@@ -330,21 +330,21 @@ func (s *recheckState) reset() {
 // after a configuration change without registering each request. Exchanges that
 // have been garbage collected are dropped from the list.
 type exchangePool struct {
-	free sync.Pool
+	idleExchanges sync.Pool
 
 	mu                 sync.Mutex
 	allocatedExchanges []weak.Pointer[exchange]
 }
 
 func (x *exchangePool) get() *exchange {
-	if e, ok := x.free.Get().(*exchange); ok {
+	if e, ok := x.idleExchanges.Get().(*exchange); ok {
 		return e
 	}
 	e := newExchange()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if len(x.allocatedExchanges) == cap(x.allocatedExchanges) { // the slice is about to grow
-		x.pruneLocked()
+		x.pruneCollectedLocked()
 	}
 	x.allocatedExchanges = append(x.allocatedExchanges, weak.Make(e))
 	return e
@@ -355,12 +355,12 @@ func (x *exchangePool) get() *exchange {
 func (x *exchangePool) liveExchanges() []*exchange {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.pruneLocked()
+	return x.pruneCollectedLocked()
 }
 
 // pruneLocked removes garbage-collected exchanges from x.allocatedExchanges and
 // returns the remaining ones. The caller must hold x.mu.
-func (x *exchangePool) pruneLocked() (all []*exchange) {
+func (x *exchangePool) pruneCollectedLocked() (all []*exchange) {
 	kept := x.allocatedExchanges[:0]
 	for _, p := range x.allocatedExchanges {
 		if e := p.Value(); e != nil {

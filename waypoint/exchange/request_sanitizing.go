@@ -20,7 +20,8 @@ import (
 // prepareRequest validates, normalizes and sanitizes the request headers before
 // filters and routes see them. It returns false if it has rejected the request.
 func (e *exchange) prepareRequest() bool {
-	if !e.checkAuthorityAndPath() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() ||
+	if !e.checkAuthorityAndPath() ||
+		(e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkHeaderNameUnderscores() ||
 		!e.normalizePath() {
 		return false
 	}
@@ -32,7 +33,7 @@ func (e *exchange) prepareRequest() bool {
 	}
 	// istiod sets this, which leaves the 100 response to the backend.
 	if !e.http.Proxy100Continue {
-		e.sendContinue()
+		e.send100Continue()
 	}
 	e.assignRequestID()
 	return true
@@ -40,7 +41,7 @@ func (e *exchange) prepareRequest() bool {
 
 // sendContinue sends 100 Continue if the client expects it. It removes the
 // Expect header, so that the backend does not send a second one.
-func (e *exchange) sendContinue() {
+func (e *exchange) send100Continue() {
 	h := &e.req
 	if !strings.EqualFold(h.Fields.Value(header.Expect), "100-continue") {
 		return
@@ -67,7 +68,7 @@ func (e *exchange) normalizeHost() {
 	if e.http.StripHostDot {
 		host = strings.TrimSuffix(host, ".")
 	}
-	if e.http.StripAnyPort || e.http.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.Local.Port())) {
+	if e.http.StripAnyPort || e.http.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
 		port = ""
 	}
 	if len(host)+len(port) < len(h.Authority) {
@@ -82,16 +83,16 @@ func (e *exchange) checkAuthorityAndPath() bool {
 	e.normalizeHost()
 	switch {
 	case h.Authority == "":
-		e.sendLocalReply(missingHost.reply())
+		e.sendLocalReply(endReasonMissingHost.localReply())
 	case h.Method == http.MethodConnect:
 		return true // the internal listener checks the target
 	case !h1.ValidAuthority(h.Authority):
 		// The HTTP/1.1 codec already checks this, but HTTP/2 has no such rule.
-		e.sendLocalReply(badAuthority.reply())
+		e.sendLocalReply(endReasonBadAuthority.localReply())
 	case h.Path == "":
-		e.sendLocalReply(missingPath.reply())
+		e.sendLocalReply(endReasonMissingPath.localReply())
 	case h.Path[0] != '/': // includes OPTIONS *, as in Envoy
-		e.sendLocalReply(relativePath.reply())
+		e.sendLocalReply(endReasonRelativePath.localReply())
 	default:
 		return true
 	}
@@ -116,7 +117,7 @@ func (e *exchange) checkUpgrade() bool {
 	if r := e.matchRoute(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
 		return true // the route allows it
 	}
-	e.sendLocalReply(upgradeRejected.replyWithReason(token))
+	e.sendLocalReply(endReasonUpgradeRejected.replyWithReason(token))
 	return false
 }
 
@@ -146,10 +147,10 @@ func (e *exchange) normalizePath() bool {
 	})
 	switch {
 	case !ok, unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
-		e.sendLocalReply(badPath.reply())
+		e.sendLocalReply(endReasonBadPath.localReply())
 		return false
 	case unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
-		r := escapedSlashRedirect.reply()
+		r := endReasonEscapedSlashRedirect.localReply()
 		r.Headers = []string{"location", path}
 		e.sendLocalReply(r)
 		return false
@@ -204,11 +205,11 @@ func (e *exchange) sanitizeHeaders() {
 			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
 				e.http.UseRemoteAddress && slices.Contains(meshOnlyHeaderNames[:], f.Name)
 		}
-		return internalHeaders.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.keepsClientCert()
+		return internalHeaders.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
 	})
 	if routes := e.http.Routes; routes != nil {
 		for _, name := range routes.InternalOnlyHeaders {
-			h.Fields.DelName(name)
+			h.Fields.DelByName(name)
 		}
 	}
 	scheme := "http"
@@ -230,7 +231,7 @@ func (e *exchange) sanitizeHeaders() {
 		}
 	}
 	h.Scheme = cmp.Or(h.Scheme, scheme)
-	if local := e.x.Conn.Local; e.http.AppendXForwardedPort && local.IsValid() &&
+	if local := e.x.Conn.LocalAddr; e.http.AppendXForwardedPort && local.IsValid() &&
 		(atEdge || !h.Fields.Has(header.XForwardedPort)) {
 		h.Fields.Set(header.XForwardedPort, strconv.Itoa(int(local.Port())))
 	}
@@ -241,7 +242,7 @@ func (e *exchange) sanitizeHeaders() {
 // on mutual TLS connections, and a tunneled connection does not itself use TLS.
 // istiod sets APPEND_FORWARD or SANITIZE_SET on the HBONE port, but they affect
 // only CONNECT requests, which are not forwarded.
-func (e *exchange) keepsClientCert() bool {
+func (e *exchange) forwardsClientCertHeader() bool {
 	mode := e.http.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||
 		mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
@@ -296,7 +297,7 @@ func (e *exchange) resolveClientAddress() bool {
 	if len(e.http.AddressDetectors) > 0 {
 		var status int
 		if client, status = e.detectClientAddress(); status != 0 {
-			rejection := noClientIP.reply()
+			rejection := endReasonNoClientIP.localReply()
 			rejection.Status = status
 			e.sendLocalReply(rejection)
 			return false
@@ -304,7 +305,7 @@ func (e *exchange) resolveClientAddress() bool {
 		ok = client.IsValid()
 	}
 	if ok && trusted {
-		r.DownstreamRemote, r.DownstreamDirectRemote = netip.AddrPortFrom(client, 0), e.x.Conn.Remote
+		r.DownstreamRemote, r.DownstreamDirectRemote = netip.AddrPortFrom(client, 0), e.x.Conn.RemoteAddr
 	} else if ok {
 		e.x.UntrustedClientAddr = client
 	}

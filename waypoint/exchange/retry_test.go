@@ -18,12 +18,14 @@ const istiodDefaultRetryOn = "connect-failure,refused-stream,unavailable,cancell
 
 func TestRetryOnMatchesResets(t *testing.T) {
 	any := []*endReason{
-		connectFailure, connectTimeout, refusedStream, remoteReset, localReset, connTerminated, protocolError,
-		perTryTimeout, perTryIdleTimeout,
+		endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream, endReasonRemoteReset,
+		endReasonLocalReset, endReasonConnTerminated, endReasonProtocolError,
+		endReasonPerTryTimeout, endReasonPerTryIdleTimeout,
 	}
 	for on, want := range map[string][]*endReason{
-		istiodDefaultRetryOn: {connectFailure, connectTimeout, refusedStream}, "5xx": any, "gateway-error": any,
-		"reset": any, "retriable-4xx": nil, "": nil,
+		istiodDefaultRetryOn: {endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream}, "5xx": any,
+		"gateway-error": any,
+		"reset":         any, "retriable-4xx": nil, "": nil,
 	} {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
 		for _, k := range allEndReasons {
@@ -43,10 +45,16 @@ func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 		f            attemptFailure
 		want         bool
 	}{
-		{"not sent", "POST", attemptFailure{endReason: refusedStream, requestNotSent: true}, true},
-		{"refused", "GET", attemptFailure{endReason: refusedStream}, false},
-		{"a kept connection ended", "GET", attemptFailure{endReason: connTerminated, staleConn: true}, true},
-		{"a kept connection ended", "POST", attemptFailure{endReason: connTerminated, staleConn: true}, false},
+		{"not sent", "POST", attemptFailure{endReason: endReasonRefusedStream, requestNotSent: true}, true},
+		{"refused", "GET", attemptFailure{endReason: endReasonRefusedStream}, false},
+		{
+			"a kept connection ended", "GET",
+			attemptFailure{endReason: endReasonConnTerminated, reusedConnWasClosed: true}, true,
+		},
+		{
+			"a kept connection ended", "POST",
+			attemptFailure{endReason: endReasonConnTerminated, reusedConnWasClosed: true}, false,
+		},
 	} {
 		e := &exchange{}
 		e.env, e.body.none, e.req.Method = &Env{}, true, c.method
@@ -223,7 +231,7 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	for text, want := range map[string]uint32{"4294967295": math.MaxUint32, "4294967296": 3} {
 		s := &retryState{}
 		if s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3},
-			new(parseFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
+			new(parseHeaderFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
 			t.Errorf("%s: %d retries", text, s.maxRetries)
 		}
 	}
@@ -280,7 +288,7 @@ func TestRetryCountFromHeaders(t *testing.T) {
 		{&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, "x-envoy-max-retries:many", 3},
 	} {
 		s := &retryState{}
-		if s.loadPolicy(c.policy, new(parseFields(strings.Fields(c.headers)))); s.maxRetries != c.want {
+		if s.loadPolicy(c.policy, new(parseHeaderFields(strings.Fields(c.headers)))); s.maxRetries != c.want {
 			t.Errorf("%+v: %d", c, s.maxRetries)
 		}
 	}
@@ -299,10 +307,10 @@ func TestClassifySendError(t *testing.T) {
 			err:  &message.ResetError{Code: message.RefusedStream, ConnLost: true},
 			want: "remote refused stream reset, unsent",
 		},
-		{err: &message.ResetError{Code: message.RefusedStream, Remote: true}, want: "remote refused stream reset"},
-		{err: &message.ResetError{Code: message.Cancel, Remote: true}},
+		{err: &message.ResetError{Code: message.RefusedStream, ResetByPeer: true}, want: "remote refused stream reset"},
+		{err: &message.ResetError{Code: message.Cancel, ResetByPeer: true}},
 		{err: io.ErrClosedPipe, want: "local reset"},
-		{err: io.ErrClosedPipe, expired: routeTimeout},
+		{err: io.ErrClosedPipe, expired: endReasonRouteTimeout},
 		{err: io.ErrClosedPipe, clientAborted: true},
 	} {
 		a := &attempt{}

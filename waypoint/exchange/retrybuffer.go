@@ -6,7 +6,7 @@ package exchange
 // justify a large buffer.
 func (b *requestBody) retryBufferLimit() int {
 	if !b.hasRetryPolicy {
-		return replayLimitBytes
+		return alwaysBufferedBodyBytes
 	}
 	return b.e.x.BodyLimit()
 }
@@ -16,14 +16,14 @@ func (b *requestBody) retryBufferLimit() int {
 // gets no memory fails its request, so retries leave half of the budget to
 // filters.
 func (b *requestBody) reserveForRetry(size int) bool {
-	if size <= replayLimitBytes || size <= cap(b.buffered) && b.reservedBytes > 0 {
+	if size <= alwaysBufferedBodyBytes || size <= cap(b.buffered) && b.reservedBytes > 0 {
 		return true
 	}
 	budget := b.e.env.MemoryBudget
 	capacity := min(max(2*cap(b.buffered), size), b.retryBufferLimit())
 	more := int64(capacity) - b.reservedBytes
 	if more > 0 {
-		if budget != nil && budget.HeldBytes()+more > budget.HoldCapacity()/2 || !budget.Hold(more) {
+		if budget != nil && budget.HeldBytes()+more > budget.MaxReservableBytes()/2 || !budget.Hold(more) {
 			return false
 		}
 		b.reservedBytes += more
@@ -35,10 +35,10 @@ func (b *requestBody) reserveForRetry(size int) bool {
 // discardBuffer drops the buffered part of the body, which rules out a retry.
 func (b *requestBody) discardBuffer() {
 	b.discarded, b.buffered = true, b.buffered[:0]
-	if cap(b.buffered) > replayLimitBytes {
+	if cap(b.buffered) > alwaysBufferedBodyBytes {
 		b.buffered = nil
 	}
-	b.releaseBudget(b.e.env.MemoryBudget)
+	b.releaseReservedMemory(b.e.env.MemoryBudget)
 }
 
 // releaseRetryBuffer frees the copy of the request body that was kept for

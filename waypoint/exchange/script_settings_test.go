@@ -19,7 +19,7 @@ import (
 
 // scriptSettings maps each connection manager or cluster setting that a test
 // script can name to the function that applies it.
-var scriptSettings = map[string]func(w *testEnv, value string){
+var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"chain tells-more": func(w *testEnv, _ string) { w.httpManager.SuppressEnvoyHeaders = false },
 	"chain strips": func(w *testEnv, v string) {
 		w.httpManager.StripAnyPort, w.httpManager.StripMatchingPort = v == "any-port", v == "own-port"
@@ -53,11 +53,14 @@ var scriptSettings = map[string]func(w *testEnv, value string){
 	"chain hands-on-expect": func(w *testEnv, _ string) { w.httpManager.Proxy100Continue = true },
 	"chain upgrades":        func(w *testEnv, v string) { w.httpManager.Upgrades = strings.Fields(v) },
 	"chain strict":          func(w *testEnv, v string) { w.httpManager.StrictHeaders = strings.Fields(v) },
-	"chain memory":          func(w *testEnv, v string) { n, _ := strconv.Atoi(v); w.budget = h2.NewBudget(int64(n)) },
-	"cluster drops":         func(w *testEnv, v string) { w.cluster.DropFraction, _ = strconv.ParseFloat(v, 64) },
-	"cluster refused":       func(w *testEnv, v string) { w.cluster.ConfigErr = errors.New(v) },
-	"cluster lasts":         func(w *testEnv, v string) { w.cluster.MaxStreamDuration = mustParseDuration(v) },
-	"cluster full":          func(w *testEnv, _ string) { w.cluster.CircuitBreakers.MaxRequests = 0 },
+	"chain memory": func(w *testEnv, v string) {
+		n, _ := strconv.Atoi(v)
+		w.memoryBudget = h2.NewBudget(int64(n))
+	},
+	"cluster drops":   func(w *testEnv, v string) { w.cluster.DropFraction, _ = strconv.ParseFloat(v, 64) },
+	"cluster refused": func(w *testEnv, v string) { w.cluster.ConfigErr = errors.New(v) },
+	"cluster lasts":   func(w *testEnv, v string) { w.cluster.MaxStreamDuration = mustParseDuration(v) },
+	"cluster full":    func(w *testEnv, _ string) { w.cluster.CircuitBreakers.MaxRequests = 0 },
 	"cluster retries": func(w *testEnv, v string) {
 		n, _ := strconv.Atoi(v)
 		w.cluster.CircuitBreakers.MaxRetries = uint32(n)

@@ -24,41 +24,44 @@ type scriptedPeer struct {
 	tunnel    message.Conn // carries HTTP/1.1 or the HTTP/2 connection
 	stream    *h2.Stream   // nil for HTTP/1.1
 
-	chunked bool // the outgoing body is chunked
+	sendsChunkedBody bool // the outgoing body is chunked
 
-	mu         sync.Mutex
-	events     []peerEvent
-	resetEvent *peerEvent
+	mu             sync.Mutex
+	receivedEvents []peerEvent
+	resetEvent     *peerEvent
 }
 
 // A peerEvent is data, headers or a reset that a scriptedPeer has received.
 type peerEvent struct {
-	at     time.Duration
-	text   string
-	isData bool
+	sinceStart time.Duration
+	text       string
+	isData     bool
 }
 
 // truncatedElapsed returns the time elapsed since the given start time,
 // truncated to 100 ms to hide the random retry backoff.
-func truncatedElapsed(began time.Time) time.Duration {
+func elapsedTruncatedTo100ms(began time.Time) time.Duration {
 	return time.Since(began).Truncate(100 * time.Millisecond)
 }
 
 func (p *scriptedPeer) recordEvent(text string, bytes bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at := truncatedElapsed(p.startTime)
-	if n := len(p.events); n > 0 && bytes && p.events[n-1].isData && p.events[n-1].at == at {
-		p.events[n-1].text += text // chunk boundaries are nondeterministic
+	at := elapsedTruncatedTo100ms(p.startTime)
+	if n := len(p.receivedEvents); n > 0 && bytes && p.receivedEvents[n-1].isData &&
+		p.receivedEvents[n-1].sinceStart == at {
+		p.receivedEvents[n-1].text += text // chunk boundaries are nondeterministic
 		return
 	}
-	p.events = append(p.events, peerEvent{at, text, bytes})
+	p.receivedEvents = append(p.receivedEvents, peerEvent{at, text, bytes})
 }
 
 func (p *scriptedPeer) recordReset(resetErr *message.ResetError) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.resetEvent = &peerEvent{at: truncatedElapsed(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String()}
+	p.resetEvent = &peerEvent{
+		sinceStart: elapsedTruncatedTo100ms(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String(),
+	}
 	if resetErr.ConnLost {
 		p.resetEvent.text = "no connection any more"
 	}
@@ -73,8 +76,8 @@ var commonHeadersPattern = regexp.MustCompile(
 func (p *scriptedPeer) takeEvents() (events []peerEvent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, e := range p.events {
-		if p.resetEvent != nil && p.resetEvent.at == e.at && p.resetEvent.text != "reset NO_ERROR" {
+	for _, e := range p.receivedEvents {
+		if p.resetEvent != nil && p.resetEvent.sinceStart == e.sinceStart && p.resetEvent.text != "reset NO_ERROR" {
 			continue // a reset may or may not overtake it
 		}
 		if e.text = commonHeadersPattern.ReplaceAllString(e.text, ""); e.isData {
@@ -85,7 +88,7 @@ func (p *scriptedPeer) takeEvents() (events []peerEvent) {
 	if p.resetEvent != nil {
 		events = append(events, *p.resetEvent)
 	}
-	p.events, p.resetEvent = nil, nil
+	p.receivedEvents, p.resetEvent = nil, nil
 	return events
 }
 
@@ -133,18 +136,18 @@ func (p *scriptedPeer) receiveHTTP2() {
 		if h.Status == 0 {
 			line = strings.TrimSpace(h.Method + " " + h.Scheme + "://" + h.Authority + h.Path + " " + h.Upgrade)
 		}
-		if line += formatFields(&h.Fields); end {
+		if line += formatHeaderFields(&h.Fields); end {
 			p.recordEvent(line, false)
 			return
 		}
 		p.recordEvent(line+" …", false)
 	}
 	if p.recordBody(p.stream) {
-		p.recordEvent("end"+formatFields(p.stream.Trailer()), false)
+		p.recordEvent("end"+formatHeaderFields(p.stream.Trailer()), false)
 	}
 }
 
-func formatFields(f *header.Fields) (s string) {
+func formatHeaderFields(f *header.Fields) (s string) {
 	if f != nil {
 		for _, l := range f.All() {
 			s += " " + l.Name + ":" + l.Value
@@ -155,7 +158,7 @@ func formatFields(f *header.Fields) (s string) {
 
 // parseFields parses words of the form NAME:VALUE as headers, and ignores other
 // words.
-func parseFields(words []string) (f header.Fields) {
+func parseHeaderFields(words []string) (f header.Fields) {
 	for _, word := range words {
 		if name, value, ok := strings.Cut(word, ":"); ok {
 			f.Append(name, value)
@@ -175,12 +178,12 @@ func (p *scriptedPeer) runCommand(line string) {
 		n, _ := strconv.Atoi(s[2:])
 		return strings.Repeat(s[:1], n)
 	})
-	fields := parseFields(strings.Fields(text))
+	fields := parseHeaderFields(strings.Fields(text))
 	switch isHTTP1 := p.stream == nil; {
 	case verb == "sends" && !isHTTP1:
 		_, _ = p.stream.Write([]byte(text))
 		_ = p.stream.Flush()
-	case verb == "sends" && p.chunked:
+	case verb == "sends" && p.sendsChunkedBody:
 		fmt.Fprintf(p.tunnel, "%x\r\n%s\r\n", len(text), text)
 	case verb == "sends", verb == "writes":
 		fmt.Fprint(p.tunnel, text)
@@ -214,7 +217,7 @@ func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 		h = message.Head{Method: first, Authority: h.Path}
 	}
 	if p.stream != nil {
-		if h.Upgrade = h.Fields.Take(header.Upgrade); h.Upgrade != "" {
+		if h.Upgrade = h.Fields.RemoveAndGetFirst(header.Upgrade); h.Upgrade != "" {
 			more = true
 		}
 		_ = p.stream.WriteHead(&h, !more && !h.IsInformational())
@@ -228,7 +231,7 @@ func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 	for _, l := range fields.All() {
 		text += l.Name + ": " + l.Value + "\r\n"
 	}
-	if p.chunked = more && !fields.Has(header.ContentLength); p.chunked {
+	if p.sendsChunkedBody = more && !fields.Has(header.ContentLength); p.sendsChunkedBody {
 		text += "transfer-encoding: chunked\r\n"
 	} else if !more && h.Status >= 200 {
 		text += "content-length: 0\r\n"

@@ -37,7 +37,7 @@ type Env struct {
 	// routed to an internal listener, or nil if the tunnel has no destination.
 	// It is called before the response is sent. The handler may retain a but no
 	// part of x.
-	NewTunnelHandler func(x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener) TunnelHandler
+	NewTunnelHandler func(x *filter.Exchange, a *TunnelRecheckState, to *compiled.InternalListener) TunnelHandler
 	// If Draining is true, HTTP/1.1 responses include "Connection: close", and
 	// an HTTP/2 connection receives a GOAWAY with its next request.
 	Draining atomic.Bool
@@ -51,7 +51,7 @@ type Env struct {
 	MemoryBudget *h2.Budget
 	// MemoryGate decides whether there is enough memory for another request. If
 	// it is nil, all requests are admitted.
-	MemoryGate *memory.WorkKind
+	MemoryAdmission *memory.WorkKind
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.
 	RouteMetrics *metrics.Routes
@@ -62,9 +62,9 @@ type Env struct {
 	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
-	dateHeaderCache dateHeaderCache
-	exchangePool    exchangePool
-	tunnelSnapshots recheck.SnapshotCache
+	dateHeaderCache             dateHeaderCache
+	exchangePool                exchangePool
+	connectRequestSnapshotCache recheck.SnapshotCache
 }
 
 // A TunnelHandler serves the traffic inside a CONNECT tunnel.

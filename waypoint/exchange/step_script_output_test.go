@@ -28,7 +28,7 @@ func (d *stepScriptRunner) Log(r *telemetry.Record) {
 		d.accessLogPeer.recordEvent("failure"+
 			formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
 	}
-	if slices.Contains(d.shownHeaders, "record") {
+	if slices.Contains(d.responseHeadersToPrint, "record") {
 		d.accessLogPeer.recordEvent("record"+
 			formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
 				"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
@@ -90,7 +90,7 @@ func (d *stepScriptRunner) formatClusterCounters(name, prefix string) string {
 	c := d.env.Clusters.Get(name)
 	s := formatCounters(prefix, &c.Stats, "RequestsActive", "RetriesActive", "RetriesTotal", "Timeouts", "Ejections")
 	for _, h := range c.Hosts() {
-		s += formatCounters(h.Key+".", &h.Stats, "RequestsSuccess", "RequestsError", "RequestsTimeout")
+		s += formatCounters(h.EndpointKey+".", &h.Stats, "RequestsSuccess", "RequestsError", "RequestsTimeout")
 	}
 	return s
 }

@@ -81,7 +81,7 @@ func runStepScript(t *testing.T, section string) string {
 		if d.env == nil {
 			d.startProxy()
 		}
-		before := truncatedElapsed(d.startTime)
+		before := elapsedTruncatedTo100ms(d.startTime)
 		d.runStep(word, rest)
 		synctest.Wait()
 		out.WriteString(d.formatEvents(before))
@@ -111,14 +111,14 @@ type stepScriptRunner struct {
 	tapWatcher    *tap.Watcher
 
 	// The following fields are guarded by testEnv.mu.
-	peers            []*scriptedPeer
-	latestPeerByRole map[string]*scriptedPeer
-	connCounts       map[string]int
-	tunnelBehavior   string
-	failingWriteKind string
-	pipes            []net.Conn
-	usedExchanges    []*exchange
-	admission        *TunnelAdmission // of the last CONNECT request
+	peers                  []*scriptedPeer
+	latestPeerByRole       map[string]*scriptedPeer
+	connCounts             map[string]int
+	tunnelBehavior         string
+	failingWriteKind       string
+	pipes                  []net.Conn
+	usedExchanges          []*exchange
+	lastTunnelRecheckState *TunnelRecheckState // of the last CONNECT request
 }
 
 func (d *stepScriptRunner) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
@@ -131,7 +131,7 @@ var discardLogger = slog.New(slog.DiscardHandler)
 
 // withHBONEHops makes e reachable through an HBONE tunnel, like a pod in the
 // mesh, and returns e.
-func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
+func makeReachableOverHBONE(e *compiled.Endpoint) *compiled.Endpoint {
 	e.Hops = []compiled.Hop{
 		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
 	}
@@ -141,7 +141,7 @@ func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
 func (d *stepScriptRunner) pushClusters() {
 	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
 		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
-			withHBONEHops(&compiled.Endpoint{
+			makeReachableOverHBONE(&compiled.Endpoint{
 				Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
 			}),
 		}}
@@ -156,17 +156,17 @@ func (d *stepScriptRunner) startProxy() {
 	d.activeChain.Store(&d.chain)
 	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
 	for _, e := range d.cluster.Endpoints {
-		withHBONEHops(e)
+		makeReachableOverHBONE(e)
 	}
-	if d.budget == nil {
-		d.budget = h2.NewBudget(1 << 30)
+	if d.memoryBudget == nil {
+		d.memoryBudget = h2.NewBudget(1 << 30)
 	}
 	d.env = &Env{
 		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger,
 			ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
 				return nil, errors.New("no certificate")
 			}}),
-		Logger: discardLogger, MemoryBudget: d.budget, NewRequestID: func() string { return "new" },
+		Logger: discardLogger, MemoryBudget: d.memoryBudget, NewRequestID: func() string { return "new" },
 		NewTunnelHandler: d.newTunnelHandler,
 		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 			if info != nil {
@@ -176,18 +176,18 @@ func (d *stepScriptRunner) startProxy() {
 		},
 	}
 	if d.memoryExhausted {
-		d.env.MemoryGate = exhaustedMemoryGate(&d.env.Stats.Active)
+		d.env.MemoryAdmission = rejectingMemoryAdmission(&d.env.Stats.Active)
 	}
-	if slices.Contains(d.shownHeaders, "watchers") {
+	if slices.Contains(d.responseHeadersToPrint, "watchers") {
 		d.enableTelemetryObservers()
 	}
 	d.pushClusters()
 	d.connInfo = filter.Conn{
-		ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"),
-		Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
+		ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
 	}
-	if slices.Contains(d.shownHeaders, "record") {
-		d.connInfo.TunnelStart, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
+	if slices.Contains(d.responseHeadersToPrint, "record") {
+		d.connInfo.TunnelStartUnixNanos, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
 			telemetry.WantPolicyTime
 	}
 	local, remote := d.newPipe()
@@ -238,14 +238,14 @@ func (d *stepScriptRunner) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	c := &Connection{
-		Conn: s.Tunnel(), Info: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
+		Conn: s.Tunnel(), ConnInfo: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
 		H2Options:        &h2.Options{Logger: discardLogger},
 		AlreadyReadBytes: make([]byte, 3),
 	}
 	if _, err := io.ReadFull(c.Conn, c.AlreadyReadBytes); err != nil { // as protocol detection does
 		return
 	}
-	if err := d.env.ServeConn(c); errors.Is(err, ErrParked) {
+	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnSuspended) {
 		d.accessLogPeer.recordEvent("the connection is parked", false)
 	}
 }
@@ -254,14 +254,14 @@ func (d *stepScriptRunner) serveHBONEStream(s *h2.Stream) {
 // tunnels. Only the listener named "echo" accepts tunnels, and it echoes their
 // data.
 func (d *stepScriptRunner) newTunnelHandler(
-	x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener,
+	x *filter.Exchange, a *TunnelRecheckState, to *compiled.InternalListener,
 ) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.admission = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.Conn != &d.connInfo {
+	if d.lastTunnelRecheckState = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.Conn != &d.connInfo {
 		d.t.Error("a CONNECT needs its own copy of the connection, and its admission the connection itself")
 	}
 	return echoHandler{}
@@ -300,7 +300,7 @@ func (d *stepScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	d.mu.Lock()
 	behavior := d.tunnelBehavior
 	d.mu.Unlock()
-	h = message.Head{Status: 200, Fields: parseFields([]string{"baggage:told"})}
+	h = message.Head{Status: 200, Fields: parseHeaderFields([]string{"baggage:told"})}
 	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
 		time.Sleep(delay)
 	} else if behavior == "refused" && role == "endpoint" {
@@ -342,7 +342,7 @@ func (d *stepScriptRunner) runStep(word, rest string) {
 	case "push":
 		d.pushConfig(rest)
 	case "recheck":
-		go d.recheck()
+		go d.recheckRequestsAndTunnel()
 	case "drain":
 		d.env.Draining.Store(true)
 	case "park":
@@ -400,16 +400,16 @@ func (d *stepScriptRunner) pushConfig(spec string) {
 	}
 }
 
-func (d *stepScriptRunner) recheck() {
+func (d *stepScriptRunner) recheckRequestsAndTunnel() {
 	d.env.Recheck()
 	d.mu.Lock()
-	a := d.admission
+	a := d.lastTunnelRecheckState
 	d.mu.Unlock()
 	if a == nil {
 		return
 	}
 	if r := a.Recheck(d.ForNewRequest().HTTP); r.Action == recheck.Deny {
-		d.accessLogPeer.recordEvent("the tunnel is denied: "+r.Denial.Details, false)
+		d.accessLogPeer.recordEvent("the tunnel is denied: "+r.Denial.TerminationDetails, false)
 	}
 }
 
@@ -424,11 +424,11 @@ func (d *stepScriptRunner) formatEvents(before time.Duration) (out string) {
 	slices.SortStableFunc(all, func(a, b *scriptedPeer) int { return order(a) - order(b) })
 	for _, p := range all {
 		for _, e := range p.takeEvents() {
-			if slices.Contains(d.shownHeaders, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
+			if slices.Contains(d.responseHeadersToPrint, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
 				continue
 			}
-			if out += "  "; e.at != before {
-				out += fmt.Sprint("at ", e.at, " ")
+			if out += "  "; e.sinceStart != before {
+				out += fmt.Sprint("at ", e.sinceStart, " ")
 			}
 			out += p.name + ": " + e.text + "\n"
 		}
@@ -453,7 +453,7 @@ func (d *stepScriptRunner) close() {
 	checkGaugesZero(d.t, &d.env.Stats)
 	checkGaugesZero(d.t, &c.Stats)
 	checkGaugesZero(d.t, &copied.Stats)
-	if n := d.budget.HeldBytes(); n != 0 {
+	if n := d.memoryBudget.HeldBytes(); n != 0 {
 		d.t.Errorf("%d bytes are still counted when all is over", n)
 	}
 	d.mu.Lock()
@@ -466,10 +466,10 @@ func (d *stepScriptRunner) close() {
 // exhaustedMemoryGate returns a memory admission check that rejects every
 // request as if the proxy were out of memory. It does so for as long as the
 // simulated clock does not advance.
-func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
+func rejectingMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
-	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})
+	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})
 	var other atomic.Int64
 	first := m.AddWorkKind(1, &other)
 	// This call triggers the garbage collection, so that the next call does

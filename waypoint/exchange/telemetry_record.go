@@ -19,15 +19,15 @@ import (
 
 // recordRequest initializes the telemetry record from the connection and the
 // request headers.
-func (e *exchange) recordRequest() {
+func (e *exchange) initTelemetryRecord() {
 	// Assign the fields individually, because release has cleared the Record
 	// and it is too large to copy.
 	r, conn := &e.rec, e.x.Conn
 	r.Start = e.start
 	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
 	r.GRPC = e.isGRPC
-	r.RequestHeaders = (*joinedHeaders)(&e.req)
-	conn.FillRecord(r)
+	r.RequestHeaders = (*telemetryHeaderView)(&e.req)
+	conn.FillTelemetryRecord(r)
 	r.FilterChain = e.chain.Name
 	r.Wanted = e.http.LogDetails
 	conn.RecordTunnelStart(r)
@@ -64,7 +64,7 @@ func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 	if !e.hasLoadReport {
 		e.lease.Host.RecordLoadReport(trailer)
 	}
-	e.rec.UpstreamHeaderBytesReceived += namesAndValuesSize(trailer)
+	e.rec.UpstreamHeaderBytesReceived += headerNamesAndValuesSize(trailer)
 }
 
 // recordGRPCStatus records the status of a gRPC response from f, which holds
@@ -93,7 +93,7 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 func (e *exchange) emitTelemetry() {
 	r := &e.rec
 	if e.body.detached != nil {
-		e.body.closeTakenBodies()
+		e.body.closeFilterOwnedBodies()
 	}
 	if e.hasClientAborted() && e.phase != phaseComplete {
 		e.recordDownstreamReset()
@@ -127,8 +127,10 @@ func (e *exchange) emitTelemetry() {
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
 		e.diagnoseFailure()
-	} else if diagnosis.IsAmbiguousStatus(r.ResponseCode) && r.FromApplication() {
-		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailureCase{Record: r, Route: e.route, Cluster: e.cluster})
+	} else if diagnosis.IsStatusOriginAmbiguous(r.ResponseCode) && r.FromApplication() {
+		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailureContext{
+			TelemetryRecord: r, Route: e.route, Cluster: e.cluster,
+		})
 	}
 	// Call every Finisher, because a filter such as istio.stats also counts
 	// requests that an earlier filter has ended.
@@ -178,7 +180,7 @@ func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64)
 // smaller size except in its decompressed counts.
 func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	if v == message.HTTP2 {
-		n := namesAndValuesSize(&h.Fields)
+		n := headerNamesAndValuesSize(&h.Fields)
 		for _, pseudo := range [...][2]string{
 			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
 		} {
@@ -210,7 +212,7 @@ func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 // namesAndValuesSize returns the total length of the names and values in f. It
 // is equivalent to [telemetry.HeaderSize], but uses no callback and so does not
 // allocate on the request path.
-func namesAndValuesSize(f *header.Fields) uint64 {
+func headerNamesAndValuesSize(f *header.Fields) uint64 {
 	n := 0
 	for i := range f.All() {
 		l := f.At(i)
@@ -266,12 +268,16 @@ func (m *accessLogMetadata) Namespaces(yield func(string, *structpb.Struct) bool
 
 // joinedHeaders exposes headers to telemetry. It joins the values of a repeated
 // header, as Envoy does in expressions and access log filters.
-type joinedHeaders message.Head
+type telemetryHeaderView message.Head
 
-func (j *joinedHeaders) Get(name string) (string, bool) { return (*message.Head)(j).Joined(name) }
+func (j *telemetryHeaderView) Get(name string) (string, bool) {
+	return (*message.Head)(j).JoinedHeaderValues(name)
+}
 
 // First implements [telemetry.FirstLine].
-func (j *joinedHeaders) First(name string) (string, bool) { return (*message.Head)(j).Nth(name, 0) }
+func (j *telemetryHeaderView) First(name string) (string, bool) {
+	return (*message.Head)(j).NthHeaderValue(name, 0)
+}
 
 // HeaderGetter returns a function that gets the first value of the named header
 // from this package's telemetry records. It returns nil unless the name is a
@@ -284,15 +290,15 @@ func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 		return nil
 	}
 	return func(h telemetry.Headers) (string, bool) {
-		if j, ok := h.(*joinedHeaders); ok {
-			return j.Fields.First(id)
+		if j, ok := h.(*telemetryHeaderView); ok {
+			return j.Fields.LookupFirstValue(id)
 		}
 		return telemetry.First(h, name)
 	}
 }
 
 // Lines implements [telemetry.HeaderLines]. It yields the pseudo-headers first.
-func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
+func (j *telemetryHeaderView) Lines(yield func(name, value string) bool) {
 	pseudo := [...][2]string{
 		{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""},
 	}
@@ -351,7 +357,7 @@ type traceCarrier message.Head
 // tracestate it joins all values, because they form one list.
 func (c *traceCarrier) Get(name string) (string, bool) {
 	if name == "tracestate" {
-		return (*joinedHeaders)(c).Get(name)
+		return (*telemetryHeaderView)(c).Get(name)
 	}
 	return (*message.Head)(c).Get(name)
 }

@@ -113,7 +113,8 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			tracer, spans := newZipkinTracer(t)
 			w := newTestEnv(t)
 			w.compileRoute(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
-			w.httpManager.Tracer, w.shownHeaders, w.endpointScript = tracer, []string{"x-envoy-decorator-operation"},
+			w.httpManager.Tracer, w.responseHeadersToPrint, w.endpointScript = tracer,
+				[]string{"x-envoy-decorator-operation"},
 				[]string{"sees x-request-id x-b3-sampled"}
 			var callout message.Head
 			var e *exchange
@@ -148,16 +149,16 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 // as one joined value unless they request the first. The tracer joins only
 // tracestate.
 func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
-	h := &message.Head{Authority: "a", Fields: parseFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
+	h := &message.Head{Authority: "a", Fields: parseHeaderFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }
-	j, c := (*joinedHeaders)(h), (*traceCarrier)(h)
+	j, c := (*telemetryHeaderView)(h), (*traceCarrier)(h)
 	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(HeaderGetter("b3")(j)),
 		value(HeaderGetter("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
 		t.Error(got)
 	}
 	c.Del(tracing.B3)
-	if c.Set(tracing.Tracestate, "5"); formatFields(&h.Fields) != " tracestate:5" {
-		t.Error(formatFields(&h.Fields))
+	if c.Set(tracing.Tracestate, "5"); formatHeaderFields(&h.Fields) != " tracestate:5" {
+		t.Error(formatHeaderFields(&h.Fields))
 	}
 	for _, name := range []string{"host", "connection", "upgrade", "x-mine"} {
 		if HeaderGetter(name) != nil {

@@ -38,7 +38,7 @@ type attemptState struct {
 	route   *route.Route
 	cluster *cluster.Cluster
 	// binding restricts which upstream connections may carry the request.
-	binding      *cluster.ConnBinding
+	binding      *cluster.ConnReuseConstraint
 	attemptIndex uint32 // number of earlier attempts
 	// perTryLimit is the time allowed for the response headers, or 0 for no
 	// limit.
@@ -65,15 +65,16 @@ func (a *attempt) release() {
 // telemetry record and counts the request against the circuit breaker.
 func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFailure) {
 	a.rec.Attempts = int(a.attemptIndex) + 1
-	pick.SkipHosts, pick.SkipPriorities = a.retry.triedHosts, a.retry.priorities.nextExcludedPriorities()
-	host, err := a.cluster.Pick(pick)
+	pick.PreviouslyTriedHosts, pick.ExcludedPriorityMask = a.retry.triedHosts,
+		a.retry.priorities.nextExcludedPriorities()
+	host, err := a.cluster.PickHost(pick)
 	switch n, unknown := errors.AsType[*cluster.DNSNameError](err); {
-	case unknown && n.IsOverflow:
-		return nil, &attemptFailure{endReason: dnsOverflow, err: n}
+	case unknown && n.IsDNSCacheOverflow:
+		return nil, &attemptFailure{endReason: endReasonDNSCacheOverflow, err: n}
 	case unknown:
-		return nil, &attemptFailure{endReason: dnsFailure, transportReason: n.Error(), err: n}
+		return nil, &attemptFailure{endReason: endReasonDNSFailure, transportFailureReason: n.Error(), err: n}
 	case err != nil:
-		return nil, &attemptFailure{endReason: noHealthyUpstream}
+		return nil, &attemptFailure{endReason: endReasonNoHealthyUpstream}
 	}
 	endpoint := host.Endpoint()
 	a.retry.priorities.recordAttempt(endpoint.Priority)
@@ -85,7 +86,9 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFa
 		a.req.Authority = endpoint.Hostname
 	}
 	if !host.TryBeginRequest() {
-		return nil, &attemptFailure{endReason: poolOverflow, poolLimitSetting: diagnosis.MaxRequestsSetting}
+		return nil, &attemptFailure{
+			endReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxRequestsSetting,
+		}
 	}
 	return host, nil
 }
@@ -112,7 +115,7 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 	timing.PoolWait = telemetry.At(a.elapsed())
 	timing.PoolReady = timing.PoolWait
 	var ok bool
-	if a.lease, ok = host.TryAcquire(version, a.binding); !ok {
+	if a.lease, ok = host.TryAcquireStream(version, a.binding); !ok {
 		var err error
 		if a.lease, err = a.dial(host, version); err != nil {
 			return a.classifyDialError(host, err)
@@ -125,7 +128,7 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 			}
 		}
 	}
-	host.ReportOutcome(cluster.Connected)
+	host.ReportOutcome(cluster.OutcomeConnected)
 	if peerInfo := a.lease.PeerInfo(); peerInfo != nil {
 		a.rec.Destination = a.env.LookupPeer(host.Endpoint(), peerInfo)
 	}
@@ -137,35 +140,36 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 // dial waits for a connection to host. A client reset or a timeout cancels the
 // wait.
 func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.StreamLease, error) {
-	defer a.invalidateClock()
+	defer a.invalidateCachedElapsed()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if !a.OnAbort(cancel) {
-		return cluster.StreamLease{}, &cluster.ConnectError{FailedHop: "dial", Err: context.Canceled}
+		return cluster.StreamLease{}, &cluster.ConnectError{FailedStep: "dial", Err: context.Canceled}
 	}
 	defer a.OnAbort(nil)
-	return host.Acquire(ctx, version, a.binding)
+	return host.AcquireStream(ctx, version, a.binding)
 }
 
 // classifyDialError converts a connection error to a failure. It reports the
 // error to outlier detection if host is at fault.
 func (a *attempt) classifyDialError(host *cluster.Host, err error) *attemptFailure {
 	f := &attemptFailure{
-		endReason: connectFailure, transportReason: cluster.TransportFailureReason(err), host: host, err: err,
+		endReason: endReasonConnectFailure, transportFailureReason: cluster.TransportFailureReason(err),
+		host: host, err: err,
 	}
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
-		f.endReason = connectTimeout
+		f.endReason = endReasonConnectTimeout
 	}
-	switch expired := a.expiredReason(); {
+	switch expired := a.expiredTimeoutReason(); {
 	case expired != nil:
 		return &attemptFailure{endReason: expired}
 	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
-		return &attemptFailure{endReason: poolOverflow, poolLimitSetting: diagnosis.MaxPendingSetting}
+		return &attemptFailure{endReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxPendingSetting}
 	case a.hasClientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):
 		f.endpointUnresponsive = true
 	default:
-		host.ReportOutcome(cluster.ConnectFailed)
+		host.ReportOutcome(cluster.OutcomeConnectFailed)
 	}
 	return f
 }
@@ -208,17 +212,17 @@ func (a *attempt) sendRequest() *attemptFailure {
 // try to read a response.
 func (a *attempt) classifySendError(err error) *attemptFailure {
 	switch r, reset := errors.AsType[*message.ResetError](err); {
-	case a.expiredReason() != nil || a.hasClientAborted():
+	case a.expiredTimeoutReason() != nil || a.hasClientAborted():
 		return nil
 	case reset && r.IsRefusedStream():
 		// A GOAWAY arrived after the connection was picked and before the
 		// headers were sent.
-		return &attemptFailure{endReason: refusedStream, requestNotSent: r.ConnLost}
+		return &attemptFailure{endReason: endReasonRefusedStream, requestNotSent: r.ConnLost}
 	case reset:
 		return nil
 	}
 	a.lease.Stream.Reset(message.Cancel)
-	return &attemptFailure{endReason: unsendableRequest, transportReason: err.Error(), err: err}
+	return &attemptFailure{endReason: endReasonUnsendableRequest, transportFailureReason: err.Error(), err: err}
 }
 
 // receiveHeaders waits for the next response headers and stores them in a.resp.
@@ -227,7 +231,7 @@ func (a *attempt) classifySendError(err error) *attemptFailure {
 func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 	up, h := a.lease.Stream, a.lease.Host
 	end, err := up.ReadHead(&a.resp)
-	a.invalidateClock()
+	a.invalidateCachedElapsed()
 	if err == nil {
 		return end, nil
 	}
@@ -238,19 +242,19 @@ func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 	}
 	f.host = h
 	switch {
-	case f.hasClass(classStreamLevel) && a.requestDuration() == 0:
+	case f.hasProperty(reasonIsStreamLevel) && a.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
-	case f.hasClass(classTimeout):
-		h.ReportOutcome(cluster.TimedOut)
+	case f.hasProperty(reasonIsTimeout):
+		h.ReportOutcome(cluster.OutcomeTimedOut)
 		h.Stats.RequestsTimeout.Add(1)
-		if f.endReason == routeTimeout {
+		if f.endReason == endReasonRouteTimeout {
 			h.Cluster().Stats.Timeouts.Add(1)
 		}
-	case f.hasClass(classEndpoint):
+	case f.hasProperty(classEndpoint):
 		// This excludes client disconnects, which are not the endpoint's fault.
 		h.MarkAlive()
-		h.ReportOutcome(cluster.ConnectFailed)
+		h.ReportOutcome(cluster.OutcomeConnectFailed)
 		h.Stats.RequestsError.Add(1)
 	}
 	return false, f
@@ -273,28 +277,29 @@ func (a *attempt) recordResponse() {
 
 // classifyStreamError converts an error from the upstream stream to a failure.
 func (a *attempt) classifyStreamError(err error) *attemptFailure {
-	if expired := a.expiredReason(); expired != nil {
+	if expired := a.expiredTimeoutReason(); expired != nil {
 		return &attemptFailure{endReason: expired}
 	}
 	if a.hasClientAborted() || a.body.errorReply.Load() != nil {
-		return &attemptFailure{endReason: downstreamAborted}
+		return &attemptFailure{endReason: endReasonDownstreamAborted}
 	}
 	switch r, reset := errors.AsType[*message.ResetError](err); {
 	case message.AsMalformed(err) != nil:
-		return &attemptFailure{endReason: protocolError, err: message.AsMalformed(err)}
+		return &attemptFailure{endReason: endReasonProtocolError, err: message.AsMalformed(err)}
 	case reset && r.IsRefusedStream():
-		return &attemptFailure{endReason: refusedStream}
-	case reset && r.Remote && a.lease.Stream.Version() != message.HTTP2:
+		return &attemptFailure{endReason: endReasonRefusedStream}
+	case reset && r.ResetByPeer && a.lease.Stream.Version() != message.HTTP2:
 		// HTTP/1.1 has no stream resets, so this is a reset of the enclosing
 		// tunnel, which ends the connection. The endpoint did this
 		// deliberately, so it is not a stale keep-alive connection.
-		return &attemptFailure{endReason: connTerminated}
-	case reset && r.Remote:
-		return &attemptFailure{endReason: remoteReset}
+		return &attemptFailure{endReason: endReasonConnTerminated}
+	case reset && r.ResetByPeer:
+		return &attemptFailure{endReason: endReasonRemoteReset}
 	case reset && !r.ConnLost:
-		return &attemptFailure{endReason: localReset}
+		return &attemptFailure{endReason: endReasonLocalReset}
 	}
 	return &attemptFailure{
-		endReason: connTerminated, staleConn: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
+		endReason:           endReasonConnTerminated,
+		reusedConnWasClosed: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
 	}
 }

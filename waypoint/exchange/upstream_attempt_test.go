@@ -59,7 +59,7 @@ func TestHeadersAreFlushedImmediately(t *testing.T) {
 func TestUnsendableRequestIsReset(t *testing.T) {
 	a, up := &attempt{}, &recordingStream{}
 	a.lease.Stream = up
-	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != unsendableRequest ||
+	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != endReasonUnsendableRequest ||
 		up.String() != "(reset)" {
 		t.Errorf("%s, %+v", up.String(), f)
 	}
@@ -93,22 +93,22 @@ func TestClassifyStreamError(t *testing.T) {
 		want                 *endReason
 		stale                bool
 	}{
-		{err: &message.ResetError{Code: message.RefusedStream, Remote: true}, want: refusedStream},
-		{err: &message.ResetError{Code: message.Cancel, Remote: true}, want: remoteReset},
-		{err: &message.ResetError{Code: message.Cancel}, want: localReset},
-		{err: &message.ResetError{Code: message.Cancel, ConnLost: true}, want: connTerminated, stale: true},
-		{err: io.EOF, want: connTerminated, stale: true},
-		{err: io.EOF, fresh: true, want: connTerminated},
-		{err: io.ErrUnexpectedEOF, want: connTerminated},
-		{err: io.EOF, clientAborted: true, want: downstreamAborted},
-		{err: io.EOF, clientAborted: true, expired: routeTimeout, want: routeTimeout},
+		{err: &message.ResetError{Code: message.RefusedStream, ResetByPeer: true}, want: endReasonRefusedStream},
+		{err: &message.ResetError{Code: message.Cancel, ResetByPeer: true}, want: endReasonRemoteReset},
+		{err: &message.ResetError{Code: message.Cancel}, want: endReasonLocalReset},
+		{err: &message.ResetError{Code: message.Cancel, ConnLost: true}, want: endReasonConnTerminated, stale: true},
+		{err: io.EOF, want: endReasonConnTerminated, stale: true},
+		{err: io.EOF, fresh: true, want: endReasonConnTerminated},
+		{err: io.ErrUnexpectedEOF, want: endReasonConnTerminated},
+		{err: io.EOF, clientAborted: true, want: endReasonDownstreamAborted},
+		{err: io.EOF, clientAborted: true, expired: endReasonRouteTimeout, want: endReasonRouteTimeout},
 	} {
 		a := &attempt{}
 		if a.lease.Stream, a.lease.IsNewConn, a.expired = (stubStream{version: message.HTTP2}), c.fresh,
 			c.expired; c.clientAborted {
 			a.onDownstreamReset(&message.ResetError{})
 		}
-		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {
+		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.reusedConnWasClosed != c.stale {
 			t.Errorf("%+v: %+v", c, f)
 		}
 	}

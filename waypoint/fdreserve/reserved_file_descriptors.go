@@ -51,7 +51,7 @@ func NewReserve(log *slog.Logger) *Reserve {
 // checkSocket returns an error if the socket c uses one of the file descriptors
 // that are kept free for health probes and other non-proxy uses. It logs the
 // condition at most once a minute.
-func (r *Reserve) checkSocket(c syscall.RawConn) error {
+func (r *Reserve) checkSocketFDNotReserved(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil
 	}
@@ -74,7 +74,8 @@ func (r *Reserve) checkSocket(c syscall.RawConn) error {
 // detect the tunnels of a dead pod sooner.
 func (r *Reserve) Dialer() *net.Dialer {
 	return &net.Dialer{
-		KeepAlive: 15 * time.Second, Control: func(_, _ string, c syscall.RawConn) error { return r.checkSocket(c) },
+		KeepAlive: 15 * time.Second,
+		Control:   func(_, _ string, c syscall.RawConn) error { return r.checkSocketFDNotReserved(c) },
 	}
 }
 
@@ -95,7 +96,7 @@ func (l fdLimitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if s, ok := c.(syscall.Conn); ok {
-			if raw, err := s.SyscallConn(); err == nil && l.reserve.checkSocket(raw) != nil {
+			if raw, err := s.SyscallConn(); err == nil && l.reserve.checkSocketFDNotReserved(raw) != nil {
 				_ = c.Close() // the client retries, maybe on another pod
 				continue
 			}

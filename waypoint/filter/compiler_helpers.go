@@ -36,7 +36,9 @@ func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error
 // counters for each HTTP connection manager. It converts the configuration to
 // M, validates it and passes it to the function compile. That function also
 // receives the prefix of the counter names, for example "http.inbound.".
-func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
+func NewCompilerWithStatPrefix[M proto.Message](
+	compile func(stats string, name Named, c M) (HTTP, error),
+) Compiler[HTTP] {
 	in := func(prefix, name string, config proto.Message) (HTTP, error) {
 		c, err := ConfigAs[M](config)
 		if err != nil {
@@ -48,15 +50,16 @@ func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c 
 		return compile("http."+prefix, Named(name), c)
 	}
 	return Compiler[HTTP]{
-		New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, NewWithStats: in,
+		New:               func(name string, config proto.Message) (HTTP, error) { return in("", name, config) },
+		NewWithStatPrefix: in,
 	}
 }
 
 // WithPerRoute returns a copy of the compiler k that also supports per-route
 // configuration. The function compile builds a value from each route's
 // configuration, and [Callbacks.PerRoute] returns that value.
-func WithPerRoute[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
-	k.NewRoute = func(config proto.Message) (any, error) {
+func WithPerRouteConfig[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
+	k.NewPerRouteConfig = func(config proto.Message) (any, error) {
 		c, err := ConfigAs[M](config)
 		if err != nil {
 			return nil, err
@@ -68,7 +71,7 @@ func WithPerRoute[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R
 
 // PerRouteOr returns the named filter's per-route configuration for the request
 // x. It returns fallback if the route has no configuration of type T.
-func PerRouteOr[T any](x *Exchange, name string, fallback T) T {
+func PerRouteConfigOr[T any](x *Exchange, name string, fallback T) T {
 	if perRoute, ok := x.PerRoute(name).(T); ok {
 		return perRoute
 	}

@@ -22,15 +22,15 @@ type Conn struct {
 	// Local is the destination address. On the HBONE port it is the proxy's own
 	// address. Inside a tunnel it is the VIP and port that the original_dst
 	// listener filter restored, and is invalid if there is none.
-	Local netip.AddrPort
+	LocalAddr netip.AddrPort
 	// Remote is the client's address, which is that of the TLS peer. Inside a
 	// tunnel it is restored from filter state.
-	Remote netip.AddrPort
+	RemoteAddr netip.AddrPort
 	// RemoteString caches Remote.String for connections that need it often.
 	// Otherwise it is empty.
-	RemoteString string
+	RemoteAddrString string
 	// Listener is the name of the listener that accepted the connection.
-	Listener string
+	ListenerName string
 	// BufferLimit is the listener's per_connection_buffer_limit_bytes at the
 	// time the connection opened, or 0 if it is not set. See
 	// [Exchange.BodyLimit].
@@ -55,18 +55,18 @@ type Conn struct {
 	PeerDNSSANs []string
 	// Handshake holds the details of the TLS handshake for logs. It is nil
 	// inside a tunnel.
-	Handshake *telemetry.TLS
+	TLSHandshakeInfo *telemetry.TLS
 
 	// TunnelStart is when the CONNECT request for this tunnel arrived, in Unix
 	// nanoseconds. It is reset to 0 when the first request or the TCP session
 	// has recorded it. Use [Conn.RecordTunnelStart] to read it.
-	TunnelStart int64
+	TunnelStartUnixNanos int64
 
 	// Authz is the most recent policy decision for the connection. Filters
 	// write it when the connection opens and after a configuration change.
 	// WantedDetails selects the optional details that they must include.
-	Authz            telemetry.Authz
-	NeededLogDetails telemetry.Details
+	LastAuthzDecision telemetry.Authz
+	NeededLogDetails  telemetry.Details
 
 	// State is the connection's filter state: named strings that filters store
 	// for later filters and for the tunneled connection.
@@ -78,17 +78,17 @@ type Conn struct {
 	// PendingChecks are the checks that network filters have deferred.
 	// PassedChecks holds the keys of the checks that have allowed the
 	// connection. See [DeferredCheck].
-	PendingChecks []DeferredCheck
-	PassedChecks  []string
+	PendingExternalChecks   []DeferredExternalCheck
+	PassedExternalCheckKeys []string
 
 	// Peer is the client's workload, or nil while it is unknown. It is looked
 	// up by address, once per connection.
 	Peer *telemetry.Peer
 
 	// Admitted is true once the connection has passed all network filters.
-	Admitted bool
+	PassedNetworkFilters bool
 	// countedByFilters lists the filters that have called CountOnce.
-	countedByFilters []Network
+	filtersThatCountedConn []Network
 }
 
 // Clone returns a copy that network filters can modify without affecting c. The
@@ -96,7 +96,8 @@ type Conn struct {
 func (c *Conn) Clone() *Conn {
 	clone := *c
 	clone.State, clone.Metadata = c.State.Clone(), Metadata{}
-	clone.PassedChecks, clone.countedByFilters = slices.Clip(c.PassedChecks), slices.Clip(c.countedByFilters)
+	clone.PassedExternalCheckKeys, clone.filtersThatCountedConn = slices.Clip(c.PassedExternalCheckKeys),
+		slices.Clip(c.filtersThatCountedConn)
 	return &clone
 }
 
@@ -104,18 +105,18 @@ func (c *Conn) Clone() *Conn {
 // connection, for example against a connection limit. Filters may run again for
 // an open connection, so CountOnce returns true at most once for each filter.
 // It never returns true after the connection has passed all network filters.
-func (c *Conn) CountOnce(f Network) bool {
-	if c.Admitted || slices.Contains(c.countedByFilters, f) {
+func (c *Conn) MarkCountedByFilter(f Network) bool {
+	if c.PassedNetworkFilters || slices.Contains(c.filtersThatCountedConn, f) {
 		return false
 	}
-	c.countedByFilters = append(c.countedByFilters, f)
+	c.filtersThatCountedConn = append(c.filtersThatCountedConn, f)
 	return true
 }
 
 // A DeferredCheck is a call to an external service that must allow the
 // connection. [Network.Connect] must not block, so a network filter appends the
 // call to Conn.PendingChecks instead of making it.
-type DeferredCheck struct {
+type DeferredExternalCheck struct {
 	// Key identifies the service and the policy. A check whose key is in
 	// Conn.PassedChecks is not repeated.
 	Key string
@@ -128,9 +129,9 @@ type DeferredCheck struct {
 // RunChecks makes the calls to external services that network filters have
 // deferred, in order. It returns the first denial, or nil if all services allow
 // the connection. It cancels the calls if the peer of c resets the connection.
-func RunChecks(c interface {
+func RunDeferredExternalChecks(c interface {
 	OnReset(f func(*message.ResetError))
-}, checks []DeferredCheck) *Denial {
+}, checks []DeferredExternalCheck) *Denial {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c.OnReset(func(*message.ResetError) { cancel() })
@@ -145,10 +146,10 @@ func RunChecks(c interface {
 
 // FillRecord copies the connection's attributes to the telemetry record r. It
 // does not set r.FilterChain.
-func (c *Conn) FillRecord(r *telemetry.Record) {
-	r.DownstreamRemote, r.DownstreamLocal = c.Remote, c.Local
-	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.RequestedServerName, c.Listener
-	r.Source, r.TLS, r.FilterState = c.Peer, c.Handshake, &c.State
+func (c *Conn) FillTelemetryRecord(r *telemetry.Record) {
+	r.DownstreamRemote, r.DownstreamLocal = c.RemoteAddr, c.LocalAddr
+	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.RequestedServerName, c.ListenerName
+	r.Source, r.TLS, r.FilterState = c.Peer, c.TLSHandshakeInfo, &c.State
 	if c.TLS {
 		r.PeerPrincipal, r.LocalPrincipal = c.PeerURISAN, c.LocalURISAN
 		return
@@ -161,10 +162,10 @@ func (c *Conn) FillRecord(r *telemetry.Record) {
 // relative to r.Start, which must already be set. It does so only for the first
 // request or TCP session in the tunnel.
 func (c *Conn) RecordTunnelStart(r *telemetry.Record) {
-	if atomic.LoadInt64(&c.TunnelStart) == 0 {
+	if atomic.LoadInt64(&c.TunnelStartUnixNanos) == 0 {
 		return
 	}
-	if at := atomic.SwapInt64(&c.TunnelStart, 0); at != 0 { // HTTP/2 streams run concurrently
+	if at := atomic.SwapInt64(&c.TunnelStartUnixNanos, 0); at != 0 { // HTTP/2 streams run concurrently
 		r.Timing.TunnelStart = telemetry.Before(time.Duration(max(r.Start.UnixNano()-at, 0)))
 	}
 }
@@ -181,23 +182,23 @@ const (
 
 // State is a small ordered map of filter state. The zero value is empty.
 type State struct {
-	entries []stateEntry
+	entries []filterStateEntry
 }
 
-type stateEntry struct {
-	key, value string
-	sharing    SharingMode
+type filterStateEntry struct {
+	key, value          string
+	upstreamSharingMode UpstreamSharingMode
 }
 
 // SharingMode is the shared_with_upstream setting of a set_filter_state entry.
-type SharingMode uint8
+type UpstreamSharingMode uint8
 
 // The sharing modes determine which upstream connections inherit a filter state
 // value.
 const (
-	NotShared        SharingMode = iota
-	SharedOnce                   // only the next connection
-	SharedTransitive             // all upstream connections
+	NotSharedWithUpstream          UpstreamSharingMode = iota
+	SharedWithUpstreamOnce                             // only the next connection
+	SharedWithUpstreamTransitively                     // all upstream connections
 )
 
 // Get returns the value of key and reports whether it is present.
@@ -213,22 +214,22 @@ func (s *State) Get(key string) (string, bool) {
 // Set stores value under key. It writes nothing if the entry is unchanged, so
 // that running a network filter again on an open connection does not race with
 // readers of the state.
-func (s *State) Set(key, value string, share SharingMode) {
+func (s *State) Set(key, value string, share UpstreamSharingMode) {
 	for i := range s.entries {
 		if e := &s.entries[i]; e.key == key {
-			if e.value != value || e.sharing != share {
-				e.value, e.sharing = value, share
+			if e.value != value || e.upstreamSharingMode != share {
+				e.value, e.upstreamSharingMode = value, share
 			}
 			return
 		}
 	}
-	s.entries = append(s.entries, stateEntry{key, value, share})
+	s.entries = append(s.entries, filterStateEntry{key, value, share})
 }
 
 // Delete removes key from s.
 func (s *State) Delete(key string) {
 	if s.has(key) { // otherwise avoid writing, as in Set
-		s.entries = slices.DeleteFunc(s.entries, func(e stateEntry) bool { return e.key == key })
+		s.entries = slices.DeleteFunc(s.entries, func(e filterStateEntry) bool { return e.key == key })
 	}
 }
 
@@ -237,13 +238,13 @@ func (s *State) Delete(key string) {
 // as shared with the upstream. An entry in overlay hides the entry with the
 // same key in s, even if it is not shared itself. overlay may be nil. dst must
 // be different from s and overlay.
-func (s *State) CopyShared(overlay, dst *State) {
+func (s *State) CopySharedWithUpstream(overlay, dst *State) {
 	if overlay == nil {
 		overlay = &State{}
 	}
 	dst.entries = dst.entries[:0]
 	if n := len(s.entries) + len(overlay.entries); cap(dst.entries) < n {
-		dst.entries = make([]stateEntry, 0, n)
+		dst.entries = make([]filterStateEntry, 0, n)
 	}
 	for i := range s.entries {
 		if e := &s.entries[i]; !overlay.has(e.key) {
@@ -260,17 +261,17 @@ func (s *State) has(key string) bool {
 	return ok
 }
 
-func (s *State) inheritEntry(e *stateEntry) {
-	switch e.sharing {
-	case SharedOnce:
-		s.entries = append(s.entries, stateEntry{e.key, e.value, NotShared})
-	case SharedTransitive:
+func (s *State) inheritEntry(e *filterStateEntry) {
+	switch e.upstreamSharingMode {
+	case SharedWithUpstreamOnce:
+		s.entries = append(s.entries, filterStateEntry{e.key, e.value, NotSharedWithUpstream})
+	case SharedWithUpstreamTransitively:
 		s.entries = append(s.entries, *e)
 	}
 }
 
 // Clone returns a copy that shares no memory with s.
-func (s *State) Clone() State { return State{entries: append([]stateEntry(nil), s.entries...)} }
+func (s *State) Clone() State { return State{entries: append([]filterStateEntry(nil), s.entries...)} }
 
 // CopyFrom replaces the contents of s with those of src.
 func (s *State) CopyFrom(src *State) { s.entries = append(s.entries[:0], src.entries...) }

@@ -75,11 +75,11 @@ const (
 // A Denial describes why a connection is closed.
 type Denial struct {
 	// Details is the value of %CONNECTION_TERMINATION_DETAILS%.
-	Details string
+	TerminationDetails string
 	// CodeDetails is the value of %RESPONSE_CODE_DETAILS%. For connections,
 	// Envoy sets it only for external authorization.
-	CodeDetails string
-	Flag        telemetry.Flag
+	ResponseCodeDetails string
+	ResponseFlag        telemetry.Flag
 	// Cause and Reason describe the failure for the failure log, as in [Reply].
 	// A denial by policy sets neither.
 	Cause  failures.Cause
@@ -92,20 +92,20 @@ type Denial struct {
 	// It slows down clients that reconnect immediately. It applies only to new
 	// connections; an established connection that is denied is closed
 	// immediately.
-	Delay time.Duration
+	CloseDelay time.Duration
 }
 
 // WaitDelay blocks for d.Delay, or until the peer of c resets the connection.
-func (d *Denial) WaitDelay(c interface {
+func (d *Denial) WaitCloseDelay(c interface {
 	OnReset(f func(*message.ResetError))
 }) {
-	if d.Delay <= 0 {
+	if d.CloseDelay <= 0 {
 		return
 	}
 	gone := make(chan struct{})
 	c.OnReset(func(*message.ResetError) { close(gone) })
 	defer c.OnReset(nil)
-	timer := time.NewTimer(d.Delay)
+	timer := time.NewTimer(d.CloseDelay)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -121,7 +121,7 @@ type AccessLog interface {
 
 // WantedDetails returns the set of optional request details that the proxy must
 // collect because at least one of the given access logs prints them.
-func WantedDetails(logs []AccessLog) telemetry.Details {
+func DetailsNeededByAccessLogs(logs []AccessLog) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
 		if w, ok := l.(interface{ Wanted() telemetry.Details }); ok {
@@ -138,15 +138,15 @@ type Compiler[F any] struct {
 	New func(name string, config proto.Message) (F, error)
 	// NewWithStats, if non-nil, is called instead of New for a connection
 	// manager that has a stat prefix.
-	NewWithStats func(statPrefix, name string, config proto.Message) (F, error)
+	NewWithStatPrefix func(statPrefix, name string, config proto.Message) (F, error)
 	// NewRoute compiles the filter's per-route configuration. It is nil if the
 	// filter has none.
-	NewRoute func(config proto.Message) (any, error)
+	NewPerRouteConfig func(config proto.Message) (any, error)
 	// NewRouteAt, if non-nil, is called instead of NewRoute. It is for filters
 	// whose per-route state outlives a configuration update. place identifies
 	// the filter and the position in the chain's routes, for example
 	// "envoy.filters.http.local_ratelimit at virtual_hosts[0].routes[1]".
-	NewRouteAt func(place string, config proto.Message) (any, error)
+	NewPerRouteConfigAtLocation func(place string, config proto.Message) (any, error)
 }
 
 // A NoteReporter is a filter or a per-route configuration that ignores some

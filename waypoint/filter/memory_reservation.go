@@ -16,7 +16,7 @@ type Budget interface {
 // chunk of a streamed body, so filters that buffer nothing keep working while
 // other filters have used up the limit. Load shedding limits the number of such
 // requests.
-const unchargedReservationBytes = 32 << 10
+const bytesExemptFromMemoryBudget = 32 << 10
 
 // A Reservation accounts for the memory of one buffer that grows and shrinks
 // during a request. Its size counts against the [Budget], the memory limit that
@@ -50,7 +50,7 @@ func (r *Reservation) Grow(n int) bool {
 }
 
 func (r *Reservation) resize(n int) bool {
-	switch more := int64(max(n, unchargedReservationBytes) - max(r.sizeBytes, unchargedReservationBytes)); {
+	switch more := int64(max(n, bytesExemptFromMemoryBudget) - max(r.sizeBytes, bytesExemptFromMemoryBudget)); {
 	case more < 0:
 		r.budget.Release(-more)
 	case more > 0 && (r.closed || !r.budget.Hold(more)):

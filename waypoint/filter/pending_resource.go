@@ -4,7 +4,7 @@ package filter
 // that is being fetched. When the wait ends, the configuration that contains
 // the filter is compiled again. A waiting filter, or the error returned in its
 // place, has a method Pending() *Pending.
-type Pending struct {
+type PendingResource struct {
 	// Description names the resource, in words that complete the phrase "waits
 	// for".
 	Description string
@@ -14,5 +14,5 @@ type Pending struct {
 	// BlocksPush is true if a push that needs the filter also waits for the
 	// resource, for a limited time. Otherwise a substitute serves traffic in
 	// the meantime.
-	BlocksPush bool
+	BlocksConfigPush bool
 }

@@ -16,11 +16,11 @@ type Policy interface {
 	// MarksRequests reports whether the filter also writes metadata that a
 	// later filter acts on, as it does for an AuthorizationPolicy with action
 	// CUSTOM.
-	MarksRequests() bool
+	WritesRequestMetadata() bool
 }
 
 // Passive wraps an HTTP filter to declare that it only limits or observes
 // traffic, although other filters of its type control access. When the
 // configuration of a passive filter changes, in-flight requests are not
 // drained. The wrapped filter sees only request headers.
-type Passive struct{ HTTP }
+type NonAccessControlFilter struct{ HTTP }

@@ -40,11 +40,11 @@ type Exchange struct {
 
 	// GRPCMessages counts the gRPC messages of the request. It is nil if no
 	// filter counts them. The filter that sets it must clear it in Finish.
-	GRPCMessages *MessageCounts
+	GRPCMessages *GRPCMessageCounts
 
-	filterLocals []filterLocalValue
-	pendingReply Reply
-	bodyLimit    int // set by SetBodyLimit; 0 if it was not called
+	perFilterValues []perFilterValue
+	pendingReply    Reply
+	bodyLimit       int // set by SetBodyLimit; 0 if it was not called
 }
 
 // ErrNoMemory is the error of ReadBody when the memory budget is exhausted.
@@ -68,23 +68,23 @@ func (x *Exchange) SetBodyLimit(bytes int) { x.bodyLimit = bytes }
 
 // MessageCounts holds the number of gRPC messages of one request so far.
 // Request and response messages are counted on different goroutines.
-type MessageCounts struct {
+type GRPCMessageCounts struct {
 	Requests, Responses atomic.Uint64
 	// Generation changes before the counters are reused for another request. A
 	// reader on another goroutine must check it after reading the counters.
-	Generation atomic.Uint64
+	ReuseGeneration atomic.Uint64
 }
 
 // A filterLocalValue is the per-request state of one filter.
-type filterLocalValue struct{ owner, value any }
+type perFilterValue struct{ owner, value any }
 
 // Local returns the private value that a filter has stored for this request
 // with [Exchange.SetLocal], or nil if there is none. The argument owner is the
 // key, which is usually the filter itself.
-func (x *Exchange) Local(owner any) any {
-	for i := range x.filterLocals {
-		if x.filterLocals[i].owner == owner {
-			return x.filterLocals[i].value
+func (x *Exchange) PerFilterValue(owner any) any {
+	for i := range x.perFilterValues {
+		if x.perFilterValues[i].owner == owner {
+			return x.perFilterValues[i].value
 		}
 	}
 	return nil
@@ -92,15 +92,15 @@ func (x *Exchange) Local(owner any) any {
 
 // ResetLocals clears the values stored with SetLocal and the limit set with
 // SetBodyLimit. It is called when the request has ended.
-func (x *Exchange) ResetLocals() {
-	clear(x.filterLocals)
-	x.filterLocals, x.bodyLimit = x.filterLocals[:0], 0
+func (x *Exchange) ResetPerFilterValues() {
+	clear(x.perFilterValues)
+	x.perFilterValues, x.bodyLimit = x.perFilterValues[:0], 0
 }
 
 // Reset clears everything that a request has stored in x, and keeps the
 // allocated memory. It does not change Callbacks, Request or Record.
 func (x *Exchange) Reset() {
-	x.ResetLocals()
+	x.ResetPerFilterValues()
 	x.Metadata.Reset()
 	x.State.Reset()
 	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
@@ -110,23 +110,23 @@ func (x *Exchange) Reset() {
 // owner identifies the filter. A nil value removes the entry. SetLocal may be
 // called only from Request, Response and Finish, because the request body is
 // processed on another goroutine.
-func (x *Exchange) SetLocal(owner, value any) {
-	for i := range x.filterLocals {
-		if x.filterLocals[i].owner != owner {
+func (x *Exchange) SetPerFilterValue(owner, value any) {
+	for i := range x.perFilterValues {
+		if x.perFilterValues[i].owner != owner {
 			continue
 		}
 		if value == nil {
-			last := len(x.filterLocals) - 1
-			x.filterLocals[i] = x.filterLocals[last]
-			x.filterLocals[last] = filterLocalValue{}
-			x.filterLocals = x.filterLocals[:last]
+			last := len(x.perFilterValues) - 1
+			x.perFilterValues[i] = x.perFilterValues[last]
+			x.perFilterValues[last] = perFilterValue{}
+			x.perFilterValues = x.perFilterValues[:last]
 			return
 		}
-		x.filterLocals[i].value = value
+		x.perFilterValues[i].value = value
 		return
 	}
 	if value != nil {
-		x.filterLocals = append(x.filterLocals, filterLocalValue{owner, value})
+		x.perFilterValues = append(x.perFilterValues, perFilterValue{owner, value})
 	}
 }
 
@@ -135,8 +135,8 @@ type Reply struct {
 	Status int
 	Body   string
 	// Details is the value of %RESPONSE_CODE_DETAILS%.
-	Details string
-	Flag    telemetry.Flag
+	ResponseCodeDetails string
+	ResponseFlag        telemetry.Flag
 	// Cause classifies the failure for the failure log. It applies if Status is
 	// an error and the request was not denied by policy. Reason adds an
 	// explanation from the filter or from an external service.
@@ -152,7 +152,7 @@ type Reply struct {
 
 // Error implements the error interface, so that [BodyFilter.Data] can return a
 // Reply to end a request.
-func (r *Reply) Error() string { return r.Details }
+func (r *Reply) Error() string { return r.ResponseCodeDetails }
 
 // Reply ends the request with the local reply r. It returns [Stop], which the
 // filter must return from Request.

@@ -2,23 +2,23 @@ package filter
 
 // A RouteToggle is a per-route configuration that only enables or disables a
 // filter.
-type RouteToggle bool
+type PerRouteEnabled bool
 
 // A ToggleSet is an HTTP filter that enables or disables other filters
 // according to the request's route. It runs first in its chain and decides for
 // all filters together, as Envoy does. A filter that reroutes a request
 // therefore cannot bypass the filters that the original route enabled.
-type ToggleSet struct{ filters []*toggledFilter }
+type PerRouteFilterSwitch struct{ filters []*routeSwitchedFilter }
 
 // Name implements [HTTP]. It returns "", because a ToggleSet has no per-route
 // configuration.
-func (b *ToggleSet) Name() string { return "" }
+func (b *PerRouteFilterSwitch) Name() string { return "" }
 
 // Add registers the filter f and returns a wrapper that runs f only on routes
 // that enable it. If the argument on is true, f is enabled by default. Any
 // per-route configuration for f other than a [RouteToggle] enables it.
-func (b *ToggleSet) Add(f HTTP, on bool) HTTP {
-	s := &toggledFilter{HTTP: f, enabledByDefault: on}
+func (b *PerRouteFilterSwitch) Add(f HTTP, on bool) HTTP {
+	s := &routeSwitchedFilter{HTTP: f, enabledByDefault: on}
 	s.responder, _ = f.(Responder)
 	s.finisher, _ = f.(Finisher)
 	b.filters = append(b.filters, s)
@@ -26,14 +26,14 @@ func (b *ToggleSet) Add(f HTTP, on bool) HTTP {
 }
 
 // Request implements [HTTP].
-func (b *ToggleSet) Request(x *Exchange) Action {
+func (b *PerRouteFilterSwitch) Request(x *Exchange) Action {
 	for _, s := range b.filters {
-		x.SetLocal(s, s.isEnabled(x))
+		x.SetPerFilterValue(s, s.isEnabled(x))
 	}
 	return Continue
 }
 
-type toggledFilter struct {
+type routeSwitchedFilter struct {
 	HTTP
 	responder        Responder
 	finisher         Finisher
@@ -41,51 +41,51 @@ type toggledFilter struct {
 }
 
 // isEnabled reports whether the filter is enabled on the request's route.
-func (s *toggledFilter) isEnabled(x *Exchange) RouteToggle {
+func (s *routeSwitchedFilter) isEnabled(x *Exchange) PerRouteEnabled {
 	switch c := x.PerRoute(s.Name()).(type) {
 	case nil:
-		return RouteToggle(s.enabledByDefault)
-	case RouteToggle:
+		return PerRouteEnabled(s.enabledByDefault)
+	case PerRouteEnabled:
 		return c
 	}
 	return true
 }
 
-func (s *toggledFilter) Request(x *Exchange) Action {
-	if x.Local(s) == RouteToggle(false) {
+func (s *routeSwitchedFilter) Request(x *Exchange) Action {
+	if x.PerFilterValue(s) == PerRouteEnabled(false) {
 		return Continue
 	}
 	return s.HTTP.Request(x)
 }
 
-func (s *toggledFilter) Response(x *Exchange) {
-	if s.responder != nil && x.Local(s) == RouteToggle(true) {
+func (s *routeSwitchedFilter) Response(x *Exchange) {
+	if s.responder != nil && x.PerFilterValue(s) == PerRouteEnabled(true) {
 		s.responder.Response(x)
 	}
 }
 
 // OnLocalReply implements [LocalReplyObserver]. It also handles requests that
 // ended before they reached the ToggleSet.
-func (s *toggledFilter) OnLocalReply(x *Exchange) {
-	on := x.Local(s)
+func (s *routeSwitchedFilter) OnLocalReply(x *Exchange) {
+	on := x.PerFilterValue(s)
 	if on == nil {
 		on = s.isEnabled(x)
 	}
-	if b, ok := s.HTTP.(LocalReplyObserver); ok && on == RouteToggle(true) {
+	if b, ok := s.HTTP.(LocalReplyObserver); ok && on == PerRouteEnabled(true) {
 		b.OnLocalReply(x)
 	}
 }
 
 // Finish implements [Finisher]. It also runs for requests that received a local
 // reply before the first filter.
-func (s *toggledFilter) Finish(x *Exchange) {
-	if s.finisher != nil && x.Local(s) != RouteToggle(false) {
+func (s *routeSwitchedFilter) Finish(x *Exchange) {
+	if s.finisher != nil && x.PerFilterValue(s) != PerRouteEnabled(false) {
 		s.finisher.Finish(x)
 	}
 }
 
 // Policies implements [PolicyEnforcer].
-func (s *toggledFilter) Policies() []string {
+func (s *routeSwitchedFilter) Policies() []string {
 	if e, ok := s.HTTP.(PolicyEnforcer); ok {
 		return e.Policies()
 	}

@@ -14,15 +14,15 @@ import (
 
 func TestCopySharedFollowsSharingMode(t *testing.T) {
 	var outer, inner, next State
-	outer.Set("none", "1", NotShared)
-	outer.Set("once", "2", NotShared)
-	outer.Set("once", "3", SharedOnce)
-	outer.Set("all", "4", SharedTransitive)
-	outer.Set("gone", "5", SharedTransitive)
+	outer.Set("none", "1", NotSharedWithUpstream)
+	outer.Set("once", "2", NotSharedWithUpstream)
+	outer.Set("once", "3", SharedWithUpstreamOnce)
+	outer.Set("all", "4", SharedWithUpstreamTransitively)
+	outer.Set("gone", "5", SharedWithUpstreamTransitively)
 	outer.Delete("gone")
-	inner.Set("left from before", "6", SharedTransitive)
-	outer.CopyShared(nil, &inner)
-	inner.CopyShared(nil, &next)
+	inner.Set("left from before", "6", SharedWithUpstreamTransitively)
+	outer.CopySharedWithUpstream(nil, &inner)
+	inner.CopySharedWithUpstream(nil, &next)
 	for _, c := range []struct {
 		s         *State
 		key, want string
@@ -47,13 +47,13 @@ func TestCopySharedFollowsSharingMode(t *testing.T) {
 // shared.
 func TestRequestStateHidesConnState(t *testing.T) {
 	var conn, request, inner State
-	conn.Set("of the connection", "1", SharedOnce)
-	conn.Set("both", "2", SharedOnce)
-	conn.Set("hidden", "3", SharedTransitive)
-	request.Set("both", "4", SharedOnce)
-	request.Set("hidden", "", NotShared)
-	request.Set("of the request", "5", SharedTransitive)
-	conn.CopyShared(&request, &inner)
+	conn.Set("of the connection", "1", SharedWithUpstreamOnce)
+	conn.Set("both", "2", SharedWithUpstreamOnce)
+	conn.Set("hidden", "3", SharedWithUpstreamTransitively)
+	request.Set("both", "4", SharedWithUpstreamOnce)
+	request.Set("hidden", "", NotSharedWithUpstream)
+	request.Set("of the request", "5", SharedWithUpstreamTransitively)
+	conn.CopySharedWithUpstream(&request, &inner)
 	for key, want := range map[string]string{
 		"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5",
 	} {
@@ -69,11 +69,11 @@ func TestRequestStateHidesConnState(t *testing.T) {
 
 func TestFilterStatePrefersRequestValue(t *testing.T) {
 	x := Exchange{Conn: &Conn{}}
-	x.Conn.State.Set("k", "connection", NotShared)
+	x.Conn.State.Set("k", "connection", NotSharedWithUpstream)
 	if v, _ := x.FilterState("k"); v != "connection" {
 		t.Errorf("%q", v)
 	}
-	x.State.Set("k", "", NotShared)
+	x.State.Set("k", "", NotSharedWithUpstream)
 	if v, ok := x.FilterState("k"); v != "" || !ok {
 		t.Errorf("%q, %v: the request's value, though empty, comes first", v, ok)
 	}
@@ -131,19 +131,19 @@ func TestSetLocalKeepsValuePerFilter(t *testing.T) {
 	type owner struct{ name string }
 	a, b := &owner{"a"}, &owner{"b"}
 	var x Exchange
-	x.SetLocal(a, 1)
-	x.SetLocal(b, 2)
-	x.SetLocal(a, 3)
-	if x.Local(a) != 3 || x.Local(b) != 2 {
-		t.Errorf("%v, %v", x.Local(a), x.Local(b))
+	x.SetPerFilterValue(a, 1)
+	x.SetPerFilterValue(b, 2)
+	x.SetPerFilterValue(a, 3)
+	if x.PerFilterValue(a) != 3 || x.PerFilterValue(b) != 2 {
+		t.Errorf("%v, %v", x.PerFilterValue(a), x.PerFilterValue(b))
 	}
-	x.SetLocal(a, nil)
-	x.SetLocal(a, nil)
-	if x.Local(a) != nil || x.Local(b) != 2 {
-		t.Errorf("%v, %v", x.Local(a), x.Local(b))
+	x.SetPerFilterValue(a, nil)
+	x.SetPerFilterValue(a, nil)
+	if x.PerFilterValue(a) != nil || x.PerFilterValue(b) != 2 {
+		t.Errorf("%v, %v", x.PerFilterValue(a), x.PerFilterValue(b))
 	}
-	x.SetLocal(b, nil)
-	if len(x.filterLocals) != 0 {
+	x.SetPerFilterValue(b, nil)
+	if len(x.perFilterValues) != 0 {
 		t.Error("something is left")
 	}
 }
@@ -159,7 +159,7 @@ func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
 func TestDenialWaitDelay(t *testing.T) {
 	p := &fakeConn{}
 	start := time.Now()
-	(&Denial{Delay: 30 * time.Millisecond}).WaitDelay(p)
+	(&Denial{CloseDelay: 30 * time.Millisecond}).WaitCloseDelay(p)
 	if took := time.Since(start); took < 30*time.Millisecond {
 		t.Errorf("held for %v", took)
 	}
@@ -169,12 +169,12 @@ func TestDenialWaitDelay(t *testing.T) {
 	held := make(chan struct{})
 	listens := make(chan func(*message.ResetError), 2)
 	go func() {
-		(&Denial{Delay: time.Hour}).WaitDelay(resetCallbackChan(listens))
+		(&Denial{CloseDelay: time.Hour}).WaitCloseDelay(resetCallbackChan(listens))
 		close(held)
 	}()
 	(<-listens)(nil)
 	<-held
-	(&Denial{}).WaitDelay(nil) // returns without using the connection
+	(&Denial{}).WaitCloseDelay(nil) // returns without using the connection
 }
 
 // A resetCallbackChan receives each callback passed to its OnReset method.

@@ -38,7 +38,7 @@ type repeatedExchange struct {
 
 type pollableConn struct{ memConn }
 
-func (p *pollableConn) Readable() bool { return len(p.in) > 0 }
+func (p *pollableConn) Readable() bool { return len(p.unreadInput) > 0 }
 
 // Write discards b, because the recorded output would grow without limit.
 func (p *pollableConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
@@ -57,14 +57,14 @@ func (l *repeatedExchange) runExchange(t testing.TB) {
 			t.Fatal(err)
 		}
 	}
-	l.downstreamConn.in = l.requestBytes
+	l.downstreamConn.unreadInput = l.requestBytes
 	s, err := l.server.Next()
 	fail(err)
 	end, err := s.ReadHead(&l.requestHead)
 	fail(err)
-	u := l.client.Stream()
+	u := l.client.NewStream()
 	fail(u.WriteHead(&l.requestHead, end))
-	l.upstreamConn.in = l.responseBytes
+	l.upstreamConn.unreadInput = l.responseBytes
 	_, err = u.ReadHead(&l.responseHead)
 	fail(err)
 	l.responseHead.Fields.Set(header.Server, "istio-envoy")
@@ -136,7 +136,7 @@ func BenchmarkChunkedBody(b *testing.B) {
 	b.ReportAllocs()
 	b.SetBytes(int64(len(body)))
 	for b.Loop() {
-		sc := newServerConn(&memConn{in: body}, Options{})
+		sc := newServerConn(&memConn{unreadInput: body}, Options{})
 		s, _ := sc.Next()
 		if _, err := s.ReadHead(&message.Head{}); err != nil {
 			b.Fatal(err)

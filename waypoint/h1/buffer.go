@@ -45,7 +45,7 @@ func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 // growthBytesNeeded returns the number of additional bytes that the next call
 // of [buffer.fill] will allocate. It returns 0 if the buffer has free space
 // before or after the unread bytes.
-func (b *buffer) growthBytesNeeded() int64 {
+func (b *buffer) nextFillAllocationBytes() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
 	}
@@ -92,7 +92,7 @@ func readSome(c message.Conn, p []byte) (int, error) {
 // where the search stopped, so that each byte is scanned only once across
 // calls. The result bareLF is true if b contains an LF without a CR, because
 // such a section might never end.
-func findSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
+func findHeaderSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 	for i := *scanPos; ; {
 		k := bytes.IndexByte(b[i:], '\n')
 		if k < 0 {
@@ -129,7 +129,7 @@ var arenaPool = sync.Pool{New: func() any { return new(stringArena) }}
 
 // arenaString returns a copy of p as a string. Small strings are allocated from
 // a pooled arena.
-func arenaString(p []byte) string {
+func copyToArenaString(p []byte) string {
 	if len(p) > arenaSize/4 {
 		return string(p)
 	}

@@ -10,9 +10,9 @@ import "github.com/gowaypoint/gowaypoint/waypoint/header"
 type chunkDecoder struct {
 	isResponse           bool // allows padding; see parseAfterSizeDigits
 	state                chunkState
-	remaining            int64 // unconsumed data bytes of this chunk
+	remainingChunkBytes  int64 // unconsumed data bytes of this chunk
 	sizeDigitCount       int
-	lineLen              int   // length of the current size line
+	sizeLineLen          int   // length of the current size line
 	framingOverheadBytes int64 // see maxChunkOverhead
 }
 
@@ -34,7 +34,7 @@ const (
 // bytes of the chunk data that follows, along with the rest of b. If data is
 // empty, either the trailer section has been reached (chunkInTrailers) or more
 // input is needed.
-func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error) {
+func (d *chunkDecoder) nextChunkData(b []byte, maxData int) (data, rest []byte, err error) {
 	for ; d.state != chunkInData; b = b[1:] {
 		if len(b) == 0 || d.state == chunkInTrailers {
 			return nil, b, nil
@@ -43,21 +43,21 @@ func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error
 			return nil, b, err
 		}
 	}
-	n := int(min(int64(min(len(b), maxData)), d.remaining))
+	n := int(min(int64(min(len(b), maxData)), d.remainingChunkBytes))
 	d.consume(n)
 	return b[:n], b[n:], nil
 }
 
 // consume records that n bytes of chunk data have been read.
 func (d *chunkDecoder) consume(n int) {
-	if d.remaining -= int64(n); d.remaining == 0 {
+	if d.remainingChunkBytes -= int64(n); d.remainingChunkBytes == 0 {
 		d.state = chunkAtDataCR
 	}
 }
 
 func (d *chunkDecoder) decodeFramingByte(c byte) error {
 	if d.state <= chunkInExtension {
-		if d.lineLen++; d.lineLen > maxChunkLineBytes {
+		if d.sizeLineLen++; d.sizeLineLen > maxChunkLineBytes {
 			return badRequest("a chunk-size line is too long")
 		}
 	}
@@ -67,7 +67,7 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 			if d.sizeDigitCount++; d.sizeDigitCount > 15 { // a 16th digit could overflow int64
 				return badRequest("a chunk size is too long")
 			}
-			d.remaining = d.remaining<<4 | int64(v)
+			d.remainingChunkBytes = d.remainingChunkBytes<<4 | int64(v)
 			d.state = chunkInSize
 			return nil
 		}
@@ -94,7 +94,7 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 		if c != '\n' {
 			return badRequest("chunk data is not followed by CRLF")
 		}
-		d.state, d.remaining, d.sizeDigitCount, d.lineLen = chunkAtSize, 0, 0, 0
+		d.state, d.remainingChunkBytes, d.sizeDigitCount, d.sizeLineLen = chunkAtSize, 0, 0, 0
 	}
 	return nil
 }
@@ -121,12 +121,12 @@ func (d *chunkDecoder) finishSizeLine(c byte) error {
 	if c != '\n' {
 		return badRequest("chunk-size line has a CR without an LF")
 	}
-	if d.remaining == 0 {
+	if d.remainingChunkBytes == 0 {
 		d.state = chunkInTrailers
 		return nil
 	}
 	d.state = chunkInData
-	if d.framingOverheadBytes += int64(d.lineLen) - 16 - 2*d.remaining; d.framingOverheadBytes < 0 {
+	if d.framingOverheadBytes += int64(d.sizeLineLen) - 16 - 2*d.remainingChunkBytes; d.framingOverheadBytes < 0 {
 		d.framingOverheadBytes = 0
 	}
 	if d.framingOverheadBytes > maxChunkOverhead {

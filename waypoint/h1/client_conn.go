@@ -31,7 +31,7 @@ type ClientConn struct {
 	stream
 	request              requestInfo
 	interimResponseCount int  // 1xx responses in this exchange
-	used                 bool // at least one exchange was started
+	hasStartedExchange   bool // at least one exchange was started
 }
 
 // NewClientConn returns a ClientConn that takes ownership of c.
@@ -44,9 +44,9 @@ func NewClientConn(c message.Conn, o Options) *ClientConn {
 // Stream starts a new request on the connection and returns the stream for that
 // request and its response. The same object is returned each time. Call
 // [ClientConn.Reusable] first.
-func (s *ClientConn) Stream() message.Stream {
+func (s *ClientConn) NewStream() message.Stream {
 	s.beginExchange()
-	s.request, s.interimResponseCount, s.used = requestInfo{}, 0, true
+	s.request, s.interimResponseCount, s.hasStartedExchange = requestInfo{}, 0, true
 	return s
 }
 
@@ -55,25 +55,26 @@ func (s *ClientConn) Stream() message.Stream {
 // requested a close, and no data may have arrived since. Call it again after
 // the connection has been idle, because the backend may have closed it.
 func (s *ClientConn) Reusable() bool {
-	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.ExchangeComplete()) {
+	if s.resetErr.Load() != nil || s.reader.buf != nil ||
+		s.hasStartedExchange && (!s.keepAlive || !s.ExchangeComplete()) {
 		return false
 	}
 	p, ok := s.conn.(ReadPoller)
 	if !ok {
-		return !s.used
+		return !s.hasStartedExchange
 	}
 	return !p.Readable()
 }
 
 // EndExchange releases the memory reserved for the finished exchange. Its
 // stream must no longer be in use.
-func (s *ClientConn) EndExchange() { s.in.releaseBudget() }
+func (s *ClientConn) EndExchange() { s.reader.releaseBudget() }
 
 // ExchangeComplete reports whether the last exchange completed normally in both
 // directions. If so, the connection can be closed gracefully and need not be
 // reset.
 func (s *ClientConn) ExchangeComplete() bool {
-	return s.resetErr.Load() == nil && s.isComplete() && s.out.err == nil
+	return s.resetErr.Load() == nil && s.isComplete() && s.writer.err == nil
 }
 
 // WriteHead writes the request headers. The target is h.Path, or h.Authority
@@ -88,7 +89,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	if err := s.localResetErr(); err != nil {
 		return err
 	}
-	w := &s.out
+	w := &s.writer
 	switch {
 	case w.err != nil:
 		return s.preferResetError(w.err)
@@ -104,29 +105,29 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	}
 	n, err := declaredContentLength(&h.Fields)
 	if err != nil || !header.ValidToken(method) || !isVisibleASCII(target) || !isVisibleASCII(h.Authority) {
-		return w.rejectHeaders(errInvalidHeaders)
+		return w.discardUnsentHeaders(errInvalidHeaders)
 	}
-	s.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgrade: h.Upgrade}
+	s.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgradeProtocol: h.Upgrade}
 
 	hw := w.beginHeaders(h.NameCasing)
-	hw.b = append(hw.b, method...)
-	hw.b = append(hw.b, ' ')
-	hw.b = append(hw.b, target...)
-	hw.b = append(hw.b, " HTTP/1.1"...)
+	hw.serialized = append(hw.serialized, method...)
+	hw.serialized = append(hw.serialized, ' ')
+	hw.serialized = append(hw.serialized, target...)
+	hw.serialized = append(hw.serialized, " HTTP/1.1"...)
 	hw.endLine()
 	hw.addField("host", h.Authority)
 	hw.addFields(&h.Fields)
 	w.headersWritten = true
 
-	switchesProtocol := s.request.isCONNECT || s.request.upgrade != ""
+	switchesProtocol := s.request.isCONNECT || s.request.upgradeProtocol != ""
 	switch {
 	case (end || switchesProtocol) && n > 0:
-		return w.rejectHeaders(errBodyTooShort)
+		return w.discardUnsentHeaders(errBodyTooShort)
 	case switchesProtocol:
 		w.bodyKind, end, n = noBody, true, -1
-		if s.request.upgrade != "" {
+		if s.request.upgradeProtocol != "" {
 			hw.addField("connection", "upgrade")
-			hw.addField("upgrade", s.request.upgrade)
+			hw.addField("upgrade", s.request.upgradeProtocol)
 		}
 	case end:
 		w.bodyKind = noBody
@@ -139,7 +140,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 		w.bodyKind = chunkedBody
 	}
 	w.remainingBodyBytes = n
-	w.done.Store(end)
+	w.messageComplete.Store(end)
 	return s.preferResetError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
@@ -170,10 +171,10 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 		return false, err
 	}
 	s.keepAlive = false
-	b, err := s.in.readHeaderBlock(checkStatusLine)
+	b, err := s.reader.readHeaderBlock(checkStatusLine)
 	var fr framing
 	if err == nil {
-		fr, err = parseResponse(b, s.in.buf, h, s.in.opts, s.request)
+		fr, err = parseResponse(b, s.reader.buf, h, s.reader.opts, s.request)
 	}
 	if err == nil && h.IsInformational() {
 		if s.interimResponseCount++; s.interimResponseCount > maxInterimResponses {
@@ -182,8 +183,8 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	}
 	if err != nil {
 		switch {
-		case s.interimResponseCount == 0 && looksLikeTLS(s.in.unread()):
-			err = asBadGateway(badRequest(TLSRecordReason))
+		case s.interimResponseCount == 0 && looksLikeTLS(s.reader.unread()):
+			err = asBadGateway(badRequest(UnexpectedTLSRecordReason))
 		case err == io.EOF && s.interimResponseCount > 0:
 			err = truncatedError(err)
 		case err == io.EOF:
@@ -191,18 +192,18 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 		default:
 			err = asBadGateway(err)
 		}
-		s.in.err = err
+		s.reader.err = err
 		return false, s.preferResetError(err)
 	}
-	s.in.skip(len(b))
+	s.reader.skip(len(b))
 	s.version = fr.version
 	if h.IsInformational() {
 		return false, nil
 	}
-	end = s.in.beginBody(&fr)
-	if fr.kind == upgradedRawBytes {
-		s.out.bodyKind = upgradedRawBytes
-		s.out.done.Store(false)
+	end = s.reader.beginBody(&fr)
+	if fr.bodyKind == upgradedConnectionBody {
+		s.writer.bodyKind = upgradedConnectionBody
+		s.writer.messageComplete.Store(false)
 	}
 	s.keepAlive = fr.keepAlive
 	return end, nil
@@ -211,7 +212,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 // TLSRecordReason is the [message.MalformedError] reason for a response that is
 // a TLS record. It is usually an alert from a server that expected a TLS
 // handshake.
-const TLSRecordReason = "received a TLS record instead of HTTP"
+const UnexpectedTLSRecordReason = "received a TLS record instead of HTTP"
 
 func looksLikeTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
 

@@ -113,7 +113,7 @@ func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 
 func TestPrefixIsReadFirst(t *testing.T) {
 	local, peer := newTCPPair(t)
-	ended := startServer(local, Options{Prefix: []byte("GET /sniffed HT")},
+	ended := startServer(local, Options{AlreadyReadBytes: []byte("GET /sniffed HT")},
 		func(s message.Stream, h *message.Head, _ bool) {
 			_ = s.WriteHead(&message.Head{Status: 200, Fields: parseFields("path: " + h.Path)}, true)
 		})
@@ -215,7 +215,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(newBufferedCheckReader(s), make([]byte, c.read)); err != nil {
+		if _, err := io.ReadFull(newBufferedCountVerifier(s), make([]byte, c.read)); err != nil {
 			t.Fatal(err)
 		}
 		respondOK(s, h, true)
@@ -228,16 +228,16 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 }
 
 func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
-	wire := &memConn{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
+	wire := &memConn{unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
 	sc, s, h := startExchange(t, wire, Options{})
-	if _, err := io.Copy(io.Discard, newBufferedCheckReader(s)); err != nil {
+	if _, err := io.Copy(io.Discard, newBufferedCountVerifier(s)); err != nil {
 		t.Fatal(err)
 	}
-	if sc.currentStream.in.buf != nil {
+	if sc.currentStream.reader.buf != nil {
 		t.Error("a read buffer while the answer is awaited")
 	}
 	respondOK(s, h, true)
-	if !sc.Finish() || sc.currentStream.in.buf != nil || sc.currentStream.out.buf != nil {
+	if !sc.Finish() || sc.currentStream.reader.buf != nil || sc.currentStream.writer.buf != nil {
 		t.Error("a buffer while idle")
 	}
 }
@@ -258,7 +258,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 		if v, _ := h.Get("connection"); !strings.EqualFold(v, "upgrade") {
 			t.Errorf("connection: %q", v)
 		}
-		u := up.Stream()
+		u := up.NewStream()
 		if err := u.WriteHead(h, false); err != nil {
 			t.Error(err)
 		}
@@ -313,7 +313,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 }
 
 func TestOnReset(t *testing.T) {
-	resetErr := &message.ResetError{Code: message.Cancel, Remote: true}
+	resetErr := &message.ResetError{Code: message.Cancel, ResetByPeer: true}
 	local, peer := newTCPPair(t)
 	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n")
@@ -349,12 +349,13 @@ func TestOnReset(t *testing.T) {
 	// A local reset does not trigger the callback.
 	local, _ = newTCPPair(t)
 	c := NewClientConn(local, Options{})
-	s = c.Stream()
+	s = c.NewStream()
 	s.OnReset(func(*message.ResetError) { t.Error("called for an own reset") })
 	s.Reset(message.Cancel)
 	s.Reset(message.InternalError)
 	var r *message.ResetError
-	if _, err = s.Read(make([]byte, 1)); !errors.As(err, &r) || r.Code != message.Cancel || r.Remote || r.ConnLost {
+	if _, err = s.Read(make([]byte, 1)); !errors.As(err, &r) || r.Code != message.Cancel ||
+		r.ResetByPeer || r.ConnLost {
 		t.Error(err)
 	}
 	if _, err = s.Write([]byte("x")); !errors.As(err, &r) || c.Reusable() {
@@ -364,7 +365,7 @@ func TestOnReset(t *testing.T) {
 
 func TestIdleConnectionReusable(t *testing.T) {
 	exchange := func(c *ClientConn, peer net.Conn) {
-		s := c.Stream()
+		s := c.NewStream()
 		if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 			t.Fatal(err)
 		}
@@ -377,7 +378,7 @@ func TestIdleConnectionReusable(t *testing.T) {
 		if c.Reusable() {
 			t.Error("usable before the body was read")
 		}
-		if b, err := io.ReadAll(newBufferedCheckReader(s)); string(b) != "ok" || err != nil {
+		if b, err := io.ReadAll(newBufferedCountVerifier(s)); string(b) != "ok" || err != nil {
 			t.Fatal(b, err)
 		}
 	}
@@ -406,8 +407,9 @@ func TestIdleConnectionReusable(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	}
-	c := NewClientConn(struct{ message.Conn }{&memConn{in: []byte("HTTP/1.1 204 No Content\r\n\r\n")}}, Options{})
-	s := c.Stream()
+	c := NewClientConn(struct{ message.Conn }{&memConn{unreadInput: []byte("HTTP/1.1 204 No Content\r\n\r\n")}},
+		Options{})
+	s := c.NewStream()
 	if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 		t.Fatal(err)
 	}
@@ -421,7 +423,7 @@ func TestIdleConnectionReusable(t *testing.T) {
 func TestEarlyResponsePreventsReuse(t *testing.T) {
 	local, peer := newTCPPair(t)
 	c := NewClientConn(local, Options{})
-	s := c.Stream()
+	s := c.NewStream()
 	if err := s.WriteHead(&message.Head{Method: "POST", Path: "/", Authority: "a"}, false); err != nil {
 		t.Fatal(err)
 	}
@@ -443,13 +445,13 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 // middle of its headers, the server keeps only the bytes received so far and
 // not a whole read buffer.
 func TestPartialHeadersHoldNoBuffer(t *testing.T) {
-	conn := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
+	conn := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
 	c := newServerConn(conn, Options{})
 	if c.HeadersReady() || !c.ReadMoreHeaders() || c.HeadersReady() {
 		t.Fatal("half a head is taken for a whole one")
 	}
-	if !c.HasPartialHeaders() || c.currentStream.in.buf != nil {
-		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.currentStream.in.buf)
+	if !c.HasPartialHeaders() || c.currentStream.reader.buf != nil {
+		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.currentStream.reader.buf)
 	}
 	if !c.ReadMoreHeaders() || !c.HeadersReady() {
 		t.Fatal("the head is whole, and not ready")

@@ -11,20 +11,20 @@ import (
 
 // Envoy's response code details, from its HTTP/1 codec and connection manager.
 const (
-	detailCodecError        = "http1.codec_error"
-	detailInvalidCharacters = "http1.invalid_characters"
-	detailConnectionHeader  = "http1.connection_header_rejected"
-	detailInvalidURL        = "http1.invalid_url"
-	detailInvalidScheme     = "http1.invalid_scheme"
-	detailTransferEncoding  = "http1.invalid_transfer_encoding"
-	detailTENotAllowed      = "http1.transfer_encoding_not_allowed"
-	detailLengthAndChunked  = "http1.content_length_and_chunked_not_allowed"
-	detailLengthNotAllowed  = "http1.content_length_not_allowed"
-	detailBodyDisallowed    = "http1.body_disallowed"
-	detailInvalidAuthority  = "http.invalid_authority"
-	detailMissingHost       = "missing_host_header"
-	detailLowVersion        = "low_version"
-	detailOverload          = "overload"
+	detailCodecError                 = "http1.codec_error"
+	detailInvalidCharacters          = "http1.invalid_characters"
+	detailConnectionHeaderRejected   = "http1.connection_header_rejected"
+	detailInvalidURL                 = "http1.invalid_url"
+	detailInvalidScheme              = "http1.invalid_scheme"
+	detailInvalidTransferEncoding    = "http1.invalid_transfer_encoding"
+	detailTransferEncodingNotAllowed = "http1.transfer_encoding_not_allowed"
+	detailLengthAndChunked           = "http1.content_length_and_chunked_not_allowed"
+	detailContentLengthNotAllowed    = "http1.content_length_not_allowed"
+	detailBodyDisallowed             = "http1.body_disallowed"
+	detailInvalidAuthority           = "http.invalid_authority"
+	detailMissingHost                = "missing_host_header"
+	detailHTTPVersionTooLow          = "low_version"
+	detailOverload                   = "overload"
 )
 
 func newMalformedError(status int, details, reason string) *message.MalformedError {

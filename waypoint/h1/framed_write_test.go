@@ -11,7 +11,7 @@ import (
 
 // A frameRecorder is a connection that records each write as one frame.
 type frameRecorder struct {
-	blockConn
+	zeroCopyMemConn
 	frames []string
 }
 
@@ -30,8 +30,9 @@ func (f *frameRecorder) Write(p []byte) (int, error) { return len(p), f.WriteFra
 // headers.
 func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 	f := &frameRecorder{
-		blockConn: blockConn{
-			memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: rand.New(rand.NewPCG(1, 1)),
+		zeroCopyMemConn: zeroCopyMemConn{
+			memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")},
+			rng:     rand.New(rand.NewPCG(1, 1)),
 		},
 	}
 	s, err := newServerConn(f, Options{}).Next()
@@ -50,7 +51,7 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.unfreedBlocks = 1
-	if err := message.WriteBlock(s, &testBlock{[]byte(long), &f.blockConn}); err != nil || f.unfreedBlocks != 0 {
+	if err := message.WriteBlock(s, &testBlock{[]byte(long), &f.zeroCopyMemConn}); err != nil || f.unfreedBlocks != 0 {
 		t.Fatal(err, f.unfreedBlocks)
 	}
 	if _, err := s.Write([]byte("short")); err != nil {

@@ -17,15 +17,15 @@ const (
 	noBody          bodyKind = iota
 	fixedLengthBody          // Content-Length
 	chunkedBody
-	bodyUntilEOF     // the rest of the connection
-	upgradedRawBytes // the rest of the connection, not HTTP
-	discardedBody    // write side only: HEAD, 204 and 304
+	bodyUntilEOF           // the rest of the connection
+	upgradedConnectionBody // the rest of the connection, not HTTP
+	discardedBody          // write side only: HEAD, 204 and 304
 )
 
 // framing describes how a message is delimited, as determined from its headers.
 type framing struct {
-	kind            bodyKind
-	length          int64
+	bodyKind        bodyKind
+	contentLength   int64
 	version         message.Version
 	keepAlive       bool // another message may follow
 	expectsContinue bool // Expect: 100-continue
@@ -39,8 +39,8 @@ type framingHeaders struct {
 	hostCount, contentLengthCount, transferEncodingCount, upgradeCount int
 	host, contentLength, transferEncoding, upgrade                     string
 	// All Connection values, joined.
-	connectionValue string
-	acceptsTrailers bool
+	joinedConnectionHeader string
+	acceptsTrailers        bool
 }
 
 // parseHeaders parses the header lines of the complete header block b into h,
@@ -64,7 +64,7 @@ func (c *framingHeaders) parseHeaders(
 			h.NameCasing.Add(string(b[f.nameStart:f.nameEnd]), original[f.nameStart:f.nameEnd])
 		}
 	}
-	text = arenaString(b)
+	text = copyToArenaString(b)
 	return text, c.collectHeaders(text, buf.headerLines, &h.Fields)
 }
 
@@ -81,15 +81,15 @@ func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *head
 		case header.ContentLength:
 			c.contentLengthCount++
 			c.contentLength = value
-			f.AppendID(id, value)
+			f.AppendByID(id, value)
 		case header.TransferEncoding:
 			c.transferEncodingCount++
 			c.transferEncoding = value
 		case header.Connection:
-			if c.connectionValue != "" {
-				c.connectionValue += ","
+			if c.joinedConnectionHeader != "" {
+				c.joinedConnectionHeader += ","
 			}
-			c.connectionValue += value
+			c.joinedConnectionHeader += value
 		case header.ProxyConnection:
 			// This nonstandard header cannot list other headers for removal, as
 			// in Envoy.
@@ -103,14 +103,14 @@ func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *head
 		case header.Other:
 			f.Append(name, value)
 		default:
-			f.AppendID(id, value)
+			f.AppendByID(id, value)
 		}
 	}
 	if c.acceptsTrailers {
-		f.AppendID(header.TE, "trailers")
+		f.AppendByID(header.TE, "trailers")
 	}
-	if c.connectionValue != "" {
-		if err := c.applyConnectionHeader(c.connectionValue, f); err != nil {
+	if c.joinedConnectionHeader != "" {
+		if err := c.applyConnectionHeader(c.joinedConnectionHeader, f); err != nil {
 			return err
 		}
 	}
@@ -134,10 +134,11 @@ func (c *framingHeaders) bodyFraming(v message.Version) (kind bodyKind, length i
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
 			"both Transfer-Encoding and Content-Length are set")
 	case c.transferEncodingCount > 0 && v == message.HTTP10:
-		return 0, 0, newMalformedError(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in HTTP/1.0")
+		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidTransferEncoding,
+			"Transfer-Encoding in HTTP/1.0")
 	case c.transferEncodingCount > 1 ||
 		c.transferEncodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
-		return 0, 0, newMalformedError(http.StatusNotImplemented, detailTransferEncoding,
+		return 0, 0, newMalformedError(http.StatusNotImplemented, detailInvalidTransferEncoding,
 			"unsupported Transfer-Encoding: only chunked is allowed")
 	case c.transferEncodingCount == 1:
 		return chunkedBody, 0, nil

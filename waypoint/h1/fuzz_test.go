@@ -39,7 +39,7 @@ func addFixtureSeeds(f *testing.F, match string) {
 // the second argument.
 func describeRequests(in []byte, step int, o Options) string {
 	var out strings.Builder
-	sc := newServerConn(&memConn{in: in, maxReadBytes: step}, o)
+	sc := newServerConn(&memConn{unreadInput: in, maxReadBytes: step}, o)
 	defer sc.Close()
 	for {
 		if step > 0 {
@@ -57,7 +57,7 @@ func describeRequests(in []byte, step int, o Options) string {
 		}
 		fmt.Fprintf(&out, "%s %q %q %q %q %v", h.Method, h.Scheme, h.Authority, h.Path, h.Upgrade, end)
 		describeFields(&out, &h)
-		body, err := io.ReadAll(newBufferedCheckReader(s))
+		body, err := io.ReadAll(newBufferedCountVerifier(s))
 		fmt.Fprintf(&out, "%q", body)
 		if err != nil {
 			out.WriteString("broken\n")
@@ -79,7 +79,7 @@ func FuzzRequests(f *testing.F) {
 		if at, bit := describeRequests(in, 0, Options{}), describeRequests(in, 3, Options{}); at != bit {
 			t.Fatalf("at once:\n%s\nin pieces:\n%s", at, bit)
 		}
-		sc := newServerConn(&memConn{in: in}, Options{})
+		sc := newServerConn(&memConn{unreadInput: in}, Options{})
 		s, err := sc.Next()
 		if err != nil {
 			return
@@ -90,19 +90,19 @@ func FuzzRequests(f *testing.F) {
 			return
 		}
 		wire := &memConn{}
-		u := NewClientConn(wire, Options{}).Stream()
+		u := NewClientConn(wire, Options{}).NewStream()
 		if err = u.WriteHead(&h, end); err != nil {
 			t.Fatalf("accepted, and cannot be sent on: %v\n%q", err, in)
 		}
 		if err = u.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		s, err = newServerConn(&memConn{in: wire.out}, Options{}).Next()
+		s, err = newServerConn(&memConn{unreadInput: wire.writtenOutput}, Options{}).Next()
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err = s.ReadHead(&again); err != nil {
-			t.Fatalf("what was sent on is refused: %v\n%q", err, wire.out)
+			t.Fatalf("what was sent on is refused: %v\n%q", err, wire.writtenOutput)
 		}
 		h.Scheme = "" // the scheme is not forwarded
 		if n, err := declaredContentLength(&h.Fields); err == nil && n >= 0 {
@@ -130,7 +130,7 @@ func compareByName(a, b header.Field) int { return strings.Compare(a.Name, b.Nam
 func FuzzAgainstNetHTTP(f *testing.F) {
 	addFixtureSeeds(f, "")
 	f.Fuzz(func(t *testing.T, in []byte) {
-		sc := newServerConn(&memConn{in: in}, Options{})
+		sc := newServerConn(&memConn{unreadInput: in}, Options{})
 		stdReader := bufio.NewReader(bytes.NewReader(in))
 		if bytes.HasPrefix(in, []byte("\r\n")) {
 			return // net/http does not skip the empty line
@@ -165,7 +165,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
-			body, err := io.ReadAll(newBufferedCheckReader(s))
+			body, err := io.ReadAll(newBufferedCountVerifier(s))
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
@@ -202,7 +202,7 @@ func FuzzResponses(f *testing.F) {
 	addFixtureSeeds(f, "response")
 	f.Fuzz(func(t *testing.T, in []byte) {
 		parse := func(step int) (message.Head, string, error) {
-			s := NewClientConn(&memConn{in: in, maxReadBytes: step}, Options{}).Stream()
+			s := NewClientConn(&memConn{unreadInput: in, maxReadBytes: step}, Options{}).NewStream()
 			if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 				t.Fatal(err)
 			}
@@ -218,7 +218,7 @@ func FuzzResponses(f *testing.F) {
 				if end {
 					return h, "", nil
 				}
-				body, err := io.ReadAll(newBufferedCheckReader(s))
+				body, err := io.ReadAll(newBufferedCountVerifier(s))
 				return h, string(body), err
 			}
 		}
@@ -268,14 +268,14 @@ func FuzzChunks(f *testing.F) {
 				chunk := rest[:min(step, len(rest))]
 				rest = rest[len(chunk):]
 				for len(chunk) > 0 {
-					data, left, err := d.next(chunk, len(chunk))
+					data, left, err := d.nextChunkData(chunk, len(chunk))
 					if err != nil {
 						return out, d.state, true
 					}
 					if d.state == chunkInTrailers {
 						return out, d.state, false
 					}
-					if d.remaining < 0 {
+					if d.remainingChunkBytes < 0 {
 						t.Fatal("negative chunk")
 					}
 					out, chunk = append(out, data...), left

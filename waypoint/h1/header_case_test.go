@@ -40,13 +40,13 @@ func TestHeaderNameCase(t *testing.T) {
 			"HTTP/1.1 200 OK\r\nx-bar: 1\r\netag: \"x\"\r\nx-new: n\r\ncontent-length: 0\r\n\r\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			down, up := &memConn{in: []byte(request)}, &memConn{in: []byte(response)}
+			down, up := &memConn{unreadInput: []byte(request)}, &memConn{unreadInput: []byte(response)}
 			_, s, h := startExchange(t, down, Options{HeaderCase: c.server})
 			if v, _ := h.Get("x-foo"); v != "1" {
 				t.Errorf("x-foo is %q within the proxy", v)
 			}
 			h.Fields.Append("x-new", "n")
-			to := NewClientConn(up, Options{HeaderCase: c.client}).Stream()
+			to := NewClientConn(up, Options{HeaderCase: c.client}).NewStream()
 			var resp message.Head
 			err := to.WriteHead(h, true)
 			_, rerr := to.ReadHead(&resp)
@@ -54,10 +54,10 @@ func TestHeaderNameCase(t *testing.T) {
 			if err = errors.Join(err, rerr, s.WriteHead(&resp, true)); err != nil {
 				t.Fatal(err)
 			}
-			if got := string(up.out); got != c.sent {
+			if got := string(up.writtenOutput); got != c.sent {
 				t.Errorf("the endpoint gets\n%s\nwant\n%s", got, c.sent)
 			}
-			if got := string(down.out); got != c.received {
+			if got := string(down.writtenOutput); got != c.received {
 				t.Errorf("the client gets\n%s\nwant\n%s", got, c.received)
 			}
 		})
@@ -81,7 +81,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			head := "HTTP/1.1 204 OK\r\n" + strings.Repeat("a: "+strings.Repeat("x", c.size)+"\r\n", c.n) + "\r\n"
-			s := NewClientConn(&memConn{in: []byte(head)}, c.o).Stream()
+			s := NewClientConn(&memConn{unreadInput: []byte(head)}, c.o).NewStream()
 			err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true)
 			_, rerr := s.ReadHead(&message.Head{})
 			m := message.AsMalformed(rerr)

@@ -113,7 +113,7 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 			continue
 		}
 		if nominated++; nominated >= maxConnectionOptions && !c.isResponse {
-			return newMalformedError(http.StatusBadRequest, detailConnectionHeader,
+			return newMalformedError(http.StatusBadRequest, detailConnectionHeaderRejected,
 				"Connection header lists too many headers")
 		}
 		switch {
@@ -129,20 +129,20 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 			// forwarded (RFC 9110, 10.1.4; Envoy). Listing Transfer-Encoding is
 			// redundant, but some backends do it.
 		default:
-			if name = strings.ToLower(name); isProtectedHeader(name) {
+			if name = strings.ToLower(name); isProtectedFromRemoval(name) {
 				if c.isResponse {
 					continue
 				}
-				return newMalformedError(http.StatusBadRequest, detailConnectionHeader,
+				return newMalformedError(http.StatusBadRequest, detailConnectionHeaderRejected,
 					"Connection header must not list "+name)
 			}
-			f.DelName(name)
+			f.DelByName(name)
 		}
 	}
 	return nil
 }
 
-func isProtectedHeader(name string) bool {
+func isProtectedFromRemoval(name string) bool {
 	switch name {
 	case "host", "content-length", "forwarded":
 		return true

@@ -26,12 +26,12 @@ type messageReader struct {
 	headerScanPos      int   // scan position in the next header block
 	err                error // sticky error for Read, including io.EOF
 
-	bodyStarted lazyAtomicBool // a body byte has been returned
-	done        lazyAtomicBool // the message is complete
+	bodyStarted     lazyAtomicBool // a body byte has been returned
+	messageComplete lazyAtomicBool // the message is complete
 	// failed is true if the body was malformed or truncated, so that later
 	// bytes on the connection are meaningless.
-	failed   lazyAtomicBool
-	upgraded lazyAtomicBool // read returns raw bytes
+	bodyFailed lazyAtomicBool
+	upgraded   lazyAtomicBool // read returns raw bytes
 }
 
 // buffer returns the read buffer, and takes one from the pool if r has none.
@@ -54,21 +54,21 @@ func (r *messageReader) unread() []byte {
 // the connection is a [ReadWaiter], it first waits for data and only then takes
 // a buffer from the pool. A recently released buffer is still in the CPU cache,
 // while one held during the wait would not be.
-func (r *messageReader) awaitAndFill() error {
+func (r *messageReader) awaitAndFillBuffer() error {
 	if r.buf == nil && r.readWaiter != nil {
 		if err := r.readWaiter.Await(); err != nil {
 			return err
 		}
 	}
-	return r.fill()
+	return r.fillBuffer()
 }
 
 // fill blocks until it has read more bytes from the connection into the read
 // buffer. If the buffer must grow, the additional memory is reserved from
 // [Options.Budget].
-func (r *messageReader) fill() error {
+func (r *messageReader) fillBuffer() error {
 	b := r.buffer()
-	if more := b.growthBytesNeeded(); more > 0 && r.opts.Budget != nil {
+	if more := b.nextFillAllocationBytes(); more > 0 && r.opts.Budget != nil {
 		if !r.opts.Budget.Hold(more) {
 			return newMalformedError(http.StatusServiceUnavailable, detailOverload,
 				"not enough memory for large headers")
@@ -99,7 +99,7 @@ func (r *messageReader) releaseBufferIfEmpty() {
 // returns nil and no error if the section is incomplete. See findSectionEnd for
 // scanPos.
 func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
-	switch end, bareLF := findSectionEnd(u, scanPos); {
+	switch end, bareLF := findHeaderSectionEnd(u, scanPos); {
 	case bareLF:
 		return nil, badRequest("line ends with LF instead of CRLF")
 	case end > 0:
@@ -131,7 +131,7 @@ func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error
 				return nil, err
 			}
 		}
-		if err := r.awaitAndFill(); err != nil {
+		if err := r.awaitAndFillBuffer(); err != nil {
 			switch {
 			case len(u) > 0:
 				return nil, truncatedError(err)
@@ -152,12 +152,12 @@ func (r *messageReader) skip(n int) {
 // beginBody prepares r to read a body with the framing fr. It reports whether
 // the body is empty.
 func (r *messageReader) beginBody(fr *framing) (end bool) {
-	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length,
+	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerScanPos, r.err = fr.bodyKind, fr.contentLength,
 		chunkDecoder{isResponse: fr.isResponse}, 0, nil
 	r.bodyStarted.Store(false)
-	r.done.Store(false)
-	r.failed.Store(false)
-	r.upgraded.Store(fr.kind == upgradedRawBytes)
+	r.messageComplete.Store(false)
+	r.bodyFailed.Store(false)
+	r.upgraded.Store(fr.bodyKind == upgradedConnectionBody)
 	if r.bodyKind == noBody || r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0 {
 		r.finish()
 		return true
@@ -167,13 +167,13 @@ func (r *messageReader) beginBody(fr *framing) (end bool) {
 
 func (r *messageReader) fail(err error) error {
 	r.err = err
-	r.failed.Store(true)
+	r.bodyFailed.Store(true)
 	return err
 }
 
 func (r *messageReader) finish() {
 	r.err = io.EOF
-	r.done.Store(true)
+	r.messageComplete.Store(true)
 }
 
 // read implements [message.Stream.Read].
@@ -181,7 +181,7 @@ func (r *messageReader) read(p []byte) (n int, err error) {
 	switch {
 	case r.upgraded.Load():
 		if n, err = r.readAvailable(p); err == io.EOF {
-			r.done.Store(true)
+			r.messageComplete.Store(true)
 		} else if err != nil {
 			err = connLostError(err)
 		}
@@ -225,7 +225,7 @@ func (r *messageReader) countBodyBytes(n int) {
 // readBlock returns up to limit bytes of the body in the buffer in which the
 // connection received them, without copying. If it returns nil, the caller must
 // call [messageReader.read] instead, which also reports any error.
-func (r *messageReader) readBlock(limit int64) message.Block {
+func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	blocks, ok := r.conn.(message.BlockReader)
 	if !ok || r.buf != nil || r.err != nil {
 		return nil
@@ -235,7 +235,7 @@ func (r *messageReader) readBlock(limit int64) message.Block {
 	case r.bodyKind == fixedLengthBody:
 		limit = min(limit, r.remainingBodyBytes)
 	case r.bodyKind == chunkedBody && r.decoder.state == chunkInData:
-		limit = min(limit, r.decoder.remaining)
+		limit = min(limit, r.decoder.remainingChunkBytes)
 	default:
 		return nil
 	}
@@ -270,7 +270,7 @@ func (r *messageReader) readChunks(p []byte) (n int, err error) {
 		b := r.buffer()
 		for more := true; more; {
 			var data, rest []byte
-			data, rest, err = r.decoder.next(b.unread(), len(p)-n)
+			data, rest, err = r.decoder.nextChunkData(b.unread(), len(p)-n)
 			b.readPos = len(b.data) - len(rest)
 			n += copy(p[n:], data)
 			more = len(data) > 0
@@ -287,7 +287,7 @@ func (r *messageReader) readChunks(p []byte) (n int, err error) {
 			return n, nil // the next call reports any error or EOF
 		case r.err != nil:
 			return 0, r.err
-		case r.decoder.state == chunkInData && r.decoder.remaining >= int64(len(p)):
+		case r.decoder.state == chunkInData && r.decoder.remainingChunkBytes >= int64(len(p)):
 			// Read a large chunk directly from the connection into p.
 			if n, err = readSome(r.conn, p); err != nil {
 				return 0, r.fail(truncatedError(err))
@@ -295,7 +295,7 @@ func (r *messageReader) readChunks(p []byte) (n int, err error) {
 			r.decoder.consume(n)
 			return n, nil
 		}
-		if err := r.fill(); err != nil {
+		if err := r.fillBuffer(); err != nil {
 			return 0, r.fail(truncatedError(err))
 		}
 	}
@@ -312,7 +312,7 @@ func (r *messageReader) readTrailers(wait bool) error {
 		if err != nil || !wait {
 			return err
 		}
-		if err := r.fill(); err != nil {
+		if err := r.fillBuffer(); err != nil {
 			return truncatedError(err)
 		}
 	}
@@ -355,9 +355,9 @@ func (r *messageReader) buffered() (n int, complete bool) {
 		return len(u), false
 	}
 	for d := r.decoder; ; {
-		data, rest, _ := d.next(u, len(u)) // read reports any error
+		data, rest, _ := d.nextChunkData(u, len(u)) // read reports any error
 		if d.state == chunkInTrailers {
-			end, _ := findSectionEnd(rest, new(int))
+			end, _ := findHeaderSectionEnd(rest, new(int))
 			return n, end > 0
 		}
 		if len(data) == 0 {

@@ -12,7 +12,7 @@ import (
 // write buffer. Copying lets the chunk share one write with the headers or the
 // chunk-size line. For a larger chunk, the copy costs more than a separate
 // write.
-const maxCoalescedWrite = 4 << 10
+const maxCoalescedWriteBytes = 4 << 10
 
 // A messageWriter is the sending half of a stream. Only the writing goroutine
 // may use it.
@@ -26,22 +26,22 @@ type messageWriter struct {
 	headersWritten     bool  // the final headers have been written
 	err                error
 
-	done lazyAtomicBool // the message is complete
+	messageComplete lazyAtomicBool // the message is complete
 }
 
 // beginMessage prepares w for the next message.
 func (w *messageWriter) beginMessage() {
 	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
-	w.done.Store(false)
+	w.messageComplete.Store(false)
 }
 
 // A headerBuilder serializes a header block. It counts the lines that it
 // writes, so that a line break inside a name or value can be detected.
 type headerBuilder struct {
-	b         []byte
-	casing    *header.NameCasing
-	lineCount int
-	invalid   bool
+	serialized []byte
+	casing     *header.NameCasing
+	lineCount  int
+	invalid    bool
 }
 
 // addFields writes the headers in f, except content-length and the
@@ -61,21 +61,21 @@ func (w *headerBuilder) addField(name, value string) {
 	if w.casing != nil {
 		name = w.casing.Format(name)
 	}
-	w.b = append(w.b, name...)
-	w.b = append(w.b, ": "...)
-	w.b = append(w.b, value...)
+	w.serialized = append(w.serialized, name...)
+	w.serialized = append(w.serialized, ": "...)
+	w.serialized = append(w.serialized, value...)
 	w.endLine()
 }
 
 func (w *headerBuilder) addContentLength(n int64) {
-	w.b = append(w.b, w.casing.Format("content-length")...)
-	w.b = append(w.b, ": "...)
-	w.b = strconv.AppendInt(w.b, n, 10)
+	w.serialized = append(w.serialized, w.casing.Format("content-length")...)
+	w.serialized = append(w.serialized, ": "...)
+	w.serialized = strconv.AppendInt(w.serialized, n, 10)
 	w.endLine()
 }
 
 func (w *headerBuilder) endLine() {
-	w.b = append(w.b, "\r\n"...)
+	w.serialized = append(w.serialized, "\r\n"...)
 	w.lineCount++
 }
 
@@ -83,8 +83,8 @@ func (w *headerBuilder) endLine() {
 // name or value originated. It reports whether the block has exactly one CR and
 // one LF per line, no NUL, and only valid names.
 func (w *headerBuilder) isValid() bool {
-	return !w.invalid && bytes.Count(w.b, lf) == w.lineCount && bytes.Count(w.b, cr) == w.lineCount &&
-		bytes.IndexByte(w.b, 0) < 0
+	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount && bytes.Count(w.serialized, cr) == w.lineCount &&
+		bytes.IndexByte(w.serialized, 0) < 0
 }
 
 var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
@@ -112,7 +112,7 @@ func (w *messageWriter) beginHeaders(casing *header.NameCasing) headerBuilder {
 	if casing == nil && w.opts.HeaderCase.ProperCase {
 		casing = header.ProperCase
 	}
-	return headerBuilder{b: w.buf.data[:0], casing: casing}
+	return headerBuilder{serialized: w.buf.data[:0], casing: casing}
 }
 
 // finishHeaders adds the Content-Length or Transfer-Encoding header that
@@ -126,9 +126,9 @@ func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flush
 		h.addContentLength(declaredLen)
 	}
 	h.endLine()
-	w.buf.data = h.b
+	w.buf.data = h.serialized
 	if !h.isValid() {
-		return w.rejectHeaders(errInvalidHeaders)
+		return w.discardUnsentHeaders(errInvalidHeaders)
 	}
 	if flushNow {
 		return w.flush()
@@ -140,12 +140,12 @@ func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flush
 // may pass that buffer as b, and the writer takes ownership of it. Otherwise b
 // is nil.
 func (w *messageWriter) write(p []byte, b message.Block) error {
-	drop, err := w.checkWrite(len(p))
+	drop, err := w.checkBodyWrite(len(p))
 	if !drop && err == nil {
 		if w.bodyKind == chunkedBody || w.buf != nil {
 			w.appendChunkPrefix(len(p))
 		}
-		if len(p) > maxCoalescedWrite {
+		if len(p) > maxCoalescedWriteBytes {
 			return w.writeUncopied(p, b)
 		}
 		if w.buf == nil {
@@ -199,13 +199,13 @@ func (w *messageWriter) writeUncopied(p []byte, b message.Block) (err error) {
 // checkWrite verifies that n body bytes may be written now, and counts them
 // against content-length. drop is true if n is 0 or the message must not have a
 // body.
-func (w *messageWriter) checkWrite(n int) (drop bool, err error) {
+func (w *messageWriter) checkBodyWrite(n int) (drop bool, err error) {
 	switch {
 	case w.err != nil:
 		return false, w.err
 	case !w.headersWritten:
 		return false, errNoHeaders
-	case w.done.Load():
+	case w.messageComplete.Load():
 		return false, errWriteAfterEnd
 	case w.bodyKind == discardedBody:
 		return true, nil
@@ -264,10 +264,10 @@ func (w *messageWriter) close() error {
 		return w.err
 	case !w.headersWritten:
 		return errNoHeaders
-	case w.bodyKind == upgradedRawBytes: // the headers were already flushed
-		w.done.Store(true)
+	case w.bodyKind == upgradedConnectionBody: // the headers were already flushed
+		w.messageComplete.Store(true)
 		return w.conn.CloseWrite()
-	case w.done.Load():
+	case w.messageComplete.Load():
 		return nil
 	case w.bodyKind == fixedLengthBody && w.remainingBodyBytes > 0:
 		return w.abort(errBodyTooShort)
@@ -277,13 +277,13 @@ func (w *messageWriter) close() error {
 		}
 		w.buf.data = append(w.buf.data, "0\r\n\r\n"...)
 	}
-	w.done.Store(true)
+	w.messageComplete.Store(true)
 	return w.flush()
 }
 
 // rejectHeaders discards headers that have not been sent, so that others can be
 // written instead. It returns err.
-func (w *messageWriter) rejectHeaders(err error) error {
+func (w *messageWriter) discardUnsentHeaders(err error) error {
 	w.releaseBuffer()
 	w.beginMessage()
 	return err

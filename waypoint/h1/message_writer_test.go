@@ -88,7 +88,7 @@ func TestResponseWireFormat(t *testing.T) {
 			want:    "HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n", writes: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			wire := &memConn{in: []byte(c.request)}
+			wire := &memConn{unreadInput: []byte(c.request)}
 			sc, s, _ := startExchange(t, wire, c.o)
 			if err := s.WriteHead(&c.head, c.end); err != nil {
 				t.Fatal(err)
@@ -107,7 +107,7 @@ func TestResponseWireFormat(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got := string(wire.out); got != c.want || wire.writeCount != c.writes {
+			if got := string(wire.writtenOutput); got != c.want || wire.writeCount != c.writes {
 				t.Errorf("%d writes:\n%q, want %d:\n%q", wire.writeCount, got, c.writes, c.want)
 			}
 			if keep := sc.Finish(); keep != c.keep || keep == wire.closed {
@@ -152,7 +152,7 @@ func TestRequestWireFormat(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			wire := &memConn{}
-			s := NewClientConn(wire, Options{}).Stream()
+			s := NewClientConn(wire, Options{}).NewStream()
 			if err := s.WriteHead(&c.head, c.end); err != nil {
 				t.Fatal(err)
 			}
@@ -164,7 +164,7 @@ func TestRequestWireFormat(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got := string(wire.out); got != c.want {
+			if got := string(wire.writtenOutput); got != c.want {
 				t.Errorf("%q, want\n%q", got, c.want)
 			}
 		})
@@ -199,21 +199,22 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		"length with a sign": {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("content-length: +1")},
 	} {
 		wire := &memConn{}
-		s := NewClientConn(wire, Options{}).Stream()
-		if err := s.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset || len(wire.out) > 0 {
-			t.Errorf("%s as a request: %v, reset %v, sent %q", name, err, wire.wasReset, wire.out)
+		s := NewClientConn(wire, Options{}).NewStream()
+		if err := s.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
+			len(wire.writtenOutput) > 0 {
+			t.Errorf("%s as a request: %v, reset %v, sent %q", name, err, wire.wasReset, wire.writtenOutput)
 		}
 		if h.Fields.Len() == 0 {
 			continue
 		}
 		h.Status = 200
-		wire = &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
+		wire = &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 		_, server, _ := startExchange(t, wire, Options{})
 		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
-			len(wire.out) > 0 {
-			t.Errorf("%s as a response: %v, reset %v, sent %q", name, err, wire.wasReset, wire.out)
+			len(wire.writtenOutput) > 0 {
+			t.Errorf("%s as a response: %v, reset %v, sent %q", name, err, wire.wasReset, wire.writtenOutput)
 		}
-		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.out) == 0 {
+		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.writtenOutput) == 0 {
 			t.Errorf("%s: no answer can take its place: %v", name, err)
 		}
 	}
@@ -223,7 +224,7 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 // does not match its content-length, so that the peer notices.
 func TestContentLengthIsEnforced(t *testing.T) {
 	start := func() (*memConn, *ServerConn, message.Stream) {
-		wire := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")}
+		wire := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 		sc, s, _ := startExchange(t, wire, Options{})
 		if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")}, false); err != nil {
 			t.Fatal(err)
@@ -248,7 +249,7 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	if sc.Finish() || !wire.wasReset {
 		t.Error("an unfinished response must reset the connection")
 	}
-	wire = &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
+	wire = &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 	_, s, _ = startExchange(t, wire, Options{})
 	if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")},
 		true); !errors.Is(err, errBodyTooShort) {
@@ -257,9 +258,9 @@ func TestContentLengthIsEnforced(t *testing.T) {
 }
 
 func TestLargeWritesAreNotCopied(t *testing.T) {
-	wire := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
+	wire := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 	_, s, _ := startExchange(t, wire, Options{})
-	big := strings.Repeat("x", maxCoalescedWrite+1)
+	big := strings.Repeat("x", maxCoalescedWriteBytes+1)
 	if err := s.WriteHead(&message.Head{Status: 200}, false); err != nil {
 		t.Fatal(err)
 	}
@@ -270,20 +271,22 @@ func TestLargeWritesAreNotCopied(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1001\r\n" + big + "\r\n0\r\n\r\n"
-	if string(wire.out) != want || wire.writeCount != 4 {
-		t.Errorf("%d writes, %d bytes", wire.writeCount, len(wire.out))
+	if string(wire.writtenOutput) != want || wire.writeCount != 4 {
+		t.Errorf("%d writes, %d bytes", wire.writeCount, len(wire.writtenOutput))
 	}
 }
 
 func TestInformationalResponses(t *testing.T) {
-	wire := &memConn{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\nhi")}
+	wire := &memConn{
+		unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\nhi"),
+	}
 	sc, s, _ := startExchange(t, wire, Options{})
 	for _, status := range []int{100, 103} {
 		if err := s.WriteHead(&message.Head{Status: status, Fields: parseFields("link: x")}, false); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := string(wire.out); got !=
+	if got := string(wire.writtenOutput); got !=
 		"HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
 		t.Errorf("%q", got) // both were flushed immediately
 	}

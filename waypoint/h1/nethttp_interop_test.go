@@ -25,7 +25,7 @@ func proxyRequest(t *testing.T, s message.Stream, h *message.Head, end bool, up 
 		s.Reset(message.InternalError)
 		return
 	}
-	u := up.Stream()
+	u := up.NewStream()
 	if err := u.WriteHead(h, end); err != nil {
 		t.Error(err)
 	}

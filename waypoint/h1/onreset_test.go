@@ -12,7 +12,7 @@ import (
 // be reused for another request.
 func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	conn, _ := newTCPPair(t)
-	sc := newServerConn(conn, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
+	sc := newServerConn(conn, Options{AlreadyReadBytes: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
 	s, err := sc.Next()
 	if err != nil {
 		t.Fatal(err)
@@ -23,7 +23,7 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	}
 	running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	s.OnReset(func(*message.ResetError) { close(running); <-release })
-	go conn.simulateReset(&message.ResetError{Remote: true})
+	go conn.simulateReset(&message.ResetError{ResetByPeer: true})
 	<-running
 	go func() { s.OnReset(nil); close(returned) }()
 	select {
@@ -43,7 +43,9 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 // close request, reset or buffered bytes from its previous connection.
 func TestResetClearsPreviousConnection(t *testing.T) {
 	first, _ := newTCPPair(t)
-	sc := newServerConn(first, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n")})
+	sc := newServerConn(first, Options{
+		AlreadyReadBytes: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n"),
+	})
 	s, err := sc.Next()
 	if err != nil {
 		t.Fatal(err)
@@ -61,9 +63,9 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 		t.Error("the connection before can still reach it")
 	}
 
-	second := &memConn{in: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
+	second := &memConn{unreadInput: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
 	sc.Reset(second, Options{})
-	if sc.currentStream.in.buf != nil {
+	if sc.currentStream.reader.buf != nil {
 		t.Error("bytes of the connection before are still there")
 	}
 	if s, err = sc.Next(); err != nil {
@@ -76,7 +78,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 		t.Fatal(err)
 	}
-	if !sc.Finish() || string(second.out) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
-		t.Errorf("answer %q", second.out)
+	if !sc.Finish() || string(second.writtenOutput) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
+		t.Errorf("answer %q", second.writtenOutput)
 	}
 }

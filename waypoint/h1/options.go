@@ -11,7 +11,7 @@ import (
 type Options struct {
 	// Prefix holds the bytes that protocol detection has already read from the
 	// connection. It is copied.
-	Prefix []byte
+	AlreadyReadBytes []byte
 
 	// AcceptHTTP10 allows HTTP/1.0 requests (accept_http_10, set by istiod's
 	// PILOT_HTTP10). The connection is closed after each such request. If it is

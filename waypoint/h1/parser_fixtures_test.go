@@ -174,7 +174,7 @@ func readResponse(t *testing.T, in []byte, with string, step int) string {
 	local.maxReadBytes = step
 	c := NewClientConn(local, fixtureOptions(with))
 	defer func() { _ = local.Close() }()
-	s := c.Stream()
+	s := c.NewStream()
 	req := message.Head{Method: "GET", Path: "/", Authority: "a"}
 	if m := strings.Fields(strings.TrimPrefix(with, incrementalReadOption)); len(m) > 0 &&
 		m[0] == strings.ToUpper(m[0]) {
@@ -213,12 +213,12 @@ func readResponse(t *testing.T, in []byte, with string, step int) string {
 		break
 	}
 	cs := s.(*ClientConn)
-	again := cs.keepAlive && cs.isComplete() && cs.in.buf == nil
+	again := cs.keepAlive && cs.isComplete() && cs.reader.buf == nil
 	if again {
 		n, err := local.TCPConn.Read(make([]byte, 1)) // like Readable, but ignoring EOF
 		again = n == 0 && err == io.EOF
 	}
-	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.in.done.Load(), again)
+	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.reader.messageComplete.Load(), again)
 	return out.String()
 }
 
@@ -237,7 +237,7 @@ func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, en
 	if end {
 		return
 	}
-	body, err := io.ReadAll(newBufferedCheckReader(s))
+	body, err := io.ReadAll(newBufferedCountVerifier(s))
 	fmt.Fprintf(out, "  body %q\n", body)
 	if err != nil {
 		describeError(out, err)
@@ -260,11 +260,11 @@ func describeError(out *strings.Builder, err error) {
 	}
 }
 
-type bufferedCheckReader struct{ message.Stream }
+type bufferedCountVerifier struct{ message.Stream }
 
 // Read returns an error if the stream's Buffered result does not match the data
 // that it reads.
-func (r bufferedCheckReader) Read(p []byte) (int, error) {
+func (r bufferedCountVerifier) Read(p []byte) (int, error) {
 	want, complete := r.Buffered()
 	n, err := r.Stream.Read(p)
 	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
@@ -276,4 +276,4 @@ func (r bufferedCheckReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func newBufferedCheckReader(s message.Stream) io.Reader { return bufferedCheckReader{s} }
+func newBufferedCountVerifier(s message.Stream) io.Reader { return bufferedCountVerifier{s} }

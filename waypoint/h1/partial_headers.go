@@ -16,12 +16,12 @@ const maxPartialHeaderBytes = 1 << 10
 // headers uses little memory. The caller then waits for more data in any way it
 // likes, and calls [ServerConn.ReadMoreHeaders].
 func (c *ServerConn) HeadersReady() bool {
-	in := &c.currentStream.in
+	in := &c.currentStream.reader
 	if in.buf == nil {
 		return false
 	}
 	u := in.unread()
-	if end, bareLF := findSectionEnd(u, &in.headerScanPos); end > 0 || bareLF {
+	if end, bareLF := findHeaderSectionEnd(u, &in.headerScanPos); end > 0 || bareLF {
 		return true
 	}
 	if len(u) > maxPartialHeaderBytes || c.currentStream.hasInvalidRequestLine(u) {
@@ -45,9 +45,9 @@ func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 func (c *ServerConn) ReadMoreHeaders() bool {
 	c.restorePartialHeaders()
 	// Partial headers always fit the buffer.
-	err := c.currentStream.in.buffer().fill(c.currentStream.in.conn)
+	err := c.currentStream.reader.buffer().fill(c.currentStream.reader.conn)
 	if err != nil {
-		c.currentStream.in.releaseBufferIfEmpty()
+		c.currentStream.reader.releaseBufferIfEmpty()
 	}
 	return err == nil
 }
@@ -56,7 +56,7 @@ func (c *ServerConn) ReadMoreHeaders() bool {
 // [ServerConn.HeadersReady] has saved back into a read buffer.
 func (c *ServerConn) restorePartialHeaders() {
 	if c.partialHeaders != nil {
-		b := c.currentStream.in.buffer()
+		b := c.currentStream.reader.buffer()
 		b.data = append(b.data, c.partialHeaders...)
 		c.partialHeaders = nil
 	}

@@ -34,10 +34,10 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 	} else if err = parseTarget(t, h); err != nil {
 		return fr, err
 	}
-	if err = c.applyHost(h); err != nil {
+	if err = c.setAuthorityFromHost(h); err != nil {
 		return fr, err
 	}
-	if fr.kind, fr.length, err = c.bodyFraming(version); err != nil {
+	if fr.bodyKind, fr.contentLength, err = c.bodyFraming(version); err != nil {
 		return fr, err
 	}
 	fr.keepAlive = version == message.HTTP11 && !c.connectionOptions.close
@@ -85,16 +85,16 @@ func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int
 		return method, target, 0,
 			newMalformedError(http.StatusBadRequest, detailInvalidURL, "invalid character in the request target")
 	case !versioned:
-		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion, "HTTP/0.9")
+		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailHTTPVersionTooLow, "HTTP/0.9")
 	case string(version) == "HTTP/1.1":
 		return method, target, message.HTTP11, nil
 	case string(version) == "HTTP/1.0" && acceptHTTP10:
 		return method, target, message.HTTP10, nil
 	case string(version) == "HTTP/1.0":
-		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion, "HTTP/1.0")
+		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailHTTPVersionTooLow, "HTTP/1.0")
 	case len(version) == len("HTTP/1.1") && string(version[:5]) == "HTTP/" && isDigit(version[5]) &&
 		version[6] == '.' && isDigit(version[7]):
-		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion,
+		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailHTTPVersionTooLow,
 			"unsupported HTTP version: HTTP/1.1 is required")
 	default:
 		return method, target, 0, badRequest("request line does not end with an HTTP version")
@@ -178,7 +178,7 @@ func parseTarget(t string, h *message.Head) error {
 // Host is ignored and that authority is forwarded as Host (RFC 9112, 3.2.2), as
 // in Envoy. Unlike this package, Envoy joins repeated Host headers with a comma
 // and accepts an empty one.
-func (c *framingHeaders) applyHost(h *message.Head) error {
+func (c *framingHeaders) setAuthorityFromHost(h *message.Head) error {
 	switch {
 	case c.hostCount == 0:
 		return newMalformedError(http.StatusBadRequest, detailMissingHost, "the Host header is missing")
@@ -240,24 +240,24 @@ func (c *framingHeaders) applyUpgrade(h *message.Head, fr *framing) error {
 	if strings.EqualFold(c.upgrade, "h2c") {
 		// RFC 9113 removed the upgrade to h2c, so the request is served as
 		// plain HTTP/1.1, as in Envoy.
-		h.Fields.DelName("http2-settings")
+		h.Fields.DelByName("http2-settings")
 		c.upgrade, c.upgradeCount = "", 0
 	}
 	connect := h.Method == "CONNECT"
 	switch {
 	case c.upgradeCount > 0 && c.upgrade == "":
 		return badRequest("empty Upgrade header") // Envoy treats it as a disallowed protocol
-	case connect && fr.kind == chunkedBody:
-		return newMalformedError(http.StatusNotImplemented, detailTransferEncoding, "CONNECT with a body")
-	case (connect || c.upgrade != "") && (fr.kind == chunkedBody || fr.length > 0):
+	case connect && fr.bodyKind == chunkedBody:
+		return newMalformedError(http.StatusNotImplemented, detailInvalidTransferEncoding, "CONNECT with a body")
+	case (connect || c.upgrade != "") && (fr.bodyKind == chunkedBody || fr.contentLength > 0):
 		// Envoy treats all bytes after the headers of an upgrade as the new
 		// protocol, while a server would first read the body.
 		return newMalformedError(http.StatusBadRequest, detailBodyDisallowed, "upgrade request has a body")
 	case connect:
 		h.Fields.Del(header.ContentLength) // its value was 0
-		fr.kind, fr.length = noBody, 0
+		fr.bodyKind, fr.contentLength = noBody, 0
 	case c.upgrade != "":
-		h.Upgrade, h.Connection = c.upgrade, c.connectionValue
+		h.Upgrade, h.ConnectionHeader = c.upgrade, c.joinedConnectionHeader
 	}
 	return nil
 }

@@ -11,7 +11,9 @@ import (
 // even if body bytes are already buffered.
 func TestNothingIsReadAfterAReset(t *testing.T) {
 	conn, _ := newTCPPair(t)
-	sc := newServerConn(conn, Options{Prefix: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody")})
+	sc := newServerConn(conn, Options{
+		AlreadyReadBytes: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"),
+	})
 	s, err := sc.Next()
 	if err != nil {
 		t.Fatal(err)
@@ -26,7 +28,7 @@ func TestNothingIsReadAfterAReset(t *testing.T) {
 	}
 	s.Reset(message.Cancel)
 	var reset *message.ResetError
-	if n, err := s.Read(b); n != 0 || !errors.As(err, &reset) || reset.Remote {
+	if n, err := s.Read(b); n != 0 || !errors.As(err, &reset) || reset.ResetByPeer {
 		t.Errorf("%d %v", n, err)
 	}
 }

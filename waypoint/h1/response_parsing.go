@@ -13,7 +13,7 @@ import (
 // framed.
 type requestInfo struct {
 	isHEAD, isCONNECT bool
-	upgrade           string
+	upgradeProtocol   string
 }
 
 // parseResponse parses the complete response header block b into h, and returns
@@ -32,9 +32,9 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q request
 		return fr, err
 	}
 	if c.hostCount > 0 {
-		h.Fields.AppendID(header.Host, c.host) // meaningless but harmless in a response
+		h.Fields.AppendByID(header.Host, c.host) // meaningless but harmless in a response
 	}
-	if fr.kind, fr.length, err = c.bodyFraming(version); err != nil {
+	if fr.bodyKind, fr.contentLength, err = c.bodyFraming(version); err != nil {
 		return fr, err
 	}
 	if version == message.HTTP11 {
@@ -42,7 +42,7 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q request
 	} else {
 		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close
 	}
-	h.Chunked = fr.kind == chunkedBody
+	h.Chunked = fr.bodyKind == chunkedBody
 	return fr, c.adjustResponseFraming(h, &fr, q)
 }
 
@@ -83,41 +83,41 @@ func (c *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q r
 	s := h.Status
 	switch {
 	case s == http.StatusSwitchingProtocols:
-		if q.upgrade == "" || c.upgrade == "" || c.upgradeCount > 1 || !hasToken(q.upgrade, c.upgrade) {
+		if q.upgradeProtocol == "" || c.upgrade == "" || c.upgradeCount > 1 || !hasToken(q.upgradeProtocol, c.upgrade) {
 			return badRequest("101 response switches to a protocol that was not requested")
 		}
-		if fr.kind == chunkedBody || fr.length > 0 {
-			return newMalformedError(http.StatusBadRequest, detailTENotAllowed, "101 response has a body")
+		if fr.bodyKind == chunkedBody || fr.contentLength > 0 {
+			return newMalformedError(http.StatusBadRequest, detailTransferEncodingNotAllowed, "101 response has a body")
 		}
 		h.Upgrade = c.upgrade
 		h.Fields.Del(header.ContentLength)
-		fr.kind, fr.length, fr.keepAlive = upgradedRawBytes, 0, false
+		fr.bodyKind, fr.contentLength, fr.keepAlive = upgradedConnectionBody, 0, false
 	case q.isCONNECT && s >= 200 && s < 300:
-		if fr.kind == chunkedBody {
-			return newMalformedError(http.StatusBadRequest, detailTransferEncoding,
+		if fr.bodyKind == chunkedBody {
+			return newMalformedError(http.StatusBadRequest, detailInvalidTransferEncoding,
 				"Transfer-Encoding is not allowed in a response to CONNECT")
 		}
 		h.Fields.Del(header.ContentLength) // meaningless here (RFC 9110, 9.3.6)
-		fr.kind, fr.length, fr.keepAlive = upgradedRawBytes, 0, false
+		fr.bodyKind, fr.contentLength, fr.keepAlive = upgradedConnectionBody, 0, false
 	case s < 200 || s == 204:
 		// As with Envoy's strict_1xx_and_204_response_headers, a zero length is
 		// harmless, but any other length would consume the next message.
-		if fr.kind == chunkedBody {
-			return newMalformedError(http.StatusBadRequest, detailTENotAllowed,
+		if fr.bodyKind == chunkedBody {
+			return newMalformedError(http.StatusBadRequest, detailTransferEncodingNotAllowed,
 				"Transfer-Encoding is not allowed in a 1xx or 204 response")
 		}
-		if fr.length > 0 {
-			return newMalformedError(http.StatusBadRequest, detailLengthNotAllowed,
+		if fr.contentLength > 0 {
+			return newMalformedError(http.StatusBadRequest, detailContentLengthNotAllowed,
 				"Content-Length is not allowed in a 1xx or 204 response")
 		}
 		h.Fields.Del(header.ContentLength)
-		fr.kind, fr.length = noBody, 0
+		fr.bodyKind, fr.contentLength = noBody, 0
 	case q.isHEAD || s == 304:
-		fr.kind, fr.length = noBody, 0
-	case fr.kind == noBody:
-		fr.kind, fr.keepAlive = bodyUntilEOF, false
+		fr.bodyKind, fr.contentLength = noBody, 0
+	case fr.bodyKind == noBody:
+		fr.bodyKind, fr.keepAlive = bodyUntilEOF, false
 	}
-	if q.isCONNECT || q.upgrade != "" {
+	if q.isCONNECT || q.upgradeProtocol != "" {
 		// After a rejected upgrade, it is unknown how the peer interprets bytes
 		// that were already sent.
 		fr.keepAlive = fr.keepAlive && s < 200

@@ -15,7 +15,7 @@ import (
 // startCall executes a test script line that starts with "!", which calls a
 // method of the connection or stream under test. The call runs on a new
 // goroutine, and startCall does not wait for it.
-func (sc *scriptRunner) startCall(line string) {
+func (sc *scriptRunner) startMethodCall(line string) {
 	verb, arg, _ := strings.Cut(line, " ")
 	if verb == "wait" {
 		d, err := time.ParseDuration(arg)
@@ -27,7 +27,7 @@ func (sc *scriptRunner) startCall(line string) {
 	}
 	var returned, waited atomic.Bool
 	go func() {
-		result := sc.runStreamCall(verb, arg)
+		result := sc.callStreamMethod(verb, arg)
 		if returned.Store(true); result != "ok" || waited.Load() {
 			sc.recordOutput("= %s: %v", verb, result)
 		}
@@ -45,7 +45,7 @@ func (sc *scriptRunner) stream() message.Stream {
 	return sc.client
 }
 
-func (sc *scriptRunner) runStreamCall(verb, arg string) any {
+func (sc *scriptRunner) callStreamMethod(verb, arg string) any {
 	s := sc.stream()
 	switch verb {
 	case "head":
@@ -58,7 +58,7 @@ func (sc *scriptRunner) runStreamCall(verb, arg string) any {
 		}
 		return strings.TrimSuffix(formatBytes(p[:n])+", "+formatError(err), ", ok")
 	case "read-block":
-		b, err := sc.commonStream.ReadBlock(int64(sc.parseInt(arg)))
+		b, err := sc.streamUnderTest.ReadBlock(int64(sc.parseInt(arg)))
 		if b == nil {
 			return "none, " + formatError(err)
 		}
@@ -77,7 +77,7 @@ func (sc *scriptRunner) runStreamCall(verb, arg string) any {
 		}
 		return formatError(err)
 	case "write-block":
-		return formatError(sc.commonStream.WriteBlock(sc.newBlock(sc.parseBytes(arg))))
+		return formatError(sc.streamUnderTest.WriteBlock(sc.newBlock(sc.parseBytes(arg))))
 	case "flush":
 		return formatError(s.Flush())
 	case "end":
@@ -85,7 +85,7 @@ func (sc *scriptRunner) runStreamCall(verb, arg string) any {
 	case "version":
 		return s.Version()
 	case "stop-reading":
-		return sc.commonStream.StopReading()
+		return sc.streamUnderTest.StopReading()
 	case "reset":
 		s.Reset(message.Cancel)
 	case "watch":
@@ -94,14 +94,14 @@ func (sc *scriptRunner) runStreamCall(verb, arg string) any {
 		s.OnReset(nil)
 	default:
 		if sc.server != nil {
-			return sc.callServer(verb)
+			return sc.callServerConnMethod(verb)
 		}
-		return sc.callClient(verb, arg)
+		return sc.callClientConnMethod(verb, arg)
 	}
 	return "ok"
 }
 
-func (sc *scriptRunner) callServer(verb string) any {
+func (sc *scriptRunner) callServerConnMethod(verb string) any {
 	c := sc.server
 	switch verb {
 	case "next":
@@ -137,12 +137,12 @@ func (sc *scriptRunner) callServer(verb string) any {
 	return "ok"
 }
 
-func (sc *scriptRunner) callClient(verb, arg string) any {
+func (sc *scriptRunner) callClientConnMethod(verb, arg string) any {
 	c := sc.client
 	switch verb {
 	case "request": // start an exchange and send its headers
-		c.Stream()
-		return sc.runStreamCall("send", arg)
+		c.NewStream()
+		return sc.callStreamMethod("send", arg)
 	case "state":
 		return fmt.Sprintf("complete %v, reusable %v", c.ExchangeComplete(), c.Reusable())
 	case "end-exchange":
@@ -156,7 +156,7 @@ func (sc *scriptRunner) callClient(verb, arg string) any {
 func (sc *scriptRunner) readHead() string {
 	h := message.Head{Scheme: "stale", Fields: parseFields("stale: 1")}
 	end, err := sc.stream().ReadHead(&h)
-	words := []string{cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Path, h.Upgrade, h.Connection}
+	words := []string{cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Path, h.Upgrade, h.ConnectionHeader}
 	for _, f := range h.Fields.All() {
 		words = append(words, f.Name+"="+f.Value)
 	}

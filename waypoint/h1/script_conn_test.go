@@ -17,11 +17,11 @@ type scriptConn struct {
 	runner *scriptRunner
 
 	mu                sync.Mutex
-	changed           sync.Cond
-	in                []byte
+	stateChanged      sync.Cond
+	unreadInput       []byte
 	readErr, writeErr error
-	writesLeft        int // writes that succeed before writeErr applies
-	emptyReads        int // reads that return no bytes and no error
+	writesBeforeError int // writes that succeed before writeErr applies
+	pendingEmptyReads int // reads that return no bytes and no error
 	closed            bool
 	onReset           func(*message.ResetError)
 }
@@ -30,15 +30,15 @@ var errConnBroken = errors.New("the wire is broken")
 
 func newScriptConn(sc *scriptRunner) *scriptConn {
 	c := &scriptConn{runner: sc}
-	c.changed.L = &c.mu
+	c.stateChanged.L = &c.mu
 	return c
 }
 
-func (c *scriptConn) update(f func(*scriptConn)) {
+func (c *scriptConn) updateWithLock(f func(*scriptConn)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f(c)
-	c.changed.Broadcast()
+	c.stateChanged.Broadcast()
 }
 
 // runPeerAction executes a test script line that starts with "*", which
@@ -47,25 +47,29 @@ func (c *scriptConn) runPeerAction(description string) {
 	verb, arg, _ := strings.Cut(description, " ")
 	switch verb {
 	case "ends":
-		c.update(func(c *scriptConn) { c.readErr = io.EOF })
+		c.updateWithLock(func(c *scriptConn) { c.readErr = io.EOF })
 	case "fails": // reads fail
-		c.update(func(c *scriptConn) { c.readErr = errConnBroken })
+		c.updateWithLock(func(c *scriptConn) { c.readErr = errConnBroken })
 	case "aborts": // a reset that only Read reports
-		c.update(func(c *scriptConn) { c.readErr = &message.ResetError{Code: message.RefusedStream, Remote: true} })
+		c.updateWithLock(func(c *scriptConn) {
+			c.readErr = &message.ResetError{Code: message.RefusedStream, ResetByPeer: true}
+		})
 	case "breaks": // writes fail after the given number
-		c.update(func(c *scriptConn) { c.writeErr, c.writesLeft = errConnBroken, c.runner.parseInt(arg) })
+		c.updateWithLock(func(c *scriptConn) {
+			c.writeErr, c.writesBeforeError = errConnBroken, c.runner.parseInt(arg)
+		})
 	case "mends":
-		c.update(func(c *scriptConn) { c.writeErr = nil })
+		c.updateWithLock(func(c *scriptConn) { c.writeErr = nil })
 	case "stutters":
-		c.update(func(c *scriptConn) { c.emptyReads = c.runner.parseInt(arg) })
+		c.updateWithLock(func(c *scriptConn) { c.pendingEmptyReads = c.runner.parseInt(arg) })
 	case "resets", "vanishes": // received data can still be read
 		c.mu.Lock()
 		f := c.onReset
 		c.mu.Unlock()
 		if f != nil {
-			f(&message.ResetError{Code: message.Cancel, Remote: verb == "resets", ConnLost: verb == "vanishes"})
+			f(&message.ResetError{Code: message.Cancel, ResetByPeer: verb == "resets", ConnLost: verb == "vanishes"})
 		}
-		c.update(func(c *scriptConn) { c.readErr, c.writeErr = errConnBroken, errConnBroken })
+		c.updateWithLock(func(c *scriptConn) { c.readErr, c.writeErr = errConnBroken, errConnBroken })
 	default:
 		c.runner.t.Fatal("unknown line ", description)
 	}
@@ -73,12 +77,12 @@ func (c *scriptConn) runPeerAction(description string) {
 
 // awaitLocked blocks until the connection has data or an error. The caller must
 // hold c.mu.
-func (c *scriptConn) awaitLocked() error {
-	for ; ; c.changed.Wait() {
+func (c *scriptConn) awaitInputLocked() error {
+	for ; ; c.stateChanged.Wait() {
 		switch {
 		case c.closed:
 			return io.ErrClosedPipe
-		case len(c.in) > 0:
+		case len(c.unreadInput) > 0:
 			return nil
 		case c.readErr != nil:
 			return c.readErr
@@ -89,16 +93,16 @@ func (c *scriptConn) awaitLocked() error {
 func (c *scriptConn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.emptyReads > 0 {
-		c.emptyReads--
+	if c.pendingEmptyReads > 0 {
+		c.pendingEmptyReads--
 		return 0, nil
 	}
-	err := c.awaitLocked()
+	err := c.awaitInputLocked()
 	if err != nil {
 		return 0, err
 	}
-	n := copy(p, c.in)
-	c.in = c.in[n:]
+	n := copy(p, c.unreadInput)
+	c.unreadInput = c.unreadInput[n:]
 	return n, nil
 }
 
@@ -108,10 +112,10 @@ func (c *scriptConn) recordWrite(description string) error {
 	switch {
 	case c.closed:
 		return io.ErrClosedPipe
-	case c.writeErr != nil && c.writesLeft == 0:
+	case c.writeErr != nil && c.writesBeforeError == 0:
 		return c.writeErr
 	case c.writeErr != nil:
-		c.writesLeft--
+		c.writesBeforeError--
 	}
 	c.runner.recordOutput("< %s", description)
 	return nil
@@ -134,7 +138,7 @@ func (c *scriptConn) Close() error {
 func (c *scriptConn) Reset(code message.ResetCode) { c.closeWith(fmt.Sprint("reset ", code)) }
 
 func (c *scriptConn) closeWith(how string) {
-	c.update(func(c *scriptConn) {
+	c.updateWithLock(func(c *scriptConn) {
 		if !c.closed {
 			c.closed = true
 			c.runner.recordOutput("< %s", how)
@@ -143,7 +147,7 @@ func (c *scriptConn) closeWith(how string) {
 }
 
 func (c *scriptConn) OnReset(f func(*message.ResetError)) {
-	c.update(func(c *scriptConn) { c.onReset = f })
+	c.updateWithLock(func(c *scriptConn) { c.onReset = f })
 }
 
 // A scriptTunnel is a scriptConn with the additional capabilities of an HTTP/2
@@ -153,17 +157,17 @@ type scriptTunnel struct{ *scriptConn }
 func (c scriptTunnel) Await() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.awaitLocked()
+	return c.awaitInputLocked()
 }
 
 func (c scriptTunnel) Readable() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.in) > 0 || c.readErr != nil
+	return len(c.unreadInput) > 0 || c.readErr != nil
 }
 
 func (c scriptTunnel) StopReading() bool {
-	c.update(func(c *scriptConn) { c.in, c.readErr = nil, io.ErrClosedPipe })
+	c.updateWithLock(func(c *scriptConn) { c.unreadInput, c.readErr = nil, io.ErrClosedPipe })
 	return true
 }
 
@@ -172,8 +176,8 @@ func (c scriptTunnel) StopReading() bool {
 func (c scriptTunnel) ReadBlock(limit int64) (b message.Block, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err = c.awaitLocked(); err == nil && int64(len(c.in)) <= limit {
-		b, c.in = c.runner.newBlock(c.in), nil
+	if err = c.awaitInputLocked(); err == nil && int64(len(c.unreadInput)) <= limit {
+		b, c.unreadInput = c.runner.newBlock(c.unreadInput), nil
 	}
 	return b, err
 }
@@ -192,7 +196,7 @@ func (c scriptTunnel) WriteFramed(before, p []byte, b message.Block, after []byt
 	return c.recordWrite(description + formatBytes(bytes.Join([][]byte{before, p, after}, nil)))
 }
 
-type scriptBlock struct {
+type scriptZeroCopyBuffer struct {
 	runner *scriptRunner
 	data   []byte
 }
@@ -200,14 +204,14 @@ type scriptBlock struct {
 func (sc *scriptRunner) newBlock(p []byte) message.Block {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	sc.unfreedBlocks++
-	return scriptBlock{sc, p}
+	sc.unfreedBufferCount++
+	return scriptZeroCopyBuffer{sc, p}
 }
 
-func (b scriptBlock) Bytes() []byte { return b.data }
+func (b scriptZeroCopyBuffer) Bytes() []byte { return b.data }
 
-func (b scriptBlock) Free() {
+func (b scriptZeroCopyBuffer) Free() {
 	b.runner.mu.Lock()
 	defer b.runner.mu.Unlock()
-	b.runner.unfreedBlocks--
+	b.runner.unfreedBufferCount--
 }

@@ -80,11 +80,13 @@ func runScript(t *testing.T, text string) string {
 			}
 			sc = newScriptRunner(t, first, strings.Fields(rest))
 		case ">":
-			sc.conn.update(func(c *scriptConn) { c.in = append(c.in, sc.parseBytes(rest)...) })
+			sc.conn.updateWithLock(func(c *scriptConn) {
+				c.unreadInput = append(c.unreadInput, sc.parseBytes(rest)...)
+			})
 		case "*":
 			sc.conn.runPeerAction(rest)
 		case "!":
-			sc.startCall(rest)
+			sc.startMethodCall(rest)
 		default:
 			continue // a description line
 		}
@@ -95,23 +97,23 @@ func runScript(t *testing.T, text string) string {
 }
 
 type scriptRunner struct {
-	t              *testing.T
-	conn           *scriptConn
-	server         *ServerConn // either server or client is set
-	client         *ClientConn
-	commonStream   *stream
-	budget         fakeBudget
-	budgetSize     int64 // initial size of budget
-	lastMemoryLine string
+	t                *testing.T
+	conn             *scriptConn
+	server           *ServerConn // either server or client is set
+	client           *ClientConn
+	streamUnderTest  *stream
+	budget           fakeBudget
+	budgetSize       int64 // initial size of budget
+	lastMemoryReport string
 
-	mu            sync.Mutex
-	lineStart     time.Time // when the current line started
-	output        []string
-	unfreedBlocks int
+	mu                 sync.Mutex
+	lineStartTime      time.Time // when the current line started
+	output             []string
+	unfreedBufferCount int
 }
 
 func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner {
-	sc := &scriptRunner{t: t, lineStart: time.Now(), budgetSize: 1 << 20, lastMemoryLine: "nothing"}
+	sc := &scriptRunner{t: t, lineStartTime: time.Now(), budgetSize: 1 << 20, lastMemoryReport: "nothing"}
 	sc.conn = newScriptConn(sc)
 	var conn message.Conn = sc.conn
 	o := Options{Budget: &sc.budget}
@@ -122,7 +124,7 @@ func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner 
 		case "http10":
 			o.AcceptHTTP10 = true
 		case "prefix":
-			o.Prefix = sc.parseBytes(value)
+			o.AlreadyReadBytes = sc.parseBytes(value)
 		case "head":
 			o.MaxHeaderBytes = sc.parseInt(value)
 		case "fields":
@@ -135,10 +137,10 @@ func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner 
 	}
 	if sc.budget.available = sc.budgetSize; role == "server" {
 		sc.server = newServerConn(conn, o)
-		sc.commonStream = &sc.server.currentStream.stream
+		sc.streamUnderTest = &sc.server.currentStream.stream
 	} else {
 		sc.client = NewClientConn(conn, o)
-		sc.commonStream = &sc.client.stream
+		sc.streamUnderTest = &sc.client.stream
 	}
 	return sc
 }
@@ -194,7 +196,7 @@ func (sc *scriptRunner) recordOutput(format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	line := "  " + fmt.Sprintf(format, args...)
-	if after := time.Since(sc.lineStart); after > 0 {
+	if after := time.Since(sc.lineStartTime); after > 0 {
 		line += fmt.Sprintf(" (after %v)", after)
 	}
 	sc.output = append(sc.output, line)
@@ -208,7 +210,7 @@ func (sc *scriptRunner) takeOutput() []string {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	lines := sc.output
-	sc.output, sc.lineStart = nil, time.Now()
+	sc.output, sc.lineStartTime = nil, time.Now()
 	slices.SortStableFunc(lines, func(a, b string) int { // concurrent calls return in any order
 		if a[2] == '=' && b[2] == '=' {
 			return cmp.Compare(a, b)
@@ -216,27 +218,27 @@ func (sc *scriptRunner) takeOutput() []string {
 		return cmp.Compare(a[2], b[2])
 	})
 	var held []string
-	if sc.unfreedBlocks != 0 {
-		held = append(held, fmt.Sprint(sc.unfreedBlocks, " blocks"))
+	if sc.unfreedBufferCount != 0 {
+		held = append(held, fmt.Sprint(sc.unfreedBufferCount, " blocks"))
 	}
 	if taken := int(sc.budgetSize - sc.budget.available); taken != 0 {
 		held = append(held, "room")
 		// The amount depends on the size of the buffer that the pool returned.
-		if b := sc.commonStream.in.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
+		if b := sc.streamUnderTest.reader.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
 			cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
 			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
 		}
 	}
 	for item, b := range map[string]*buffer{
-		"read buffer": sc.commonStream.in.buf, "write buffer": sc.commonStream.out.buf,
+		"read buffer": sc.streamUnderTest.reader.buf, "write buffer": sc.streamUnderTest.writer.buf,
 	} {
 		if b != nil {
 			held = append(held, item)
 		}
 	}
 	slices.Sort(held)
-	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.lastMemoryLine {
-		sc.lastMemoryLine = memory
+	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.lastMemoryReport {
+		sc.lastMemoryReport = memory
 		lines = append(lines, "  ~ "+memory)
 	}
 	return lines
@@ -249,14 +251,14 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	synctest.Wait()
 	if sc.server != nil {
 		sc.server.Close()
-		if sc.takeOutput(); sc.lastMemoryLine != "nothing" || sc.conn.onReset != nil {
-			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryLine,
+		if sc.takeOutput(); sc.lastMemoryReport != "nothing" || sc.conn.onReset != nil {
+			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryReport,
 				sc.conn.onReset != nil)
 		}
 		return
 	}
-	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBlocks != 0 {
+	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBufferCount != 0 {
 		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.budgetSize-sc.budget.available,
-			sc.unfreedBlocks)
+			sc.unfreedBufferCount)
 	}
 }

@@ -31,7 +31,7 @@ type ServerStream struct {
 	wantsUpgrade       bool           // CONNECT or an upgrade request
 	upgradeProtocol    string         // the value of the Upgrade header
 	clientAborted      bool           // disconnected in the middle of the headers
-	overloaded         bool           // see CloseForOverload
+	closingForOverload bool           // see CloseForOverload
 	closeAfterResponse bool           // see CloseAfter
 	awaitingContinue   lazyAtomicBool // the client is waiting for a 100
 }
@@ -40,7 +40,7 @@ type ServerStream struct {
 // nil, to detach c before it is pooled. The previous connection must have been
 // closed, and its streams must no longer be in use.
 func (c *ServerConn) Reset(conn message.Conn, o Options) {
-	c.currentStream.serverConn, c.partialHeaders, c.currentStream.in.headerScanPos = c, nil, 0
+	c.currentStream.serverConn, c.partialHeaders, c.currentStream.reader.headerScanPos = c, nil, 0
 	c.closeAfterNextResponse.Store(false)
 	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
@@ -61,12 +61,13 @@ func (c *ServerConn) CloseAfter() { c.closeAfterNextResponse.Store(true) }
 func (c *ServerConn) Next() (message.Stream, error) {
 	s := &c.currentStream
 	s.beginExchange()
-	s.clientAborted, s.closeAfterResponse, s.overloaded, s.wantsUpgrade, s.method, s.reqFraming = false, false, false,
+	s.clientAborted, s.closeAfterResponse, s.closingForOverload, s.wantsUpgrade, s.method, s.reqFraming = false,
+		false, false,
 		false, "", framing{}
 	s.awaitingContinue.Store(false)
 	c.restorePartialHeaders()
-	if s.in.buf == nil {
-		if err := s.in.awaitAndFill(); err != nil {
+	if s.reader.buf == nil {
+		if err := s.reader.awaitAndFillBuffer(); err != nil {
 			if err == io.EOF {
 				return nil, err
 			}
@@ -86,17 +87,17 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	}
 	b, err := s.readHeaderBlock(h)
 	if err == nil {
-		s.reqFraming, err = parseRequest(b, s.in.buf, h, s.in.opts)
+		s.reqFraming, err = parseRequest(b, s.reader.buf, h, s.reader.opts)
 	}
 	s.method = h.Method
 	if err != nil {
-		s.in.err, s.clientAborted = err, message.AsMalformed(err) == nil
+		s.reader.err, s.clientAborted = err, message.AsMalformed(err) == nil
 		return false, s.preferResetError(err)
 	}
-	s.in.skip(len(b))
+	s.reader.skip(len(b))
 	// Only well-formed headers show where the next request starts.
 	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version
-	end = s.in.beginBody(&s.reqFraming)
+	end = s.reader.beginBody(&s.reqFraming)
 	s.awaitingContinue.Store(s.reqFraming.expectsContinue && !end)
 	s.upgradeProtocol, s.wantsUpgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
 	return end && !s.wantsUpgrade, nil
@@ -109,10 +110,10 @@ func (s *ServerStream) readHeaderBlock(h *message.Head) ([]byte, error) {
 		h.Method, _, _, err = parseRequestLine(u, s.opts.AcceptHTTP10)
 		return err
 	}
-	b, err := s.in.readHeaderBlock(check)
+	b, err := s.reader.readHeaderBlock(check)
 	if err == nil && len(b) == len(crlf) {
-		s.in.skip(len(b))
-		if b, err = s.in.readHeaderBlock(check); err == nil && len(b) == len(crlf) {
+		s.reader.skip(len(b))
+		if b, err = s.reader.readHeaderBlock(check); err == nil && len(b) == len(crlf) {
 			err = badRequest("more than one empty line before the request")
 		}
 	}
@@ -134,7 +135,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	if err := s.localResetErr(); err != nil {
 		return err
 	}
-	w := &s.out
+	w := &s.writer
 	switch {
 	case w.err != nil:
 		return s.preferResetError(w.err)
@@ -145,18 +146,18 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	}
 	n, err := declaredContentLength(&h.Fields)
 	if err != nil {
-		return w.rejectHeaders(err)
+		return w.discardUnsentHeaders(err)
 	}
 	hw := w.beginHeaders(h.NameCasing)
 	if s.version == message.HTTP10 {
 		// As in Envoy, although RFC 9110, 2.5 recommends HTTP/1.1.
-		hw.b = append(hw.b, "HTTP/1.0 "...)
+		hw.serialized = append(hw.serialized, "HTTP/1.0 "...)
 	} else {
-		hw.b = append(hw.b, "HTTP/1.1 "...)
+		hw.serialized = append(hw.serialized, "HTTP/1.1 "...)
 	}
-	hw.b = strconv.AppendInt(hw.b, int64(h.Status), 10)
-	hw.b = append(hw.b, ' ')
-	hw.b = append(hw.b, reasonPhrase(h.Status)...)
+	hw.serialized = strconv.AppendInt(hw.serialized, int64(h.Status), 10)
+	hw.serialized = append(hw.serialized, ' ')
+	hw.serialized = append(hw.serialized, reasonPhrase(h.Status)...)
 	hw.endLine()
 	hw.addFields(&h.Fields)
 
@@ -171,12 +172,12 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 			// An HTTP/2 response names no protocol.
 			hw.addField("upgrade", cmp.Or(h.Upgrade, s.upgradeProtocol))
 		}
-		w.bodyKind = upgradedRawBytes
+		w.bodyKind = upgradedConnectionBody
 		if err = w.finishHeaders(&hw, -1, true); err != nil {
 			return s.preferResetError(err)
 		}
-		s.in.done.Store(false)
-		s.in.upgraded.Store(true)
+		s.reader.messageComplete.Store(false)
+		s.reader.upgraded.Store(true)
 		if end {
 			err = w.close()
 		}
@@ -188,7 +189,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	case s.method == "HEAD", h.Status == 304:
 		w.bodyKind = discardedBody
 	case end && n > 0:
-		return w.rejectHeaders(errBodyTooShort)
+		return w.discardUnsentHeaders(errBodyTooShort)
 	case end:
 		w.bodyKind, n = fixedLengthBody, 0
 	case n >= 0:
@@ -203,31 +204,31 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		s.keepAlive = false
 		hw.addField("connection", "close")
 	}
-	w.done.Store(end)
+	w.messageComplete.Store(end)
 	return s.preferResetError(w.finishHeaders(&hw, n, end))
 }
 
 // mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
-	case !s.keepAlive, s.closeAfterResponse, s.in.failed.Load(), s.serverConn.closeAfterNextResponse.Load():
+	case !s.keepAlive, s.closeAfterResponse, s.reader.bodyFailed.Load(), s.serverConn.closeAfterNextResponse.Load():
 		return true
 	case s.wantsUpgrade:
 		// The upgrade was rejected, and the client may already have sent bytes
 		// of the other protocol.
 		return true
-	case s.in.bodyStarted.Load():
+	case s.reader.bodyStarted.Load():
 		// The caller may stop reading the body here, and the client must know
 		// that before it sends its next request. Envoy always closes in this
 		// case.
-		return !s.in.done.Load()
+		return !s.reader.messageComplete.Load()
 	case s.awaitingContinue.Load():
 		// Without a 100 response, it is unknown whether the client will send
 		// the body (RFC 9110, 10.1.1).
 		return true
 	}
 	// See discardBody.
-	return s.reqFraming.kind == fixedLengthBody && s.reqFraming.length > maxBodyDrainBytes
+	return s.reqFraming.bodyKind == fixedLengthBody && s.reqFraming.contentLength > maxBodyDrainBytes
 }
 
 // CloseAfter adds "Connection: close" to the response, and makes Finish close
@@ -240,7 +241,7 @@ func (s *ServerStream) CloseAfter() { s.closeAfterResponse = true }
 // complete response, while the client may still be sending. It does nothing
 // unless CloseAfter or CloseForOverload was called.
 func (s *ServerStream) HalfCloseAfterResponse() {
-	if s.closeAfterResponse && s.out.done.Load() {
+	if s.closeAfterResponse && s.writer.messageComplete.Load() {
 		_ = s.conn.CloseWrite() // fails only if the client has disconnected
 	}
 }
@@ -249,7 +250,7 @@ func (s *ServerStream) HalfCloseAfterResponse() {
 // request that is rejected for lack of memory. Unlike with
 // [ServerStream.CloseAfter], [ServerConn.Finish] does not wait for the rest of
 // the request.
-func (s *ServerStream) CloseForOverload() { s.closeAfterResponse, s.overloaded = true, true }
+func (s *ServerStream) CloseForOverload() { s.closeAfterResponse, s.closingForOverload = true, true }
 
 // Finish ends the current exchange and reports whether Next may be called. It
 // first discards the unread part of the request, which may block briefly.
@@ -261,17 +262,17 @@ func (c *ServerConn) Finish() bool {
 	s.OnReset(nil)
 	switch {
 	case s.resetErr.Load() != nil:
-	case s.clientAborted && !s.out.done.Load():
+	case s.clientAborted && !s.writer.messageComplete.Load():
 		s.Reset(message.NoError) // as in Envoy; this is not an error
-	case !s.out.done.Load() || s.out.err != nil:
+	case !s.writer.messageComplete.Load() || s.writer.err != nil:
 		s.Reset(message.InternalError)
-	case s.overloaded:
-	case s.out.bodyKind == upgradedRawBytes:
-	case s.in.done.Load():
+	case s.closingForOverload:
+	case s.writer.bodyKind == upgradedConnectionBody:
+	case s.reader.messageComplete.Load():
 		if s.keepAlive {
 			return s.prepareForReuse()
 		}
-	case s.keepAlive && !s.in.failed.Load() && s.discardBody():
+	case s.keepAlive && !s.reader.bodyFailed.Load() && s.discardBody():
 		return s.prepareForReuse()
 	default:
 		s.lingerBeforeClose()
@@ -283,8 +284,8 @@ func (c *ServerConn) Finish() bool {
 // prepareForReuse cleans up after a request and its response, so that the
 // connection can serve the next request. It always returns true.
 func (s *ServerStream) prepareForReuse() bool {
-	if s.in.buf == nil { // otherwise the buffer holds the next request
-		s.in.releaseBudget()
+	if s.reader.buf == nil { // otherwise the buffer holds the next request
+		s.reader.releaseBudget()
 	}
 	return true
 }
@@ -293,7 +294,7 @@ func (s *ServerStream) prepareForReuse() bool {
 // connection can be reused. It returns false if the body is too large or too
 // slow.
 func (s *ServerStream) discardBody() bool {
-	return (s.in.bodyKind != fixedLengthBody || s.in.remainingBodyBytes <= maxBodyDrainBytes) &&
+	return (s.reader.bodyKind != fixedLengthBody || s.reader.remainingBodyBytes <= maxBodyDrainBytes) &&
 		s.discardInput(maxBodyDrainBytes)
 }
 
@@ -304,7 +305,7 @@ func (s *ServerStream) discardBody() bool {
 // bytes is cheaper than forwarding them.
 func (s *ServerStream) lingerBeforeClose() {
 	if s.conn.CloseWrite() == nil {
-		s.in.bodyKind, s.in.err = bodyUntilEOF, nil
+		s.reader.bodyKind, s.reader.err = bodyUntilEOF, nil
 		s.discardInput(math.MaxInt)
 	}
 }
@@ -312,18 +313,18 @@ func (s *ServerStream) lingerBeforeClose() {
 // discardInput discards up to limit bytes within bodyDrainTimeout, and reports
 // whether it reached the end of the input.
 func (s *ServerStream) discardInput(limit int) bool {
-	if _, complete := s.in.buffered(); !complete {
+	if _, complete := s.reader.buffered(); !complete {
 		conn := s.conn // s may be reused before the timer fires
 		timer := time.AfterFunc(bodyDrainTimeout, func() { conn.Reset(message.NoError) })
 		defer timer.Stop()
 	}
 	for total := 0; total <= limit; {
 		// No data need follow the end of the body.
-		if s.in.buf == nil && s.in.readWaiter != nil && s.in.err == nil {
-			_ = s.in.readWaiter.Await() // wait without a buffer; read reports errors
+		if s.reader.buf == nil && s.reader.readWaiter != nil && s.reader.err == nil {
+			_ = s.reader.readWaiter.Await() // wait without a buffer; read reports errors
 		}
 		b := getBuffer()
-		n, err := s.in.read(b.data[:cap(b.data)])
+		n, err := s.reader.read(b.data[:cap(b.data)])
 		putBuffer(b)
 		if err != nil {
 			return err == io.EOF

@@ -11,7 +11,7 @@ import (
 
 func readRequestHeaders(t testing.TB, in string, o Options) error {
 	t.Helper()
-	sc := newServerConn(&memConn{in: []byte(in)}, o)
+	sc := newServerConn(&memConn{unreadInput: []byte(in)}, o)
 	s, err := sc.Next()
 	if err != nil {
 		t.Fatal(err)
@@ -112,9 +112,9 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		},
 	} {
 		for _, step := range []int{0, 1000} {
-			wire := &memConn{in: []byte(post + c.body), maxReadBytes: step}
+			wire := &memConn{unreadInput: []byte(post + c.body), maxReadBytes: step}
 			_, s, _ := startExchange(t, wire, Options{})
-			_, err := io.Copy(io.Discard, newBufferedCheckReader(s))
+			_, err := io.Copy(io.Discard, newBufferedCountVerifier(s))
 			checkStatus(t, c.name, err, c.status, c.details)
 		}
 	}
@@ -141,7 +141,7 @@ func TestLargeHeadersUseBudget(t *testing.T) {
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
 	r := &fakeBudget{available: size}
 	sc := newServerConn(&memConn{
-		in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 1000,
+		unreadInput: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 1000,
 	}, Options{Budget: r})
 	for i := range 3 {
 		s, err := sc.Next()
@@ -165,7 +165,7 @@ func TestLargeHeadersUseBudget(t *testing.T) {
 			t.Fatal("the connection was closed")
 		}
 	}
-	if sc.currentStream.in.buf != nil || r.available != size {
+	if sc.currentStream.reader.buf != nil || r.available != size {
 		t.Errorf("%d bytes are held for nothing", size-r.available)
 	}
 }

@@ -14,8 +14,8 @@ import (
 type stream struct {
 	conn      message.Conn
 	opts      Options
-	in        messageReader
-	out       messageWriter
+	reader    messageReader
+	writer    messageWriter
 	version   message.Version
 	keepAlive bool // the headers allow another exchange
 
@@ -25,48 +25,50 @@ type stream struct {
 	// resetCallbackDone is closed when the running onReset callback returns. It
 	// is nil until the callback is called.
 	resetCallbackDone chan struct{}
-	peerResetFunc     func(*message.ResetError)
+	peerResetHandler  func(*message.ResetError)
 }
 
 func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
 	s.opts = *o
 	s.opts.setDefaults(defaultHeaderBytes)
-	s.opts.Prefix = nil
+	s.opts.AlreadyReadBytes = nil
 	s.conn, s.version = c, message.HTTP11
-	s.in.conn, s.in.opts = c, &s.opts
-	s.in.readWaiter, _ = c.(ReadWaiter)
-	s.out.conn, s.out.opts = c, &s.opts
+	s.reader.conn, s.reader.opts = c, &s.opts
+	s.reader.readWaiter, _ = c.(ReadWaiter)
+	s.writer.conn, s.writer.opts = c, &s.opts
 	s.resetErr.Store(nil)
 	s.onReset, s.resetCallbackDone = nil, nil
 	if c == nil {
 		return
 	}
-	if len(o.Prefix) > 0 {
-		b := s.in.buffer()
-		b.data = append(b.data, o.Prefix...)
+	if len(o.AlreadyReadBytes) > 0 {
+		b := s.reader.buffer()
+		b.data = append(b.data, o.AlreadyReadBytes...)
 	}
-	if s.peerResetFunc == nil {
-		s.peerResetFunc = s.handlePeerReset
+	if s.peerResetHandler == nil {
+		s.peerResetHandler = s.handlePeerReset
 	}
-	c.OnReset(s.peerResetFunc)
+	c.OnReset(s.peerResetHandler)
 }
 
 // beginExchange prepares s for the next exchange.
 func (s *stream) beginExchange() {
-	s.in.beginBody(&framing{kind: bodyUntilEOF})
-	s.out.beginMessage()
+	s.reader.beginBody(&framing{bodyKind: bodyUntilEOF})
+	s.writer.beginMessage()
 	s.version, s.keepAlive = message.HTTP11, false
 }
 
 // isComplete reports whether both the request and the response are complete.
-func (s *stream) isComplete() bool { return s.in.done.Load() && s.out.done.Load() }
+func (s *stream) isComplete() bool {
+	return s.reader.messageComplete.Load() && s.writer.messageComplete.Load()
+}
 
 // releaseBuffers returns all buffers to the pool and discards their contents.
 func (s *stream) releaseBuffers() {
-	s.in.releaseBudget()
-	putBuffer(s.in.buf)
-	s.in.buf = nil
-	s.out.releaseBuffer()
+	s.reader.releaseBudget()
+	putBuffer(s.reader.buf)
+	s.reader.buf = nil
+	s.writer.releaseBuffer()
 }
 
 // handlePeerReset is the connection's OnReset callback. It calls the stream's
@@ -121,7 +123,7 @@ func (s *stream) Reset(code message.ResetCode) {
 // localResetErr returns the reset error if this side has reset the stream, and
 // nil otherwise.
 func (s *stream) localResetErr() error {
-	if e := s.resetErr.Load(); e != nil && !e.Remote && !e.ConnLost {
+	if e := s.resetErr.Load(); e != nil && !e.ResetByPeer && !e.ConnLost {
 		return e
 	}
 	return nil
@@ -146,7 +148,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	if err := s.localResetErr(); err != nil {
 		return 0, err
 	}
-	n, err := s.in.read(p)
+	n, err := s.reader.read(p)
 	return n, s.preferResetError(err)
 }
 
@@ -154,7 +156,7 @@ func (s *stream) Read(p []byte) (int, error) {
 // leaves reporting errors to Read.
 func (s *stream) ReadBlock(limit int64) (message.Block, error) {
 	if err := s.localResetErr(); err == nil {
-		return s.in.readBlock(limit), nil
+		return s.reader.readBodyZeroCopy(limit), nil
 	}
 	return nil, nil //nolint:nilnil // the caller falls back to Read
 }
@@ -162,7 +164,7 @@ func (s *stream) ReadBlock(limit int64) (message.Block, error) {
 // Buffered returns the number of bytes that Read can return without blocking,
 // and reports whether they are the rest of the body. It does not count bytes
 // that have not been read from the connection.
-func (s *stream) Buffered() (n int, complete bool) { return s.in.buffered() }
+func (s *stream) Buffered() (n int, complete bool) { return s.reader.buffered() }
 
 // Trailer always returns nil. As in Envoy, trailers are validated and dropped.
 func (s *stream) Trailer() *header.Fields { return nil }
@@ -174,7 +176,7 @@ func (s *stream) Write(p []byte) (int, error) {
 	if err := s.localResetErr(); err != nil {
 		return 0, err
 	}
-	if err := s.out.write(p, nil); err != nil {
+	if err := s.writer.write(p, nil); err != nil {
 		return 0, s.preferResetError(err)
 	}
 	return len(p), nil
@@ -186,11 +188,11 @@ func (s *stream) WriteBlock(b message.Block) error {
 		b.Free()
 		return err
 	}
-	return s.preferResetError(s.out.write(b.Bytes(), b))
+	return s.preferResetError(s.writer.write(b.Bytes(), b))
 }
 
 // Flush sends the headers if they are still buffered.
-func (s *stream) Flush() error { return s.preferResetError(s.out.flush()) }
+func (s *stream) Flush() error { return s.preferResetError(s.writer.flush()) }
 
 // CloseWrite ends the body. Ending it short of content-length is an error and
 // resets the connection. As in Envoy, trailers are dropped.
@@ -198,7 +200,7 @@ func (s *stream) CloseWrite(*header.Fields) error {
 	if err := s.localResetErr(); err != nil {
 		return err
 	}
-	return s.preferResetError(s.out.close())
+	return s.preferResetError(s.writer.close())
 }
 
 // Version returns the version of the last message that was read, either
@@ -212,7 +214,7 @@ func (s *stream) StopReading() bool {
 	if !ok {
 		return false
 	}
-	s.in.failed.Store(true)
+	s.reader.bodyFailed.Store(true)
 	return c.StopReading()
 }
 
@@ -220,12 +222,12 @@ func (s *stream) StopReading() bool {
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.
-type lazyAtomicBool struct{ b atomic.Bool }
+type lazyAtomicBool struct{ value atomic.Bool }
 
-func (f *lazyAtomicBool) Load() bool { return f.b.Load() }
+func (f *lazyAtomicBool) Load() bool { return f.value.Load() }
 
 func (f *lazyAtomicBool) Store(v bool) {
-	if f.b.Load() != v {
-		f.b.Store(v)
+	if f.value.Load() != v {
+		f.value.Store(v)
 	}
 }

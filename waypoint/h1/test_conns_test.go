@@ -73,29 +73,29 @@ func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 // A memConn is an in-memory connection for tests, benchmarks and fuzzing. It
 // reads from in, appends writes to out, and counts the writes.
 type memConn struct {
-	in           []byte
-	maxReadBytes int
-	out          []byte
-	writeCount   int
-	closed       bool
-	wasReset     bool
+	unreadInput   []byte
+	maxReadBytes  int
+	writtenOutput []byte
+	writeCount    int
+	closed        bool
+	wasReset      bool
 }
 
 func (c *memConn) Read(p []byte) (int, error) {
-	if len(c.in) == 0 {
+	if len(c.unreadInput) == 0 {
 		return 0, io.EOF
 	}
 	if c.maxReadBytes > 0 && len(p) > c.maxReadBytes {
 		p = p[:c.maxReadBytes]
 	}
-	n := copy(p, c.in)
-	c.in = c.in[n:]
+	n := copy(p, c.unreadInput)
+	c.unreadInput = c.unreadInput[n:]
 	return n, nil
 }
 
 func (c *memConn) Write(p []byte) (int, error) {
 	c.writeCount++
-	c.out = append(c.out, p...)
+	c.writtenOutput = append(c.writtenOutput, p...)
 	return len(p), nil
 }
 

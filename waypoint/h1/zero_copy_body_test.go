@@ -13,7 +13,7 @@ import (
 
 // A blockConn is an in-memory connection that also supports reading and writing
 // [message.Block] buffers without copying.
-type blockConn struct {
+type zeroCopyMemConn struct {
 	memConn
 	rng           *rand.Rand
 	blocksRead    int
@@ -23,29 +23,29 @@ type blockConn struct {
 
 type testBlock struct {
 	data []byte
-	conn *blockConn
+	conn *zeroCopyMemConn
 }
 
 func (b *testBlock) Bytes() []byte { return b.data }
 func (b *testBlock) Free()         { b.conn.unfreedBlocks-- }
 
-func (t *blockConn) ReadBlock(limit int64) (message.Block, error) {
-	n := min(len(t.in), 1+t.rng.IntN(9000))
+func (t *zeroCopyMemConn) ReadBlock(limit int64) (message.Block, error) {
+	n := min(len(t.unreadInput), 1+t.rng.IntN(9000))
 	if n == 0 {
 		return nil, io.EOF
 	}
 	if int64(n) > limit {
 		return nil, nil //nolint:nilnil // the caller falls back to Read
 	}
-	b := &testBlock{t.in[:n], t}
-	t.in = t.in[n:]
+	b := &testBlock{t.unreadInput[:n], t}
+	t.unreadInput = t.unreadInput[n:]
 	t.blocksRead++
 	t.unfreedBlocks++
 	return b, nil
 }
 
-func (t *blockConn) WriteBlock(b message.Block) error {
-	t.out = append(t.out, b.Bytes()...)
+func (t *zeroCopyMemConn) WriteBlock(b message.Block) error {
+	t.writtenOutput = append(t.writtenOutput, b.Bytes()...)
 	t.blocksWritten++
 	b.Free()
 	return nil
@@ -70,9 +70,9 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(3, 4)) // fixed seed
-			up := &blockConn{memConn: memConn{in: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
-			down := &blockConn{memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
-			cs := NewClientConn(up, Options{}).Stream()
+			up := &zeroCopyMemConn{memConn: memConn{unreadInput: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
+			down := &zeroCopyMemConn{memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
+			cs := NewClientConn(up, Options{}).NewStream()
 			ss, err := newServerConn(down, Options{}).Next()
 			if err != nil {
 				t.Fatal(err)
@@ -90,7 +90,7 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 			if err := ss.WriteHead(&h, false); err != nil {
 				t.Fatal(err)
 			}
-			down.out = nil
+			down.writtenOutput = nil
 			copyBlocks(t, ss, cs)
 			if err := ss.CloseWrite(nil); err != nil {
 				t.Fatal(err)
@@ -100,7 +100,7 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 					up.unfreedBlocks)
 			}
 			// Parse the output to verify its framing.
-			again := NewClientConn(&memConn{in: down.out}, Options{}).Stream()
+			again := NewClientConn(&memConn{unreadInput: down.writtenOutput}, Options{}).NewStream()
 			if err := again.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 				t.Fatal(err)
 			}
@@ -144,8 +144,8 @@ func copyBlocks(t *testing.T, dst, src message.Stream) {
 // TestBlockBeyondContentLengthFails verifies that WriteBlock, like Write, fails
 // if it would exceed content-length.
 func TestBlockBeyondContentLengthFails(t *testing.T) {
-	c := &blockConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
-	s := NewClientConn(c, Options{}).Stream()
+	c := &zeroCopyMemConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
+	s := NewClientConn(c, Options{}).NewStream()
 	h := message.Head{Method: "POST", Path: "/", Authority: "a"}
 	h.Fields.Append("content-length", "10000")
 	if err := s.WriteHead(&h, false); err != nil {

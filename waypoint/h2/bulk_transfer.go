@@ -9,10 +9,10 @@ import (
 type BulkTransport interface {
 	// SupportsBulk reports whether the connection should use ReadReady and
 	// WriteBuffers.
-	SupportsBulk() bool
+	SupportsBulkIO() bool
 	// ReadReady is a non-blocking Read. It returns [ErrNotReady] if no data is
 	// available.
-	ReadReady(p []byte) (int, error)
+	ReadNonBlocking(p []byte) (int, error)
 	// WriteBuffers writes all of bufs in order, with as few system calls as
 	// possible. It returns the number of bytes written.
 	WriteBuffers(bufs [][]byte) (int64, error)
@@ -21,13 +21,13 @@ type BulkTransport interface {
 // ErrNotReady is returned by [BulkTransport.ReadReady] when no data is
 // available. It is a temporary net.Error, so crypto/tls can continue reading
 // after it receives this error from the underlying connection.
-var ErrNotReady error = notReadyError{}
+var ErrWouldBlock error = wouldBlockError{}
 
-type notReadyError struct{}
+type wouldBlockError struct{}
 
-func (notReadyError) Error() string   { return "h2: no data available yet" }
-func (notReadyError) Timeout() bool   { return true }
-func (notReadyError) Temporary() bool { return true }
+func (wouldBlockError) Error() string   { return "h2: no data available yet" }
+func (wouldBlockError) Timeout() bool   { return true }
+func (wouldBlockError) Temporary() bool { return true }
 
 // minZeroCopyBytes is the minimum number of received bytes for which their
 // buffer is handed on instead of being copied. Fewer bytes are copied, so that
@@ -38,7 +38,7 @@ const minZeroCopyBytes = defaultMaxFrameSize / 2
 // frame whose payload can be read directly into a stream's queue.
 func (c *Conn) canReadIntoStreamQueue() bool {
 	d := &c.reader.currentDataFrame
-	return c.bulkTransport != nil && d.large && d.stream != nil
+	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
 }
 
 // readDirectFrames reads large DATA frames from the transport straight into the
@@ -49,17 +49,17 @@ func (c *Conn) canReadIntoStreamQueue() bool {
 //
 // The argument is a buffer for frame headers. The result n is the number of
 // bytes left in it, which start a frame that is not a large DATA frame.
-func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
+func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 	d := &c.reader.currentDataFrame
 	for {
 		for d.inProgress {
-			if err := c.readDirectData(); err != nil {
+			if err := c.readDataPayloadZeroCopy(); err != nil {
 				return 0, err
 			}
 		}
 		for n = 0; n < frameHeaderLen; {
-			k, err := c.bulkTransport.ReadReady(head[n:])
-			if err == ErrNotReady { //nolint:errorlint // never wrapped
+			k, err := c.bulkTransport.ReadNonBlocking(head[n:])
+			if err == ErrWouldBlock { //nolint:errorlint // never wrapped
 				c.finishReadBatch()
 				return n, nil
 			}
@@ -87,26 +87,26 @@ func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 // readDirectData reads payload of the current DATA frame from the transport
 // straight into a receive buffer of its stream. The stream cannot read that
 // buffer until enqueuePendingChunk is called.
-func (c *Conn) readDirectData() error {
+func (c *Conn) readDataPayloadZeroCopy() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
-	if r.bytesSinceYield+r.queuedBytes+r.pendingChunkBytes >= yieldAfterBytes {
+	if r.bytesSinceYield+r.batchQueuedBytes+r.zeroCopyBytesNotEnqueued >= queuedBytesBeforeYield {
 		c.finishReadBatch()
 	}
-	space := c.directReadBuffer()
-	n, err := c.bulkTransport.ReadReady(space)
-	if err == ErrNotReady { //nolint:errorlint // never wrapped
+	space := c.zeroCopyReadBuffer()
+	n, err := c.bulkTransport.ReadNonBlocking(space)
+	if err == ErrWouldBlock { //nolint:errorlint // never wrapped
 		c.finishReadBatch()
-		space = c.directReadBuffer()
+		space = c.zeroCopyReadBuffer()
 		n, err = c.transport.Read(space)
 	}
 	if n > 0 {
 		c.stats.bytesRead.Add(int64(n))
-		v.pendingChunk.writePos += n
-		r.pendingChunkBytes += int64(n)
-		d.remaining -= n
-		r.markForWake(d.stream)
-		if len(v.pendingChunk.freeSpace()) == 0 {
+		v.zeroCopyReadChunk.writePos += n
+		r.zeroCopyBytesNotEnqueued += int64(n)
+		d.remainingPayloadBytes -= n
+		r.scheduleStreamWakeup(d.stream)
+		if len(v.zeroCopyReadChunk.freeSpace()) == 0 {
 			c.enqueuePendingChunk(d.stream)
 		}
 		c.finishDataFrame()
@@ -116,39 +116,39 @@ func (c *Conn) readDirectData() error {
 
 // directReadBuffer returns the buffer that receives the next payload bytes of
 // the current DATA frame.
-func (c *Conn) directReadBuffer() []byte {
+func (c *Conn) zeroCopyReadBuffer() []byte {
 	d := &c.reader.currentDataFrame
 	v := &d.stream.recv
-	if v.pendingChunk == nil {
-		v.pendingChunk = newChunk(largeChunkSize)
+	if v.zeroCopyReadChunk == nil {
+		v.zeroCopyReadChunk = newChunk(largeChunkSize)
 	}
-	room := v.pendingChunk.freeSpace()
-	return room[:min(len(room), d.remaining)]
+	room := v.zeroCopyReadChunk.freeSpace()
+	return room[:min(len(room), d.remainingPayloadBytes)]
 }
 
 // enqueuePendingChunk makes the buffer that readDirectData has filled readable
 // by the stream s, by adding it to the stream's receive queue.
 func (c *Conn) enqueuePendingChunk(s *Stream) {
 	v := &s.recv
-	b := v.pendingChunk
+	b := v.zeroCopyReadChunk
 	if b == nil {
 		return
 	}
-	v.pendingChunk = nil
+	v.zeroCopyReadChunk = nil
 	n := b.len()
-	c.reader.pendingChunkBytes -= int64(n)
+	c.reader.zeroCopyBytesNotEnqueued -= int64(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
 	case n == 0:
 	case v.err != nil || v.readClosed:
 	default:
-		c.reader.queuedBytes += int64(n)
+		c.reader.batchQueuedBytes += int64(n)
 		if n >= minZeroCopyBytes {
-			v.data.pushChunk(b)
+			v.bodyQueue.pushChunk(b)
 			return
 		}
-		v.data.push(b.Bytes())
+		v.bodyQueue.push(b.Bytes())
 	}
 	b.free()
 }
@@ -161,38 +161,38 @@ func (c *Conn) finishReadBatch() {
 	for _, s := range r.streamsToWake {
 		c.enqueuePendingChunk(s)
 	}
-	c.opts.Budget.addQueuedBytes(r.queuedBytes)
+	c.opts.Budget.addQueuedBytes(r.batchQueuedBytes)
 	if r.settingsAcked && r.initialWindow != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
-		c.out.mu.Lock()
+		c.writer.mu.Lock()
 		c.announceInitialWindow()
-		c.out.mu.Unlock()
+		c.writer.mu.Unlock()
 	}
-	r.bytesSinceYield += r.queuedBytes
-	r.queuedBytes = 0
-	if r.unreturnedCredit >= int64(c.opts.ConnWindow)/4 {
+	r.bytesSinceYield += r.batchQueuedBytes
+	r.batchQueuedBytes = 0
+	if r.pendingConnWindowUpdate >= int64(c.opts.ConnWindow)/4 {
 		// Return connection credit whether or not the streams are being read,
 		// so that a stalled stream cannot block other streams.
-		c.sendWindowUpdate(0, uint32(r.unreturnedCredit))
-		r.connRecvWindow += r.unreturnedCredit
-		r.unreturnedCredit = 0
+		c.sendWindowUpdate(0, uint32(r.pendingConnWindowUpdate))
+		r.connRecvWindow += r.pendingConnWindowUpdate
+		r.pendingConnWindowUpdate = 0
 	}
 	for i, s := range r.streamsToWake {
 		r.streamsToWake[i] = nil
 		s.recv.wakePending = false
-		if s.recv.needsHandler || s.recv.parked.Load() {
-			if r.startedGoroutines++; r.startedGoroutines%yieldAfterGoroutineStarts == 0 {
+		if s.recv.handlerNotStarted || s.recv.parked.Load() {
+			if r.startedHandlerGoroutines++; r.startedHandlerGoroutines%goroutineStartsBeforeYield == 0 {
 				runtime.Gosched()
 			}
 		}
-		if s.recv.needsHandler {
-			s.recv.needsHandler = false
+		if s.recv.handlerNotStarted {
+			s.recv.handlerNotStarted = false
 			c.opts.Workers.start(handlerJob{stream: s})
 		} else {
 			s.wakeReader()
 		}
 	}
 	r.streamsToWake = r.streamsToWake[:0]
-	if r.bytesSinceYield >= yieldAfterBytes {
+	if r.bytesSinceYield >= queuedBytesBeforeYield {
 		r.bytesSinceYield = 0
 		runtime.Gosched()
 	}
@@ -203,10 +203,10 @@ func (c *Conn) finishReadBatch() {
 // then finish or block with little memory. Without yielding, thousands of
 // goroutines could be runnable together, each with 8 KiB of stack, for example
 // when all clients resume at the same time.
-const yieldAfterGoroutineStarts = 32
+const goroutineStartsBeforeYield = 32
 
 // yieldAfterBytes is the number of body bytes that the reader queues before it
 // yields to the streams. A reader that continues for as long as the transport
 // has data queues more than the CPU cache holds, and every later copy then
 // waits for main memory.
-const yieldAfterBytes = 64 << 10
+const queuedBytesBeforeYield = 64 << 10

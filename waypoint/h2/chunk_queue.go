@@ -10,8 +10,8 @@ import (
 // A chunkQueue is a FIFO queue of received bytes. It stores them in pooled
 // chunks, so an empty queue holds no memory.
 type chunkQueue struct {
-	head, tail *chunk
-	size       int
+	head, tail  *chunk
+	queuedBytes int
 }
 
 // A chunk is a pooled buffer in a chunkQueue. After it is removed from the
@@ -78,7 +78,7 @@ func (c *chunk) freeSpace() []byte { return c.buf[c.writePos:] }
 
 // push copies p to the end of the queue.
 func (q *chunkQueue) push(p []byte) {
-	q.size += len(p)
+	q.queuedBytes += len(p)
 	for len(p) > 0 {
 		t := q.tail
 		if t == nil || t.writePos == len(t.buf) {
@@ -94,7 +94,7 @@ func (q *chunkQueue) push(p []byte) {
 // pushChunk adds c to the end of the queue without copying. c must not be
 // empty.
 func (q *chunkQueue) pushChunk(c *chunk) {
-	q.size += c.len()
+	q.queuedBytes += c.len()
 	q.linkTail(c)
 }
 
@@ -122,7 +122,7 @@ func (q *chunkQueue) pop(p []byte) int {
 		q.unlinkHead()
 		h.free()
 	}
-	q.size -= n
+	q.queuedBytes -= n
 	return n
 }
 
@@ -134,7 +134,7 @@ func (q *chunkQueue) popChunk(limit int64) *chunk {
 		return nil
 	}
 	q.unlinkHead()
-	q.size -= h.len()
+	q.queuedBytes -= h.len()
 	return h
 }
 
@@ -150,7 +150,7 @@ func (q *chunkQueue) unlinkHead() {
 
 // discardAll empties the queue and returns the number of bytes discarded.
 func (q *chunkQueue) discardAll() int {
-	n := q.size
+	n := q.queuedBytes
 	for c := q.head; c != nil; {
 		next := c.next
 		c.free()

@@ -13,26 +13,26 @@ import (
 // lifecycleState holds the deadlines and keepalive state that drive the
 // connection's single timer. It is guarded by Conn.mu.
 type lifecycleState struct {
-	settingsReceived bool      // the peer's first SETTINGS arrived
-	settingsSentAt   time.Time // zero once acknowledged
-	lastKeepaliveAt  time.Time
-	pingSentAt       time.Time // zero if no keepalive is outstanding
-	graceDeadline    time.Time // set by Shutdown; zero if unlimited
+	settingsReceived      bool      // the peer's first SETTINGS arrived
+	settingsSentAt        time.Time // zero once acknowledged
+	lastKeepaliveAt       time.Time
+	pingSentAt            time.Time // zero if no keepalive is outstanding
+	shutdownGraceDeadline time.Time // set by Shutdown; zero if unlimited
 
 	// The remaining fields track a server's graceful shutdown.
 	// finalGoAwayPending is true between the two GOAWAY frames, while streams
 	// that the client opened before it saw the first one may still arrive.
-	finalGoAwayPending bool
-	drainDeadline      time.Time // latest time for the final GOAWAY
-	drainPingAckAt     time.Time // zero until drainPing is acknowledged
+	finalGoAwayPending  bool
+	finalGoAwayDeadline time.Time // latest time for the final GOAWAY
+	drainPingAckAt      time.Time // zero until drainPing is acknowledged
 }
 
 // Payloads of outgoing PING frames. They identify which PING an acknowledgment
 // belongs to.
 var (
-	keepalivePing = [8]byte{'k', 'e', 'e', 'p', 'a', 'l', 'i', 'v'}
-	livenessPing  = [8]byte{'a', 'n', 'y', 'b', 'o', 'd', 'y', '?'}
-	drainPing     = [8]byte{'d', 'r', 'a', 'i', 'n', 'i', 'n', 'g'}
+	keepalivePingPayload = [8]byte{'k', 'e', 'e', 'p', 'a', 'l', 'i', 'v'}
+	livenessPingPayload  = [8]byte{'a', 'n', 'y', 'b', 'o', 'd', 'y', '?'}
+	drainPingPayload     = [8]byte{'d', 'r', 'a', 'i', 'n', 'i', 'n', 'g'}
 )
 
 // After its first GOAWAY, a server accepts new streams for up to drainTimeout,
@@ -63,23 +63,23 @@ func (c *Conn) Shutdown(grace time.Duration) {
 		c.mu.Unlock()
 		return
 	}
-	c.goingAway, c.draining = true, true
+	c.rejectsNewStreams, c.draining = true, true
 	now := time.Now()
 	if grace > 0 {
-		c.lifecycle.graceDeadline = now.Add(grace)
+		c.lifecycle.shutdownGraceDeadline = now.Add(grace)
 	}
 	server := !c.isClient
 	if server {
-		c.lifecycle.finalGoAwayPending, c.lifecycle.drainDeadline = true, now.Add(drainTimeout)
+		c.lifecycle.finalGoAwayPending, c.lifecycle.finalGoAwayDeadline = true, now.Add(drainTimeout)
 	}
-	finish := !server && c.openStreams == 0
+	finish := !server && c.openStreamCount == 0
 	c.scheduleTimer(now)
 	c.mu.Unlock()
 
 	c.notifyGoAway()
 	if server {
-		c.out.queueControlFrame(maxWindow, func(b []byte) []byte {
-			return appendPing(appendGoAway(b, maxStreamID, message.NoError, ""), false, drainPing)
+		c.writer.queueControlFrame(maxWindow, func(b []byte) []byte {
+			return appendPing(appendGoAway(b, maxStreamID, message.NoError, ""), false, drainPingPayload)
 		})
 	}
 	if finish {
@@ -90,17 +90,17 @@ func (c *Conn) Shutdown(grace time.Duration) {
 // finalGoAwayTime returns the time after which, given the current state, a
 // draining server expects no more new streams. The caller must hold c.mu.
 func (c *Conn) finalGoAwayTime() time.Time {
-	if c.openStreams > 0 || c.lifecycle.drainPingAckAt.IsZero() {
-		return c.lifecycle.drainDeadline
+	if c.openStreamCount > 0 || c.lifecycle.drainPingAckAt.IsZero() {
+		return c.lifecycle.finalGoAwayDeadline
 	}
 	quiet := c.lifecycle.drainPingAckAt
 	if c.idleSince.After(quiet) {
 		quiet = c.idleSince
 	}
-	if quiet = quiet.Add(drainQuietPeriod); quiet.Before(c.lifecycle.drainDeadline) {
+	if quiet = quiet.Add(drainQuietPeriod); quiet.Before(c.lifecycle.finalGoAwayDeadline) {
 		return quiet
 	}
-	return c.lifecycle.drainDeadline
+	return c.lifecycle.finalGoAwayDeadline
 }
 
 // maybeSendFinalGoAway sends the second GOAWAY of a server's Shutdown if it is
@@ -113,21 +113,21 @@ func (c *Conn) maybeSendFinalGoAway(now time.Time) {
 	}
 	c.lifecycle.finalGoAwayPending = false
 	last := c.lastPeerStreamID
-	c.firstIgnoredStreamID = last + 1
-	finish := c.openStreams == 0
+	c.firstStreamIDAfterGoAway = last + 1
+	finish := c.openStreamCount == 0
 	c.mu.Unlock()
 	if finish {
 		c.terminate(nil) // sends the final GOAWAY
 		return
 	}
-	c.out.queueControlFrame(maxWindow, func(b []byte) []byte { return appendGoAway(b, last, message.NoError, "") })
+	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendGoAway(b, last, message.NoError, "") })
 }
 
 // Ping sends a PING frame to check that the peer is alive. The caller can
 // detect the acknowledgment as an increase in [Stats.BytesRead], which counts
 // all received bytes.
 func (c *Conn) Ping() {
-	c.out.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, livenessPing) })
+	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, livenessPingPayload) })
 }
 
 // Close closes the connection immediately. Open streams fail with err as the
@@ -154,7 +154,7 @@ func (c *Conn) terminate(err error) {
 		return
 	}
 	c.closed = true
-	if errors.Is(err, io.EOF) && c.openStreams == 0 {
+	if errors.Is(err, io.EOF) && c.openStreamCount == 0 {
 		err = nil
 	}
 	c.err = err
@@ -171,11 +171,11 @@ func (c *Conn) terminate(err error) {
 	c.mu.Unlock()
 
 	code, reason := message.NoError, ""
-	if ce, ok := errors.AsType[*ConnError](err); ok && !ce.Remote {
+	if ce, ok := errors.AsType[*ConnError](err); ok && !ce.SentByPeer {
 		code, reason = ce.Code, ce.Reason
 		c.opts.Logger.Debug("h2: connection error", "code", errorCodeName(code), "reason", reason)
 	}
-	c.out.close(func(b []byte) []byte { return appendGoAway(b, last, code, reason) })
+	c.writer.close(func(b []byte) []byte { return appendGoAway(b, last, code, reason) })
 	if !serving {
 		_ = c.transport.Close() // nothing was ever written
 		close(c.done)
@@ -219,7 +219,7 @@ func (c *Conn) lingerAfterGoAway() {
 // notifyGoAway calls [Options.OnGoAway], at most once, to report that the
 // connection accepts no new streams.
 func (c *Conn) notifyGoAway() {
-	if c.opts.OnGoAway != nil && !c.goAwayNotified.Swap(true) {
+	if c.opts.OnGoAway != nil && !c.onGoAwayCalled.Swap(true) {
 		c.opts.OnGoAway(c)
 	}
 }
@@ -248,7 +248,7 @@ func (c *Conn) scheduleTimer(now time.Time) {
 	if !c.lifecycle.settingsReceived {
 		consider(c.startTime.Add(c.opts.PrefaceTimeout))
 	}
-	consider(c.lifecycle.graceDeadline)
+	consider(c.lifecycle.shutdownGraceDeadline)
 	if c.lifecycle.finalGoAwayPending {
 		consider(c.finalGoAwayTime())
 	}
@@ -259,14 +259,14 @@ func (c *Conn) scheduleTimer(now time.Time) {
 			consider(c.lifecycle.pingSentAt.Add(c.opts.KeepaliveTimeout))
 		}
 	}
-	if c.opts.MaxAge > 0 && !c.draining {
-		consider(c.startTime.Add(c.opts.MaxAge))
+	if c.opts.MaxConnectionAge > 0 && !c.draining {
+		consider(c.startTime.Add(c.opts.MaxConnectionAge))
 	}
 	if c.opts.IdleTimeout > 0 && !c.draining {
 		// While streams are open, check again after a full timeout, so that
 		// requests never have to reset the timer.
 		from := now
-		if c.openStreams == 0 {
+		if c.openStreamCount == 0 {
 			from = c.idleSince
 		}
 		consider(from.Add(c.opts.IdleTimeout))
@@ -289,13 +289,13 @@ func (c *Conn) onTimer() {
 	switch {
 	case !c.lifecycle.settingsReceived && due(c.startTime, c.opts.PrefaceTimeout):
 		end = newConnError(message.SettingsTimeout, "timed out waiting for the peer's SETTINGS")
-	case due(c.lifecycle.graceDeadline, 0):
+	case due(c.lifecycle.shutdownGraceDeadline, 0):
 		end = newConnError(message.NoError, "drain timeout expired")
 	case c.opts.KeepaliveInterval > 0 && due(c.lifecycle.pingSentAt, c.opts.KeepaliveTimeout):
 		end = newConnError(message.NoError, "peer did not respond to PING")
-	case c.opts.IdleTimeout > 0 && !c.draining && c.openStreams == 0 && due(c.idleSince, c.opts.IdleTimeout):
+	case c.opts.IdleTimeout > 0 && !c.draining && c.openStreamCount == 0 && due(c.idleSince, c.opts.IdleTimeout):
 		shutdown = true
-	case c.opts.MaxAge > 0 && due(c.startTime, c.opts.MaxAge):
+	case c.opts.MaxConnectionAge > 0 && due(c.startTime, c.opts.MaxConnectionAge):
 		shutdown = true
 	}
 	goAwayPending := c.lifecycle.finalGoAwayPending
@@ -320,7 +320,9 @@ func (c *Conn) onTimer() {
 		c.maybeSendFinalGoAway(now)
 	}
 	if ping {
-		c.out.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, keepalivePing) })
+		c.writer.queueControlFrame(maxWindow, func(b []byte) []byte {
+			return appendPing(b, false, keepalivePingPayload)
+		})
 	}
 }
 
@@ -329,14 +331,14 @@ func (c *Conn) onPingAck(data [8]byte) {
 	switch data {
 	case rttProbePing:
 		c.rttStats.onProbeAck(c)
-	case drainPing:
+	case drainPingPayload:
 		c.mu.Lock()
 		if c.lifecycle.finalGoAwayPending && c.lifecycle.drainPingAckAt.IsZero() {
 			c.lifecycle.drainPingAckAt = time.Now()
 			c.scheduleTimer(c.lifecycle.drainPingAckAt)
 		}
 		c.mu.Unlock()
-	case keepalivePing:
+	case keepalivePingPayload:
 		c.mu.Lock()
 		now := time.Now()
 		if !c.lifecycle.pingSentAt.IsZero() {

@@ -128,14 +128,14 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		written := c.Stats().BytesWritten
 		time.Sleep(50 * time.Millisecond) // let the kernel's buffers fill too
-		return c.out.bufferFull.Load() && c.Stats().BytesWritten == written
+		return c.writer.bufferFull.Load() && c.Stats().BytesWritten == written
 	})
 	before := c.Stats().BytesRead
 	_ = fr.WritePing(false, [8]byte{1})
 	testutil.WaitFor(t, "the PING is read", func() bool { return c.Stats().BytesRead > before })
-	c.out.mu.Lock()
-	waiting := len(c.out.buf.b)
-	c.out.mu.Unlock()
+	c.writer.mu.Lock()
+	waiting := len(c.writer.buf.b)
+	c.writer.mu.Unlock()
 	if waiting > maxPendingOutput+2*maxSendFrameSize {
 		t.Errorf("%d bytes wait", waiting)
 	}
@@ -216,11 +216,11 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 		switch f := f.(type) {
 		case *http2.DataFrame:
 			if got += len(f.Data()); got == defaultWindow { // the connection window is used up
-				c.out.mu.Lock()
-				if c.out.connSendWindow != 0 {
-					t.Errorf("window %d", c.out.connSendWindow)
+				c.writer.mu.Lock()
+				if c.writer.connSendWindow != 0 {
+					t.Errorf("window %d", c.writer.connSendWindow)
 				}
-				c.out.mu.Unlock()
+				c.writer.mu.Unlock()
 				for id := uint32(2*streams + 1); id < 2*streams+9; id += 2 {
 					writeGet(t, fr, id)
 				}
@@ -289,7 +289,7 @@ func TestTunnelClose(t *testing.T) {
 		if b := <-got; b != "last words" {
 			t.Errorf("%q", b)
 		}
-		if e := <-reset; e.Code != message.Cancel || !e.Remote {
+		if e := <-reset; e.Code != message.Cancel || !e.ResetByPeer {
 			t.Error(e)
 		}
 	})
@@ -399,7 +399,7 @@ func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 // counts the ended stream any longer.
 func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	const slots = 4
-	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{PeerMaxStreams: slots},
+	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{AssumedPeerMaxStreams: slots},
 		func(s *Stream) {
 			var h message.Head
 			_, _ = s.ReadHead(&h)

@@ -7,22 +7,22 @@ import "testing"
 // maximum.
 func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
-	c.out.dataFramesSent.Add(1000)
+	c.writer.dataFramesSent.Add(1000)
 	for i := range 1000*controlFramesPerDataFrame + 10 {
-		if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
+		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatalf("frame %d: %v", i, err)
 		}
 	}
-	if c.chargeControlFrames(1, "WINDOW_UPDATE") == nil {
+	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {
 		t.Error("there is no limit")
 	}
-	c.out.dataFramesSent.Add(1 << 40)
+	c.writer.dataFramesSent.Add(1 << 40)
 	for range maxExtraControlFrames {
-		if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
+		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if c.chargeControlFrames(1, "WINDOW_UPDATE") == nil {
+	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {
 		t.Error("what is earned has no bound")
 	}
 }

@@ -10,7 +10,7 @@ import (
 // settingRateLimitCost is the number of control frames that each setting, or an
 // empty SETTINGS frame, counts as in the rate limit. A setting may affect every
 // stream, and one frame can hold 2,730 settings.
-const settingRateLimitCost = 10
+const controlFrameTokensPerSetting = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
@@ -25,9 +25,9 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 			c.lifecycle.settingsSentAt = time.Time{}
 		}
 		c.mu.Unlock()
-		return c.chargeControlFrames(1, "SETTINGS acknowledgement")
+		return c.rateLimitControlFrames(1, "SETTINGS acknowledgement")
 	}
-	if err := c.chargeControlFrames(settingRateLimitCost*max(1, len(p)/6), "SETTINGS"); err != nil {
+	if err := c.rateLimitControlFrames(controlFrameTokensPerSetting*max(1, len(p)/6), "SETTINGS"); err != nil {
 		return err
 	}
 	if !c.reader.settingsReceived {
@@ -39,14 +39,14 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	}
 	// Apply and acknowledge the settings under one lock, so that no stream
 	// relies on them before the acknowledgment is queued.
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
+	c.writer.mu.Lock()
+	defer c.writer.mu.Unlock()
 	for ; len(p) > 0; p = p[6:] {
 		if err := c.applySetting(setting{binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])}); err != nil {
 			return err
 		}
 	}
-	if !c.out.queueControlFrameLocked(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrameLocked(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
 		return appendFrameHeader(b, 0, frameSettings, flagAck, 0)
 	}) {
 		return errControlFlood
@@ -56,7 +56,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 
 // applySetting applies one of the peer's settings. The caller must hold out.mu.
 func (c *Conn) applySetting(s setting) error {
-	o := &c.out
+	o := &c.writer
 	switch s.id {
 	case settingHeaderTableSize:
 		o.headerEncoder.setTableSize(s.value)
@@ -79,10 +79,10 @@ func (c *Conn) applySetting(s setting) error {
 		}
 		o.peerMaxFrameSize = int(min(s.value, maxSendFrameSize))
 	case settingEnableConnectProtocol:
-		if s.value > 1 || s.value == 0 && o.peerExtendedConnect {
+		if s.value > 1 || s.value == 0 && o.peerAllowsExtendedConnect {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
 		}
-		o.peerExtendedConnect = s.value == 1
+		o.peerAllowsExtendedConnect = s.value == 1
 	}
 	return nil
 }
@@ -95,8 +95,8 @@ const maxSendFrameSize = 32 << 10
 // new SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, 6.9.2). The caller must hold
 // out.mu.
 func (c *Conn) applyPeerInitialWindow(size int64) error {
-	delta := size - c.out.peerInitialWindow
-	c.out.peerInitialWindow = size
+	delta := size - c.writer.peerInitialWindow
+	c.writer.peerInitialWindow = size
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
@@ -105,7 +105,7 @@ func (c *Conn) applyPeerInitialWindow(size int64) error {
 			return newConnError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
 		}
 		if s.send.window > 0 {
-			s.send.creditCond.Signal()
+			s.send.sendWindowCond.Signal()
 		}
 	}
 	return nil
@@ -115,12 +115,12 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 	data := [8]byte(p)
 	if h.has(flagAck) {
 		c.onPingAck(data)
-		return c.chargeControlFrames(1, "PING acknowledgement")
+		return c.rateLimitControlFrames(1, "PING acknowledgement")
 	}
-	if err := c.chargeControlFrames(1, "PING"); err != nil {
+	if err := c.rateLimitControlFrames(1, "PING"); err != nil {
 		return err
 	}
-	if !c.out.queueControlFrame(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
 		return appendPing(b, true, data)
 	}) {
 		return errControlFlood
@@ -129,11 +129,11 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 }
 
 func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
-	if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
+	if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 		return err
 	}
 	n := int64(binary.BigEndian.Uint32(p) & maxWindow)
-	o := &c.out
+	o := &c.writer
 	if h.streamID == 0 {
 		if n == 0 {
 			return newConnError(message.ProtocolError, "WINDOW_UPDATE of 0 on the connection")
@@ -144,7 +144,7 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
 		o.windowSharing.updateThresholds(o.connSendWindow)
-		c.wakeShareWaiters()
+		c.wakeQuotaBlockedStreams()
 		o.wakeNextWaiter()
 		return nil
 	}
@@ -174,12 +174,12 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
 			return newConnError(message.ProtocolError, "RST_STREAM on an idle stream")
 		}
-		return c.chargeControlFrames(1, "RST_STREAM")
+		return c.rateLimitControlFrames(1, "RST_STREAM")
 	}
-	c.out.mu.Lock()
+	c.writer.mu.Lock()
 	responded := s.send.sentData
-	c.out.mu.Unlock()
-	s.fail(&message.ResetError{Code: message.ResetCode(binary.BigEndian.Uint32(p)), Remote: true})
+	c.writer.mu.Unlock()
+	s.fail(&message.ResetError{Code: message.ResetCode(binary.BigEndian.Uint32(p)), ResetByPeer: true})
 	// A rapid reset attack needs a client that does not wait for responses.
 	// Healthy clients do reset streams that have delivered data: ztunnel does
 	// so when an application aborts a connection, and one HBONE connection
@@ -187,13 +187,13 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 	if c.isClient || responded {
 		return nil
 	}
-	return c.chargeReset()
+	return c.rateLimitStreamReset()
 }
 
 // onPriority validates a PRIORITY frame and otherwise ignores it, because
 // priorities are deprecated (RFC 9113, 5.3.2).
 func (c *Conn) onPriority(h frameHeader, p []byte) error {
-	if err := c.chargeControlFrames(1, "PRIORITY"); err != nil {
+	if err := c.rateLimitControlFrames(1, "PRIORITY"); err != nil {
 		return err
 	}
 	code := message.FrameSizeError
@@ -214,7 +214,7 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 }
 
 func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
-	if err := c.chargeControlFrames(1, "GOAWAY"); err != nil {
+	if err := c.rateLimitControlFrames(1, "GOAWAY"); err != nil {
 		return err
 	}
 	last := binary.BigEndian.Uint32(p) & maxStreamID
@@ -225,18 +225,18 @@ func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
 	}
 	var refused []*Stream
 	c.mu.Lock()
-	c.goingAway, c.goAwayReceived, c.draining = true, true, true
+	c.rejectsNewStreams, c.goAwayReceived, c.draining = true, true, true
 	for id, s := range c.streams {
 		if id > last {
 			refused = append(refused, s)
 		}
 	}
-	finish := c.openStreams == 0
+	finish := c.openStreamCount == 0
 	c.mu.Unlock()
 	c.notifyGoAway()
-	cause := &ConnError{Code: code, Remote: true, Reason: reason}
+	cause := &ConnError{Code: code, SentByPeer: true, Reason: reason}
 	for _, s := range refused {
-		s.fail(&message.ResetError{Code: message.RefusedStream, Remote: true, Cause: cause})
+		s.fail(&message.ResetError{Code: message.RefusedStream, ResetByPeer: true, Cause: cause})
 	}
 	if finish {
 		if code != message.NoError {

@@ -41,7 +41,7 @@ type ConnError struct {
 	Code message.ResetCode
 	// Remote is true if the peer sent the GOAWAY, and false if the local side
 	// did.
-	Remote bool
+	SentByPeer bool
 	// Reason is a human-readable explanation. If Remote is true, it is the
 	// peer's GOAWAY debug data.
 	Reason string
@@ -49,7 +49,7 @@ type ConnError struct {
 
 func (e *ConnError) Error() string {
 	action := "closed"
-	if e.Remote {
+	if e.SentByPeer {
 		action = "closed by the peer"
 	}
 	return fmt.Sprintf("h2: connection %s (%s): %s", action, errorCodeName(e.Code), e.Reason)

@@ -11,13 +11,13 @@ import (
 
 func (f *frameFixture) handleStream(s *Stream) {
 	s.recv.mu.Lock()
-	h := s.recv.head
+	h := s.recv.nextHead
 	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||
 		h.Path == "/never-read"
 	s.recv.mu.Unlock()
 	if parks {
-		f.waitingHandlers.Add(1)
-		defer f.waitingHandlers.Add(-1)
+		f.waitingHandlerCount.Add(1)
+		defer f.waitingHandlerCount.Add(-1)
 	}
 	fixtureHandler(s)
 }

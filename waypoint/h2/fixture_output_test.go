@@ -75,9 +75,9 @@ func (f *frameFixture) waitUntilQuiet() {
 		if quiet++; !isProcessIdle() {
 			quiet = 0
 		}
-		waiting := f.waitingHandlers.Load() + f.pendingResponses.Load()
+		waiting := f.waitingHandlerCount.Load() + f.pendingResponses.Load()
 		f.conn.mu.Lock()
-		running := int64(f.conn.runningHandlers) - f.waitingHandlers.Load()
+		running := int64(f.conn.runningHandlerCount) - f.waitingHandlerCount.Load()
 		f.conn.mu.Unlock()
 		if running <= 0 && (quiet > 30 || quiet > 1 && waiting == 0) {
 			return
@@ -101,7 +101,7 @@ func (f *frameFixture) collectOutput() string {
 	var out []string
 	for _, line := range sortByStream(f.awaitSentFrames()) {
 		// Count repeated PINGs, and join consecutive DATA frames of one stream.
-		if n := len(out) - 1; n >= 0 && mergeRepeatedPing(&out[n], line) {
+		if n := len(out) - 1; n >= 0 && collapseRepeatedPingLine(&out[n], line) {
 			continue
 		}
 		if n := len(out) - 1; n >= 0 && strings.HasPrefix(line, "< DATA") && sameTypeAndStream(out[n], line) {
@@ -138,7 +138,7 @@ func sortByStream(lines []string) []string {
 	return lines
 }
 
-func mergeRepeatedPing(last *string, line string) bool {
+func collapseRepeatedPingLine(last *string, line string) bool {
 	text, times, found := strings.Cut(*last, "  times ")
 	if text != line || !strings.HasPrefix(line, "< PING") {
 		return false

@@ -97,7 +97,7 @@ func runFixtureFile(t *testing.T, file, text string) string {
 			if f == nil {
 				f = newFrameFixture(t, file, role, "")
 			}
-			f.runLine(line)
+			f.runScriptLine(line)
 			pending = true
 			out.WriteString(line + "\n")
 			continue
@@ -123,18 +123,18 @@ func runFixtureFile(t *testing.T, file, text string) string {
 }
 
 type frameFixture struct {
-	t              *testing.T
-	file           string
-	peerConn       net.Conn
-	conn           *Conn
-	framer         *http2.Framer
-	headerBlockBuf bytes.Buffer
-	enc            *hpack.Encoder
-	sentFrames     chan string // frames sent by conn; closed at its end
-	role           string
+	t                  *testing.T
+	file               string
+	peerConn           net.Conn
+	conn               *Conn
+	framer             *http2.Framer
+	headerBlockBuf     bytes.Buffer
+	enc                *hpack.Encoder
+	sentFrames         chan string // frames sent by conn; closed at its end
+	clientOrServerRole string
 
-	waitingHandlers  atomic.Int64 // handlers that may wait for the peer
-	pendingResponses atomic.Int64 // responses still being read
+	waitingHandlerCount atomic.Int64 // handlers that may wait for the peer
+	pendingResponses    atomic.Int64 // responses still being read
 
 	mu          sync.Mutex
 	resultLines []string
@@ -154,7 +154,9 @@ func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &frameFixture{t: t, file: file, peerConn: theirs, role: role, sentFrames: make(chan string, 10000)}
+	f := &frameFixture{
+		t: t, file: file, peerConn: theirs, clientOrServerRole: role, sentFrames: make(chan string, 10000),
+	}
 	f.enc = hpack.NewEncoder(&f.headerBlockBuf)
 	f.framer = http2.NewFramer(theirs, bufio.NewReader(theirs))
 	f.framer.AllowIllegalWrites = true
@@ -213,7 +215,7 @@ func (f *frameFixture) close() {
 	f.conn.Close(nil)
 }
 
-func (f *frameFixture) runLine(line string) {
+func (f *frameFixture) runScriptLine(line string) {
 	words := splitQuoted(line)
 	if words[0] == "!" {
 		f.runClientAction(words[1:])

@@ -20,32 +20,32 @@ type frameReader struct {
 	currentHeaderBlock headerBlock
 	decoder            *hpack.Decoder
 
-	initialWindow    int64 // as last acknowledged by the peer
-	connRecvWindow   int64 // the connection's receive window
-	unreturnedCredit int64 // connection credit owed to the peer
+	initialWindow           int64 // as last acknowledged by the peer
+	connRecvWindow          int64 // the connection's receive window
+	pendingConnWindowUpdate int64 // connection credit owed to the peer
 
-	streamsToWake     []*Stream // woken at the end of the batch
-	queuedBytes       int64     // queued during the current batch
-	bytesSinceYield   int64     // queued since the reader last yielded
-	startedGoroutines int       // for new and parked streams
-	pendingChunkBytes int64     // read directly; see enqueuePendingChunk
-	settingsAcked     bool      // the peer acknowledged local SETTINGS
+	streamsToWake            []*Stream // woken at the end of the batch
+	batchQueuedBytes         int64     // queued during the current batch
+	bytesSinceYield          int64     // queued since the reader last yielded
+	startedHandlerGoroutines int       // for new and parked streams
+	zeroCopyBytesNotEnqueued int64     // read directly; see enqueuePendingChunk
+	settingsAcked            bool      // the peer acknowledged local SETTINGS
 	// rejectsBeforeSettingsAck counts streams that were rejected before the
 	// peer acknowledged the stream limit.
-	rejectsBeforeSettingsAck int
+	streamsRefusedBeforeSettingsAck int
 	// lastEarlyRejectID is the ID of the last stream counted in
 	// rejectsBeforeSettingsAck.
-	lastEarlyRejectID uint32
+	lastRefusedIDBeforeSettingsAck uint32
 }
 
 // A dataFrame describes the DATA frame that the reader is currently consuming.
 type dataFrame struct {
-	inProgress bool
-	stream     *Stream // nil if the payload is discarded
-	remaining  int     // payload bytes not yet read
-	padding    int
-	endStream  bool
-	large      bool // unpadded and at least minZeroCopyBytes
+	inProgress            bool
+	stream                *Stream // nil if the payload is discarded
+	remainingPayloadBytes int     // payload bytes not yet read
+	padding               int
+	endStream             bool
+	canReadZeroCopy       bool // unpadded and at least minZeroCopyBytes
 }
 
 // A connection starts with a small read buffer. When a read fills it, the
@@ -137,7 +137,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 // that ends a stream, and the peer may have nothing more to send.
 func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
 	if buffered == 0 && c.canReadIntoStreamQueue() {
-		if n, err = c.readDirectFrames(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
+		if n, err = c.readDataFramesZeroCopy(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
 			return n, err
 		}
 		if !c.reader.currentDataFrame.inProgress {
@@ -189,7 +189,7 @@ func (c *Conn) processFrameBatch(b []byte) (used int, err error) {
 	return used, err
 }
 
-func (r *frameReader) markForWake(s *Stream) {
+func (r *frameReader) scheduleStreamWakeup(s *Stream) {
 	if !s.recv.wakePending {
 		s.recv.wakePending = true
 		r.streamsToWake = append(r.streamsToWake, s)
@@ -222,7 +222,8 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 	if h.length > int(c.opts.MaxFrameSize) {
 		return 0, newConnError(message.FrameSizeError, "a frame is longer than SETTINGS_MAX_FRAME_SIZE")
 	}
-	if r.currentHeaderBlock.incomplete && (h.typ != frameContinuation || h.streamID != r.currentHeaderBlock.streamID) {
+	if r.currentHeaderBlock.awaitingContinuation &&
+		(h.typ != frameContinuation || h.streamID != r.currentHeaderBlock.streamID) {
 		return 0, newConnError(message.ProtocolError, "a header block is interrupted by another frame")
 	}
 	if h.typ == frameData {
@@ -264,7 +265,7 @@ var frameValidationRules = [...]struct {
 // calls its handler.
 func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	if int(h.typ) >= len(frameValidationRules) {
-		return c.chargeControlFrames(1, "unknown")
+		return c.rateLimitControlFrames(1, "unknown")
 	}
 	switch r := &frameValidationRules[h.typ]; {
 	case h.typ == framePushPromise:
@@ -307,10 +308,10 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	if r.connRecvWindow -= int64(h.length); r.connRecvWindow < 0 {
 		return 0, newConnError(message.FlowControlError, "connection flow-control window exceeded")
 	}
-	r.unreturnedCredit += int64(h.length)
+	r.pendingConnWindowUpdate += int64(h.length)
 	end := h.has(flagEndStream)
 	if data == 0 && !end {
-		if err := c.chargeControlFrames(1, "empty DATA"); err != nil {
+		if err := c.rateLimitControlFrames(1, "empty DATA"); err != nil {
 			return 0, err
 		}
 	} else {
@@ -321,7 +322,7 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	s := c.lookupStream(h.streamID)
 	switch s {
 	case nil:
-		if err := c.handleLateData(h.streamID); err != nil {
+		if err := c.handleDataOnClosedStream(h.streamID); err != nil {
 			return 0, err
 		}
 	default:
@@ -334,8 +335,8 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 		}
 	}
 	r.currentDataFrame = dataFrame{
-		inProgress: true, stream: s, remaining: data, padding: padding, endStream: end,
-		large: h.length >= minZeroCopyBytes && !h.has(flagPadded),
+		inProgress: true, stream: s, remainingPayloadBytes: data, padding: padding, endStream: end,
+		canReadZeroCopy: h.length >= minZeroCopyBytes && !h.has(flagPadded),
 	}
 	c.finishDataFrame()
 	return used, nil
@@ -352,7 +353,7 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 	avail, overflow := v.window.availableBytes, v.window.isExceeded()
 	credit := uint32(0)
 	if frame > data && !overflow && !end {
-		credit = v.window.creditAfterRead(v.data.size+data, c) // padding is never read
+		credit = v.window.creditAfterRead(v.bodyQueue.queuedBytes+data, c) // padding is never read
 	}
 	v.mu.Unlock()
 	if v.bodyBytes += int64(data); data > 0 {
@@ -367,7 +368,7 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 		return false, c.resetForPeerError(s, message.FlowControlError, "stream flow-control window exceeded")
 	case v.contentLength >= 0 && (v.bodyBytes > v.contentLength || end && v.bodyBytes != v.contentLength):
 		return false, c.resetForPeerError(s, message.ProtocolError, "body length does not match content-length")
-	case v.bodiless && data > 0:
+	case v.isBodilessResponse && data > 0:
 		return false, c.resetForPeerError(s, message.ProtocolError, "unexpected body in a 204, 304 or HEAD response")
 	case closed && data > 0:
 		s.Reset(message.NoError) // closed locally; see tunnel.Close
@@ -383,18 +384,18 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 // stream's queue and skips padding. It returns the number of bytes consumed.
 func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 	d := &c.reader.currentDataFrame
-	n := min(len(b), d.remaining)
+	n := min(len(b), d.remainingPayloadBytes)
 	if n > 0 {
-		d.remaining -= n
+		d.remainingPayloadBytes -= n
 		if s := d.stream; s != nil {
 			v := &s.recv
 			v.mu.Lock()
 			if v.err == nil && !v.readClosed {
-				v.data.push(b[:n])
-				c.reader.queuedBytes += int64(n)
+				v.bodyQueue.push(b[:n])
+				c.reader.batchQueuedBytes += int64(n)
 			}
 			v.mu.Unlock()
-			c.reader.markForWake(s)
+			c.reader.scheduleStreamWakeup(s)
 		}
 	}
 	skip := min(len(b)-n, d.padding)
@@ -407,7 +408,7 @@ func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 // padding have been read.
 func (c *Conn) finishDataFrame() {
 	d := &c.reader.currentDataFrame
-	if d.remaining > 0 || d.padding > 0 {
+	if d.remainingPayloadBytes > 0 || d.padding > 0 {
 		return
 	}
 	s, end := d.stream, d.endStream
@@ -426,7 +427,7 @@ func (c *Conn) onEndStream(s *Stream) {
 	s.recv.mu.Lock()
 	s.recv.endStream = true
 	s.recv.mu.Unlock()
-	c.reader.markForWake(s)
+	c.reader.scheduleStreamWakeup(s)
 	if both {
 		c.finishStream(s)
 	}
@@ -441,28 +442,28 @@ func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason strin
 			Status: 502, Details: "http2.violation.of.messaging.rule", Reason: reason,
 		},
 	})
-	return c.chargeReset()
+	return c.rateLimitStreamReset()
 }
 
 // resetUnknownStream sends RST_STREAM for a stream ID that has no Stream. It
 // returns a connection error if the peer has caused too many resets.
 func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	c.mu.Lock()
-	c.closedIDs.add(id, causeLocalReset)
+	c.closedStreams.add(id, causeLocalReset)
 	c.mu.Unlock()
 	c.resetsSent.Add(1)
-	if !c.out.queueControlFrame(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
 		return appendRSTStream(b, id, code)
 	}) {
 		return errControlFlood
 	}
 	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked &&
-		r.rejectsBeforeSettingsAck < maxRejectsBeforeSettingsAck {
-		r.rejectsBeforeSettingsAck++
-		r.lastEarlyRejectID = id
+		r.streamsRefusedBeforeSettingsAck < maxRefusedBeforeSettingsAck {
+		r.streamsRefusedBeforeSettingsAck++
+		r.lastRefusedIDBeforeSettingsAck = id
 		return nil
 	}
-	return c.chargeReset()
+	return c.rateLimitStreamReset()
 }
 
 // maxRejectsBeforeSettingsAck is the number of rejected streams that do not
@@ -470,7 +471,7 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 // concurrency limit that a client opens before it acknowledges the server's
 // SETTINGS. Envoy assumes no stream limit until it sees SETTINGS, and opens a
 // stream for each request of a burst.
-const maxRejectsBeforeSettingsAck = 10_000
+const maxRefusedBeforeSettingsAck = 10_000
 
 // isIdleStream reports whether the stream with the given ID has not been opened
 // yet.
@@ -486,7 +487,7 @@ func (c *Conn) isIdleStream(id uint32) bool {
 // handleLateData handles a DATA frame for a stream that is not open. Depending
 // on the stream's state, it ignores the frame, resets the stream, or returns a
 // connection error.
-func (c *Conn) handleLateData(id uint32) error {
+func (c *Conn) handleDataOnClosedStream(id uint32) error {
 	if c.isIdleStream(id) {
 		if c.isAfterGoAway(id) {
 			return nil
@@ -510,8 +511,8 @@ func (c *Conn) handleLateData(id uint32) error {
 func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	cause := c.closedIDs.causeOf(id)
-	if cause == causeUnknown && (c.isClient || id <= c.reader.lastEarlyRejectID) {
+	cause := c.closedStreams.causeOf(id)
+	if cause == causeUnknown && (c.isClient || id <= c.reader.lastRefusedIDBeforeSettingsAck) {
 		return causeLocalReset
 	}
 	return cause
@@ -522,5 +523,5 @@ func (c *Conn) closeCauseOf(id uint32) closeCause {
 func (c *Conn) isAfterGoAway(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.firstIgnoredStreamID > 0 && id >= c.firstIgnoredStreamID && id%2 == 1
+	return c.firstStreamIDAfterGoAway > 0 && id >= c.firstStreamIDAfterGoAway && id%2 == 1
 }

@@ -34,13 +34,13 @@ func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, bulk %v", role, bulk), func(t *testing.T) {
 				s := newPeerScript(role == "client", 1<<14, minZeroCopyBytes+10)
 				for first := 0; first < every; first += step {
-					s.play(t, bulk, pauseOffsets(first, len(s.wireBytes), every), 1<<20)
+					s.sendAndVerify(t, bulk, pauseOffsets(first, len(s.wireBytes), every), 1<<20)
 				}
 				for record := 1; record <= 64; record += step {
-					s.play(t, bulk, pauseOffsets(record*37%every, len(s.wireBytes), every), record)
+					s.sendAndVerify(t, bulk, pauseOffsets(record*37%every, len(s.wireBytes), every), record)
 				}
 				for _, record := range []int{1000, 4 << 10, 9009, maxTLSRecord} {
-					s.play(t, bulk, pauseOffsets(record%every, len(s.wireBytes), every), record)
+					s.sendAndVerify(t, bulk, pauseOffsets(record%every, len(s.wireBytes), every), record)
 				}
 			})
 			t.Run(fmt.Sprintf("%s, bulk %v, long frames", role, bulk), func(t *testing.T) {
@@ -49,12 +49,12 @@ func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 					// Pause at and around each frame's end.
 					for near := -12; near <= 12; near += min(step, 3) {
 						var at []int
-						for _, end := range s.frameEnds {
+						for _, end := range s.frameEndOffsets {
 							if k := end + near; k > 0 && k < len(s.wireBytes) && (len(at) == 0 || k > at[len(at)-1]) {
 								at = append(at, k)
 							}
 						}
-						s.play(t, bulk, at, maxTLSRecord)
+						s.sendAndVerify(t, bulk, at, maxTLSRecord)
 					}
 				}
 			})
@@ -86,24 +86,24 @@ type observedStream struct {
 
 // reset records a stream reset. It clears the body count, because the data may
 // or may not have been read before the reset.
-func (v *observedStream) reset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
+func (v *observedStream) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
 
 // A peerScript holds the bytes that a peer sends and their expected effects.
 type peerScript struct {
-	testsClient bool // the connection under test is a client
-	wireBytes   []byte
-	frameEnds   []int // offsets in wire
-	events      []scriptEvent
+	testsClient     bool // the connection under test is a client
+	wireBytes       []byte
+	frameEndOffsets []int // offsets in wire
+	expectedEvents  []scriptEvent
 }
 
 // A scriptEvent is an effect that must be observed once the first offset bytes
 // of the script have arrived. If bytes is positive, that many body bytes
 // follow, and each must be observed as it arrives.
 type scriptEvent struct {
-	offset      int
-	apply       func(*observedState)
-	bytes       int
-	streamIndex int // the stream that receives the body
+	offset              int
+	updateExpectedState func(*observedState)
+	bodyBytes           int
+	streamIndex         int // the stream that receives the body
 }
 
 // streamIDForIndex returns the ID of the client stream with the given
@@ -128,9 +128,9 @@ func newPeerScript(client bool, long, other int) *peerScript {
 		if err != nil {
 			panic(err)
 		}
-		s.frameEnds = append(s.frameEnds, b.Len())
+		s.frameEndOffsets = append(s.frameEndOffsets, b.Len())
 		if see != nil {
-			s.events = append(s.events, scriptEvent{offset: b.Len(), apply: see})
+			s.expectedEvents = append(s.expectedEvents, scriptEvent{offset: b.Len(), updateExpectedState: see})
 		}
 	}
 	data := func(index, size, pad int, end bool) {
@@ -140,7 +140,7 @@ func newPeerScript(client bool, long, other int) *peerScript {
 			first++
 			padding = make([]byte, pad)
 		}
-		s.events = append(s.events, scriptEvent{offset: first, bytes: size, streamIndex: index})
+		s.expectedEvents = append(s.expectedEvents, scriptEvent{offset: first, bodyBytes: size, streamIndex: index})
 		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *observedState) {
 			if end {
 				v.streams[index].endStreamCount++
@@ -197,7 +197,8 @@ func newPeerScript(client bool, long, other int) *peerScript {
 
 	headers(2, false)
 	data(2, other, 0, false)
-	add(fr.WriteRSTStream(streamIDForIndex(2), http2.ErrCodeCancel), func(v *observedState) { v.streams[2].reset() })
+	add(fr.WriteRSTStream(streamIDForIndex(2), http2.ErrCodeCancel),
+		func(v *observedState) { v.streams[2].recordReset() })
 
 	headers(3, false)
 	data(3, other, 0, false)
@@ -215,11 +216,11 @@ func newPeerScript(client bool, long, other int) *peerScript {
 // expectedStateAt returns the state that must be observed once the script's
 // bytes up to the given offset have arrived.
 func (s *peerScript) expectedStateAt(at int) (v observedState) {
-	for _, e := range s.events {
-		if e.bytes > 0 {
-			v.streams[e.streamIndex].bodyBytes += min(max(at-e.offset, 0), e.bytes)
-		} else if e.apply != nil && e.offset <= at {
-			e.apply(&v)
+	for _, e := range s.expectedEvents {
+		if e.bodyBytes > 0 {
+			v.streams[e.streamIndex].bodyBytes += min(max(at-e.offset, 0), e.bodyBytes)
+		} else if e.updateExpectedState != nil && e.offset <= at {
+			e.updateExpectedState(&v)
 		}
 	}
 	return v
@@ -228,12 +229,12 @@ func (s *peerScript) expectedStateAt(at int) (v observedState) {
 // play sends the scripted frames to a new connection and checks their effects.
 // The peer pauses at the given byte offsets and splits its data into records of
 // the given size. The boolean argument enables [BulkTransport] support.
-func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
+func (s *peerScript) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{
-		peerScript: s, supportsBulkIO: bulk, pauses: pauses, recordSize: record, done: make(chan struct{}),
+		peerScript: s, supportsBulkIO: bulk, pauseOffsets: pauses, tlsRecordSize: record, done: make(chan struct{}),
 	}
-	p.changed.L = &p.mu
+	p.observedChanged.L = &p.mu
 	o := Options{
 		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 	}
@@ -259,29 +260,31 @@ func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 type scriptTransport struct {
 	*peerScript
 	supportsBulkIO bool
-	pauses         []int // offsets of the remaining pauses
-	recordSize     int
+	pauseOffsets   []int // offsets of the remaining pauses
+	tlsRecordSize  int
 	offset         int
 	failure        string
 	done           chan struct{}
 
-	mu       sync.Mutex
-	changed  sync.Cond
-	observed observedState
-	out      []byte // an incomplete outgoing frame
+	mu                   sync.Mutex
+	observedChanged      sync.Cond
+	observed             observedState
+	partialOutgoingFrame []byte // an incomplete outgoing frame
 }
 
-func (p *scriptTransport) observe(change func(*observedState)) {
+func (p *scriptTransport) updateObservedState(change func(*observedState)) {
 	p.mu.Lock()
 	change(&p.observed)
 	p.mu.Unlock()
-	p.changed.Broadcast()
+	p.observedChanged.Broadcast()
 }
 
 // consumeStream reads s to its end and records the headers, body bytes,
 // trailers and resets that it receives.
 func (p *scriptTransport) consumeStream(s *Stream, index int) {
-	note := func(change func(*observedStream)) { p.observe(func(v *observedState) { change(&v.streams[index]) }) }
+	note := func(change func(*observedStream)) {
+		p.updateObservedState(func(v *observedState) { change(&v.streams[index]) })
+	}
 	defer func() { <-p.done }() // returning early would reset the stream
 	if !p.testsClient && s.WriteHead(okResponse(), false) != nil {
 		return
@@ -309,7 +312,7 @@ func (p *scriptTransport) consumeStream(s *Stream, index int) {
 			})
 			return
 		case err != nil:
-			note((*observedStream).reset)
+			note((*observedStream).recordReset)
 			return
 		}
 	}
@@ -322,19 +325,19 @@ func (p *scriptTransport) Read(b []byte) (int, error) {
 		if !p.waitForExpected() || p.offset == len(p.wireBytes) {
 			return 0, io.EOF
 		}
-		p.pauses = p.pauses[1:]
+		p.pauseOffsets = p.pauseOffsets[1:]
 	}
 	return p.readNext(b), nil
 }
 
 func (p *scriptTransport) isPaused() bool {
-	return p.offset == len(p.wireBytes) || len(p.pauses) > 0 && p.pauses[0] == p.offset
+	return p.offset == len(p.wireBytes) || len(p.pauseOffsets) > 0 && p.pauseOffsets[0] == p.offset
 }
 
 func (p *scriptTransport) readNext(b []byte) int {
-	end := min(len(p.wireBytes), p.offset/p.recordSize*p.recordSize+p.recordSize)
-	if len(p.pauses) > 0 {
-		end = min(end, p.pauses[0])
+	end := min(len(p.wireBytes), p.offset/p.tlsRecordSize*p.tlsRecordSize+p.tlsRecordSize)
+	if len(p.pauseOffsets) > 0 {
+		end = min(end, p.pauseOffsets[0])
 	}
 	n := copy(b, p.wireBytes[p.offset:end])
 	p.offset += n
@@ -346,13 +349,13 @@ func (p *scriptTransport) readNext(b []byte) int {
 func (p *scriptTransport) waitForExpected() bool {
 	want := p.expectedStateAt(p.offset)
 	late := time.AfterFunc(5*time.Second, func() {
-		p.observe(func(*observedState) { p.failure = "late" })
+		p.updateObservedState(func(*observedState) { p.failure = "late" })
 	})
 	defer late.Stop()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.observed != want && p.failure == "" {
-		p.changed.Wait()
+		p.observedChanged.Wait()
 	}
 	if p.failure != "" {
 		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.offset,
@@ -362,11 +365,11 @@ func (p *scriptTransport) waitForExpected() bool {
 	return true
 }
 
-func (p *scriptTransport) SupportsBulk() bool { return p.supportsBulkIO }
+func (p *scriptTransport) SupportsBulkIO() bool { return p.supportsBulkIO }
 
-func (p *scriptTransport) ReadReady(b []byte) (int, error) {
+func (p *scriptTransport) ReadNonBlocking(b []byte) (int, error) {
 	if p.isPaused() {
-		return 0, ErrNotReady
+		return 0, ErrWouldBlock
 	}
 	return p.readNext(b), nil
 }
@@ -381,15 +384,15 @@ func (p *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 
 // Write records the frames that the connection sends in response to the script.
 func (p *scriptTransport) Write(b []byte) (int, error) {
-	p.out = append(p.out, b...)
-	p.out = bytes.TrimPrefix(p.out, []byte(http2.ClientPreface))
-	for len(p.out) >= frameHeaderLen {
-		h := parseFrameHeader(p.out)
-		if len(p.out) < frameHeaderLen+h.length {
+	p.partialOutgoingFrame = append(p.partialOutgoingFrame, b...)
+	p.partialOutgoingFrame = bytes.TrimPrefix(p.partialOutgoingFrame, []byte(http2.ClientPreface))
+	for len(p.partialOutgoingFrame) >= frameHeaderLen {
+		h := parseFrameHeader(p.partialOutgoingFrame)
+		if len(p.partialOutgoingFrame) < frameHeaderLen+h.length {
 			break
 		}
-		p.out = p.out[frameHeaderLen+h.length:]
-		p.observe(func(v *observedState) {
+		p.partialOutgoingFrame = p.partialOutgoingFrame[frameHeaderLen+h.length:]
+		p.updateObservedState(func(v *observedState) {
 			switch {
 			case h.typ == framePing && h.has(flagAck):
 				v.pingAcks++

@@ -24,31 +24,31 @@ type frameWriter struct {
 	// stream can check whether its last frame is still in buf.
 	bufGeneration uint64
 
-	bulkTransport BulkTransport // nil if the transport cannot write blocks
-	queuedBlocks  []queuedBlock // sorted by offset in buf
-	spareBlocks   []queuedBlock // reusable backing array for blocks
-	blockBytes    int           // total size of blocks
-	writeSlices   [][]byte      // scratch space of the writer
+	bulkTransport        BulkTransport   // nil if the transport cannot write blocks
+	queuedZeroCopyChunks []zeroCopyChunk // sorted by offset in buf
+	reusableChunkList    []zeroCopyChunk // reusable backing array for blocks
+	queuedZeroCopyBytes  int             // total size of blocks
+	vectoredWriteBufs    [][]byte        // scratch space of the writer
 
-	recentBatchSize     int               // in bytes; sizes the next buffer
+	recentWriteBytes    int               // in bytes; sizes the next buffer
 	queuedControlFrames int               // control frames in buf
 	connSendWindow      int64             // the connection's send window
 	windowSharing       sendWindowSharing // how streams share the window
 	initialWindow       initialWindowSetting
-	dataWaiters         int // streams waiting on dataCond
+	blockedDataWriters  int // streams waiting on dataCond
 
-	peerInitialWindow   int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
-	peerMaxFrameSize    int
-	peerExtendedConnect bool // the peer accepts extended CONNECT
+	peerInitialWindow         int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
+	peerMaxFrameSize          int
+	peerAllowsExtendedConnect bool // the peer accepts extended CONNECT
 
 	headerEncoder headerEncoder
 
-	writerSleeping bool      // the writer is waiting on writerCond
-	writerCond     sync.Cond // signals work for the writer
-	dataCond       sync.Cond // signals room in buf and window credit
-	headersCond    sync.Cond // signals room in buf
-	closing        bool      // flush pending output, then stop
-	err            error     // set once writing is impossible
+	writerSleeping      bool      // the writer is waiting on writerCond
+	writerCond          sync.Cond // signals work for the writer
+	dataWritableCond    sync.Cond // signals room in buf and window credit
+	headersWritableCond sync.Cond // signals room in buf
+	closing             bool      // flush pending output, then stop
+	err                 error     // set once writing is impossible
 
 	dataFramesSent atomic.Int64 // sent since the reader last checked
 	bufferFull     atomic.Bool  // buf has reached maxPendingOutput
@@ -91,7 +91,7 @@ func freeOutputBuffer(b *outputBuffer) {
 
 func (o *frameWriter) init(bulk BulkTransport) {
 	o.bulkTransport = bulk
-	o.writerCond.L, o.dataCond.L, o.headersCond.L = &o.mu, &o.mu, &o.mu
+	o.writerCond.L, o.dataWritableCond.L, o.headersWritableCond.L = &o.mu, &o.mu, &o.mu
 	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
 	o.windowSharing.updateThresholds(defaultWindow)
 	o.headerEncoder.init(o)
@@ -101,7 +101,7 @@ func (o *frameWriter) init(bulk BulkTransport) {
 // if necessary. The caller must hold o.mu.
 func (o *frameWriter) pendingBuffer() *outputBuffer {
 	if o.buf == nil {
-		o.buf = newOutputBuffer(o.recentBatchSize)
+		o.buf = newOutputBuffer(o.recentWriteBytes)
 	}
 	return o.buf
 }
@@ -134,7 +134,7 @@ func (o *frameWriter) Write(p []byte) (int, error) {
 // hasBufferSpace reports whether fewer than maxPendingOutput bytes are queued
 // for sending, so that streams may append frames.
 func (o *frameWriter) hasBufferSpace() bool {
-	return o.buf == nil || len(o.buf.b)+o.blockBytes < maxPendingOutput
+	return o.buf == nil || len(o.buf.b)+o.queuedZeroCopyBytes < maxPendingOutput
 }
 
 // wakeWriter wakes the writer goroutine after frames were appended. The caller
@@ -154,14 +154,14 @@ func (o *frameWriter) wakeWriter() {
 // leaves capacity unused must call wakeNextWaiter, so that one event wakes only
 // as many streams as can proceed.
 func (o *frameWriter) waitForSendCapacity() {
-	o.dataWaiters++
-	o.dataCond.Wait()
-	o.dataWaiters--
+	o.blockedDataWriters++
+	o.dataWritableCond.Wait()
+	o.blockedDataWriters--
 }
 
 func (o *frameWriter) wakeNextWaiter() {
-	if o.dataWaiters > 0 && o.connSendWindow > 0 && o.hasBufferSpace() {
-		o.dataCond.Signal()
+	if o.blockedDataWriters > 0 && o.connSendWindow > 0 && o.hasBufferSpace() {
+		o.dataWritableCond.Signal()
 	}
 }
 
@@ -211,12 +211,12 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		runtime.Gosched() // let newly woken streams add frames
 		o.mu.Lock()
 
-		buf, blocks := o.buf, o.queuedBlocks
+		buf, blocks := o.buf, o.queuedZeroCopyChunks
 		o.buf, o.queuedControlFrames = nil, 0
-		o.queuedBlocks, o.blockBytes, o.spareBlocks = o.spareBlocks, 0, nil
+		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.reusableChunkList = o.reusableChunkList, 0, nil
 		o.bufGeneration++
 		o.wakeNextWaiter()
-		o.headersCond.Broadcast()
+		o.headersWritableCond.Broadcast()
 		o.bufferFull.Store(false)
 		o.mu.Unlock()
 		size := len(buf.b)
@@ -226,11 +226,11 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		o.mu.Lock()
 		// Remember the batch size, so that the next buffer starts large enough.
 		// The value decays slowly, because batch sizes vary.
-		o.recentBatchSize = max(size, o.recentBatchSize-o.recentBatchSize/8)
-		o.spareBlocks = blocks[:0]
+		o.recentWriteBytes = max(size, o.recentWriteBytes-o.recentWriteBytes/8)
+		o.reusableChunkList = blocks[:0]
 		if err != nil {
 			o.err = err
-			o.headersCond.Broadcast() // wake streams that have no ID yet
+			o.headersWritableCond.Broadcast() // wake streams that have no ID yet
 			return err
 		}
 	}
@@ -248,36 +248,36 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 	b.b = last(b.b)
 	o.closing = true
 	o.writerCond.Signal()
-	o.dataCond.Broadcast()
-	o.headersCond.Broadcast()
+	o.dataWritableCond.Broadcast()
+	o.headersWritableCond.Broadcast()
 }
 
 // A queuedBlock is a buffer of body data that is sent without being copied into
 // the output buffer. Its offset is the position in the output buffer at which
 // the data is inserted.
-type queuedBlock struct {
-	offset int
-	chunk  *chunk
+type zeroCopyChunk struct {
+	outputBufferOffset int
+	chunk              *chunk
 }
 
 // queueBlock queues c after the bytes that are currently in the output. The
 // caller must hold o.mu.
-func (o *frameWriter) queueBlock(c *chunk) {
-	o.queuedBlocks = append(o.queuedBlocks, queuedBlock{len(o.pendingBuffer().b), c})
-	o.blockBytes += c.len()
+func (o *frameWriter) queueZeroCopyChunk(c *chunk) {
+	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyChunk{len(o.pendingBuffer().b), c})
+	o.queuedZeroCopyBytes += c.len()
 }
 
 // writeBatch writes the queued frames in b to the transport. It inserts each of
 // the given zero-copy buffers at its offset, and then frees those buffers. The
 // caller must not hold o.mu.
-func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (int64, error) {
+func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyChunk) (int64, error) {
 	if len(blocks) == 0 {
 		n, err := w.Write(b)
 		return int64(n), err
 	}
-	o.writeSlices = gatherBuffers(o.writeSlices[:0], b, blocks)
-	n, err := o.bulkTransport.WriteBuffers(o.writeSlices)
-	clear(o.writeSlices)
+	o.vectoredWriteBufs = gatherBuffers(o.vectoredWriteBufs[:0], b, blocks)
+	n, err := o.bulkTransport.WriteBuffers(o.vectoredWriteBufs)
+	clear(o.vectoredWriteBufs)
 	for _, p := range blocks {
 		p.chunk.free()
 	}
@@ -295,12 +295,12 @@ const tlsRecordSize = 16 << 10
 // that, it copies two things into the free space in front of a block: the
 // previous block's partial record, and the frame header and short frames
 // between the two blocks.
-func gatherBuffers(bufs [][]byte, b []byte, blocks []queuedBlock) [][]byte {
+func gatherBuffers(bufs [][]byte, b []byte, blocks []zeroCopyChunk) [][]byte {
 	from := 0
 	var rest []byte // partial record of the previous block
 	for _, p := range blocks {
-		between := b[from:p.offset]
-		from = p.offset
+		between := b[from:p.outputBufferOffset]
+		from = p.outputBufferOffset
 		k := p.chunk
 		if before := len(rest) + len(between); before <= k.readPos {
 			copy(k.buf[k.readPos-len(between):], between)

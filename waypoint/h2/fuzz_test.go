@@ -24,11 +24,11 @@ type cannedTransport struct {
 	readAttempts   int
 }
 
-func (c *cannedTransport) SupportsBulk() bool { return c.supportsBulkIO }
+func (c *cannedTransport) SupportsBulkIO() bool { return c.supportsBulkIO }
 
-func (c *cannedTransport) ReadReady(p []byte) (int, error) {
+func (c *cannedTransport) ReadNonBlocking(p []byte) (int, error) {
 	if c.readAttempts++; c.readAttempts%3 == 0 {
-		return 0, ErrNotReady
+		return 0, ErrWouldBlock
 	}
 	return c.Read(p)
 }
@@ -106,13 +106,13 @@ func FuzzServer(f *testing.F) {
 			// released (see Conn.runHandler), so poll.
 			for end := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
 				c.mu.Lock()
-				n := c.runningHandlers
+				n := c.runningHandlerCount
 				c.mu.Unlock()
-				if n == 0 && budget.Grown() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
+				if n == 0 && budget.WindowGrowthBytes() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
 					break
 				}
 				if time.Now().After(end) {
-					t.Fatalf("left: %d handlers, and in the budget %d, %d and %d", n, budget.Grown(),
+					t.Fatalf("left: %d handlers, and in the budget %d, %d and %d", n, budget.WindowGrowthBytes(),
 						budget.QueuedBytes(), budget.HeldBytes())
 				}
 			}
@@ -175,8 +175,8 @@ func FuzzClient(f *testing.F) {
 		if n := c.ActiveStreams(); n != 0 {
 			t.Errorf("%d streams are left", n)
 		}
-		if budget.Grown() != 0 || budget.QueuedBytes() != 0 {
-			t.Errorf("left in the budget: %d, %d", budget.Grown(), budget.QueuedBytes())
+		if budget.WindowGrowthBytes() != 0 || budget.QueuedBytes() != 0 {
+			t.Errorf("left in the budget: %d, %d", budget.WindowGrowthBytes(), budget.QueuedBytes())
 		}
 	})
 }

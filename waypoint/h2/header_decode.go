@@ -22,7 +22,7 @@ const (
 // HEADERS frame and any CONTINUATION frames. Headers are validated as the HPACK
 // decoder emits them (RFC 9113, 8.2 and 8.3).
 type headerBlock struct {
-	incomplete bool // END_HEADERS has not arrived yet
+	awaitingContinuation bool // END_HEADERS has not arrived yet
 	// fragments accumulates the block until END_HEADERS arrives. If the HPACK
 	// decoder buffered it instead, it would keep that memory for the life of
 	// the connection.
@@ -45,10 +45,10 @@ type headerBlock struct {
 
 	allowExtendedConnect bool // RFC 8441 is enabled
 	sawRegularHeader     bool
-	seenPseudo           pseudoHeaderSet
+	seenPseudoHeaders    pseudoHeaderSet
 	contentLength        int64 // -1 if absent
 	cookieCrumbs         []string
-	cookieIndex          int
+	cookieFieldIndex     int
 }
 
 type pseudoHeaderSet uint8
@@ -67,10 +67,10 @@ const (
 func (b *headerBlock) begin(kind headerBlockKind, head *message.Head) {
 	b.kind, b.head = kind, head
 	b.size, b.fieldCount, b.tooLarge, b.malformedReason = 0, 0, false, ""
-	b.sawRegularHeader, b.seenPseudo, b.contentLength = false, 0, -1
+	b.sawRegularHeader, b.seenPseudoHeaders, b.contentLength = false, 0, -1
 	clear(b.cookieCrumbs)
 	b.cookieCrumbs = b.cookieCrumbs[:0]
-	b.cookieIndex = -1
+	b.cookieFieldIndex = -1
 }
 
 func (b *headerBlock) markMalformed(reason string) {
@@ -128,14 +128,14 @@ func (b *headerBlock) addField(f hpack.HeaderField) bool {
 	case header.Cookie:
 		if b.kind == headerBlockRequest {
 			b.cookieCrumbs = append(b.cookieCrumbs, value)
-			if b.cookieIndex >= 0 {
+			if b.cookieFieldIndex >= 0 {
 				return true
 			}
-			b.cookieIndex = b.head.Fields.Len()
+			b.cookieFieldIndex = b.head.Fields.Len()
 		}
 	}
 	if id != header.Other {
-		b.head.Fields.AppendID(id, value)
+		b.head.Fields.AppendByID(id, value)
 	} else {
 		b.head.Fields.Append(f.Name, value)
 	}
@@ -169,7 +169,7 @@ func (b *headerBlock) addPseudoHeader(name, value string) {
 		b.markMalformed("pseudo-header " + name + " is not allowed in this message type")
 	case b.sawRegularHeader:
 		b.markMalformed("pseudo-header " + name + " after a regular header")
-	case b.seenPseudo&which != 0:
+	case b.seenPseudoHeaders&which != 0:
 		b.markMalformed("pseudo-header " + name + " is duplicated")
 	case which == pseudoProtocol && !b.allowExtendedConnect:
 		b.markMalformed("extended CONNECT is not enabled")
@@ -182,7 +182,7 @@ func (b *headerBlock) addPseudoHeader(name, value string) {
 	default:
 		*dst = value
 	}
-	b.seenPseudo |= which
+	b.seenPseudoHeaders |= which
 }
 
 // limitError returns the error for the limit that the block exceeded. It must
@@ -205,7 +205,7 @@ func (b *headerBlock) finish() {
 		b.finishRequest()
 	case headerBlockResponse:
 		switch s := b.head.Status; {
-		case b.seenPseudo&pseudoStatus == 0:
+		case b.seenPseudoHeaders&pseudoStatus == 0:
 			b.markMalformed(":status is missing")
 		case s > 599:
 			b.markMalformed(":status is above 599")
@@ -216,7 +216,7 @@ func (b *headerBlock) finish() {
 		}
 	}
 	if len(b.cookieCrumbs) > 1 && b.malformedReason == "" {
-		b.head.Fields.At(b.cookieIndex).Value = strings.Join(b.cookieCrumbs, "; ")
+		b.head.Fields.At(b.cookieFieldIndex).Value = strings.Join(b.cookieCrumbs, "; ")
 	}
 }
 
@@ -229,16 +229,17 @@ func (b *headerBlock) finishRequest() {
 	if !b.mergeHostHeader() {
 		return
 	}
-	if h.Authority != "" && !validAuthority(h.Authority) || h.Authority == "" && b.seenPseudo&pseudoAuthority != 0 {
+	if h.Authority != "" && !validAuthority(h.Authority) ||
+		h.Authority == "" && b.seenPseudoHeaders&pseudoAuthority != 0 {
 		b.markMalformed(":authority is not a valid host[:port]")
 		return
 	}
-	extended := b.seenPseudo&pseudoProtocol != 0
+	extended := b.seenPseudoHeaders&pseudoProtocol != 0
 	switch {
 	case extended && (h.Method != "CONNECT" || !header.ValidToken(h.Upgrade)):
 		b.markMalformed(":protocol is not a valid token or is used without CONNECT")
 	case h.Method == "CONNECT" && !extended:
-		if b.seenPseudo&(pseudoScheme|pseudoPath) != 0 || h.Authority == "" {
+		if b.seenPseudoHeaders&(pseudoScheme|pseudoPath) != 0 || h.Authority == "" {
 			// RFC 9113, 8.5.
 			b.markMalformed("CONNECT requires :authority and must not have :scheme or :path")
 		}
@@ -262,7 +263,7 @@ func (b *headerBlock) mergeHostHeader() bool {
 		return true
 	case 1:
 		host := b.head.Fields.Value(header.Host)
-		if b.head.Authority == "" && b.seenPseudo&pseudoAuthority == 0 && b.head.Method != "CONNECT" {
+		if b.head.Authority == "" && b.seenPseudoHeaders&pseudoAuthority == 0 && b.head.Method != "CONNECT" {
 			b.head.Authority = host
 		} else if !strings.EqualFold(host, b.head.Authority) {
 			b.markMalformed("host differs from :authority")

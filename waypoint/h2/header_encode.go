@@ -23,7 +23,7 @@ type headerEncoder struct {
 	cache hpackIndexCache
 	// sizeUpdatePending is set when a dynamic table size update (RFC 7541, 4.2)
 	// must precede the next header. Package hpack writes that update.
-	sizeUpdatePending bool
+	tableSizeUpdatePending bool
 }
 
 func (e *headerEncoder) init(o *frameWriter) { e.hpack, e.out = hpack.NewEncoder(o), o }
@@ -31,7 +31,7 @@ func (e *headerEncoder) init(o *frameWriter) { e.hpack, e.out = hpack.NewEncoder
 func (e *headerEncoder) setTableSize(n uint32) {
 	e.hpack.SetMaxDynamicTableSize(min(n, encoderTableSize))
 	e.cache.invalidate()
-	e.sizeUpdatePending = true
+	e.tableSizeUpdatePending = true
 }
 
 // writeField encodes one header. Most headers are already in the HPACK table,
@@ -40,7 +40,7 @@ func (e *headerEncoder) setTableSize(n uint32) {
 // which owns the table.
 func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	b := e.out.pendingBuffer()
-	if neverIndex && !e.sizeUpdatePending {
+	if neverIndex && !e.tableSizeUpdatePending {
 		b.b = appendNeverIndexedLiteral(b.b, name, value)
 		return
 	}
@@ -57,8 +57,8 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})
 	b = e.out.pendingBuffer()
 	e.cache.recordEncoding(m, name, value, b.b[at:])
-	if e.sizeUpdatePending {
-		e.sizeUpdatePending = false
+	if e.tableSizeUpdatePending {
+		e.tableSizeUpdatePending = false
 		e.cache.invalidate()
 	}
 }
@@ -131,7 +131,7 @@ func isNeverIndexed(f *header.Field) bool {
 	return false
 }
 
-var statusDigits = func() string {
+var concatenatedStatusCodes = func() string {
 	var b strings.Builder
 	for i := 100; i < 1000; i++ {
 		b.Write([]byte{byte('0' + i/100), byte('0' + i/10%10), byte('0' + i%10)})
@@ -146,7 +146,7 @@ func formatStatus(status int) string {
 		status = 500
 	}
 	i := (status - 100) * 3
-	return statusDigits[i : i+3]
+	return concatenatedStatusCodes[i : i+3]
 }
 
 // An hpackIndexCache caches the encoding of headers that are in the HPACK
@@ -162,7 +162,7 @@ type hpackIndexCache struct {
 	slots *[indexCacheSlots]hpackIndexCacheSlot // allocated on first use
 	// generation is the number of times that the HPACK table has changed, plus
 	// one, so that an empty slot is never valid.
-	generation uint32
+	tableGeneration uint32
 }
 
 // The cache has several times as many slots as a typical request has headers.
@@ -184,24 +184,24 @@ func mixHash(h uint32, s string) uint32 {
 }
 
 type hpackIndexCacheSlot struct {
-	name, value string
-	generation  uint32
-	encodedLen  uint8
-	encoded     [3]byte // an index needs at most two bytes
+	name, value     string
+	tableGeneration uint32
+	encodedLen      uint8
+	encoded         [3]byte // an index needs at most two bytes
 }
 
 // slotFor returns the cache slot for a header. The slot may hold a different
 // header; use isHit to check.
 func (m *hpackIndexCache) slotFor(name, value string) *hpackIndexCacheSlot {
 	if m.slots == nil {
-		m.slots, m.generation = new([indexCacheSlots]hpackIndexCacheSlot), m.generation+1
+		m.slots, m.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), m.tableGeneration+1
 	}
 	h := mixHash(mixHash(0, name), value)
 	return &m.slots[h>>(32-indexCacheBits)]
 }
 
 func (m *hpackIndexCache) isHit(s *hpackIndexCacheSlot, name, value string) bool {
-	return s.generation == m.generation && s.name == name && s.value == value
+	return s.tableGeneration == m.tableGeneration && s.name == name && s.value == value
 }
 
 // recordEncoding updates the cache after package hpack has encoded a header.
@@ -213,7 +213,7 @@ func (m *hpackIndexCache) recordEncoding(s *hpackIndexCacheSlot, name, value str
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
 		if len(code) <= len(s.encoded) {
-			s.name, s.value, s.generation = name, value, m.generation
+			s.name, s.value, s.tableGeneration = name, value, m.tableGeneration
 			s.encodedLen = uint8(copy(s.encoded[:], code)) // at most 3
 		}
 	case code[0]&0x40 != 0: // added to the table (RFC 7541, 6.2.1)
@@ -221,7 +221,7 @@ func (m *hpackIndexCache) recordEncoding(s *hpackIndexCacheSlot, name, value str
 	}
 }
 
-func (m *hpackIndexCache) invalidate() { m.generation++ }
+func (m *hpackIndexCache) invalidate() { m.tableGeneration++ }
 
 // appendNeverIndexedLiteral appends a header as a never-indexed literal (RFC
 // 7541, 6.2.3). It does not use Huffman coding, which would save a dozen bytes

@@ -72,7 +72,7 @@ func TestIndexCacheIsUsed(t *testing.T) {
 	var o frameWriter
 	o.init(nil)
 	h := message.Head{Method: "POST", Path: "/hello.World/Hi", Authority: "hello:80"}
-	h.Fields.AppendID(header.UserAgent, "grpc-go/1.80")
+	h.Fields.AppendByID(header.UserAgent, "grpc-go/1.80")
 	h.Fields.Append("grpc-encoding", "identity")
 	for range 3 {
 		o.headerEncoder.writeRequest(&h)
@@ -84,14 +84,14 @@ func TestIndexCacheIsUsed(t *testing.T) {
 	}
 	known := 0
 	for i := range o.headerEncoder.cache.slots {
-		if o.headerEncoder.cache.slots[i].generation == o.headerEncoder.cache.generation {
+		if o.headerEncoder.cache.slots[i].tableGeneration == o.headerEncoder.cache.tableGeneration {
 			known++
 		}
 	}
 	if known < 4 {
 		t.Errorf("the memo knows %d of 6 fields", known)
 	}
-	h.Fields.AppendID(header.Authorization, "secret")
+	h.Fields.AppendByID(header.Authorization, "secret")
 	o.buf.b = o.buf.b[:0]
 	o.headerEncoder.writeRequest(&h)
 	d := hpack.NewDecoder(4096, func(f hpack.HeaderField) {

@@ -34,7 +34,7 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 	b.begin(kind, head)
 	r.decoder.SetEmitEnabled(kind != headerBlockDiscard)
 	if len(fragment) == 0 && !h.has(flagEndHeaders) {
-		if err := c.chargeControlFrames(1, "empty HEADERS"); err != nil {
+		if err := c.rateLimitControlFrames(1, "empty HEADERS"); err != nil {
 			return err
 		}
 	}
@@ -72,7 +72,7 @@ func (c *Conn) classifyHeaders(h frameHeader) (headerBlockKind, error) {
 	b := &c.reader.currentHeaderBlock
 	s := c.lookupStream(h.streamID)
 	if s == nil {
-		return c.classifyUnknownStream(h.streamID)
+		return c.classifyHeadersOnUnknownStream(h.streamID)
 	}
 	b.stream = s
 	s.recv.mu.Lock()
@@ -91,13 +91,13 @@ func (c *Conn) classifyHeaders(h frameHeader) (headerBlockKind, error) {
 	}
 }
 
-func (c *Conn) classifyUnknownStream(id uint32) (headerBlockKind, error) {
+func (c *Conn) classifyHeadersOnUnknownStream(id uint32) (headerBlockKind, error) {
 	b := &c.reader.currentHeaderBlock
 	if c.isClient {
 		if c.isIdleStream(id) {
 			return headerBlockDiscard, newConnError(message.ProtocolError, "HEADERS on a stream that was never opened")
 		}
-		return headerBlockDiscard, c.handleLateHeaders(id)
+		return headerBlockDiscard, c.handleHeadersOnClosedStream(id)
 	}
 	if id%2 == 0 {
 		return headerBlockDiscard, newConnError(message.ProtocolError, "client opened a stream with an even ID")
@@ -108,17 +108,17 @@ func (c *Conn) classifyUnknownStream(id uint32) (headerBlockKind, error) {
 	c.mu.Lock()
 	if id <= c.lastPeerStreamID {
 		c.mu.Unlock()
-		return headerBlockDiscard, c.handleLateHeaders(id)
+		return headerBlockDiscard, c.handleHeadersOnClosedStream(id)
 	}
 	c.lastPeerStreamID = id
 	limit := int(min(c.opts.MaxConcurrentStreams, maxWindow/2))
 	// Handlers whose streams were reset still use resources, so they are
 	// limited too (CVE-2023-44487). Their limit is twice as high, because a
 	// handler may legitimately finish shortly after its stream.
-	refused := c.openStreams >= limit || c.runningHandlers >= 2*limit
+	refused := c.openStreamCount >= limit || c.runningHandlerCount >= 2*limit
 	c.mu.Unlock()
 	if !refused && c.opts.Budget.isExhausted() {
-		refused = c.opts.Overloaded == nil || c.opts.Overloaded()
+		refused = c.opts.ShouldRefuseStream == nil || c.opts.ShouldRefuseStream()
 	}
 	if refused {
 		c.stats.refused.Add(1)
@@ -131,10 +131,10 @@ func (c *Conn) classifyUnknownStream(id uint32) (headerBlockKind, error) {
 // handleLateHeaders handles a HEADERS frame on a closed stream. Depending on
 // how the stream closed, it ignores the frame, arranges for a stream reset, or
 // returns a connection error.
-func (c *Conn) handleLateHeaders(id uint32) error {
+func (c *Conn) handleHeadersOnClosedStream(id uint32) error {
 	switch c.closeCauseOf(id) {
 	case causeLocalReset: // may be trailers that crossed the reset
-		return c.chargeControlFrames(1, "late HEADERS")
+		return c.rateLimitControlFrames(1, "late HEADERS")
 	case causePeerReset:
 		c.reader.currentHeaderBlock.resetCode = message.StreamClosed
 		return nil
@@ -147,7 +147,7 @@ func (c *Conn) handleLateHeaders(id uint32) error {
 
 func (c *Conn) onContinuation(h frameHeader, p []byte) error {
 	b := &c.reader.currentHeaderBlock
-	if !b.incomplete {
+	if !b.awaitingContinuation {
 		return newConnError(message.ProtocolError, "CONTINUATION without HEADERS")
 	}
 	if b.continuationCount++; b.continuationCount > c.opts.Limits.MaxContinuations {
@@ -161,8 +161,8 @@ func (c *Conn) onContinuation(h frameHeader, p []byte) error {
 func (c *Conn) addHeaderFragment(h frameHeader, p []byte) error {
 	r := &c.reader
 	b := &r.currentHeaderBlock
-	b.incomplete = !h.has(flagEndHeaders)
-	if b.incomplete || len(b.fragments) > 0 {
+	b.awaitingContinuation = !h.has(flagEndHeaders)
+	if b.awaitingContinuation || len(b.fragments) > 0 {
 		if !c.opts.Budget.Hold(int64(len(p))) {
 			return newConnError(message.EnhanceYourCalm,
 				"not enough memory for a header block that spans multiple frames")
@@ -170,7 +170,7 @@ func (c *Conn) addHeaderFragment(h frameHeader, p []byte) error {
 		b.fragments = append(b.fragments, p...)
 		p = b.fragments
 	}
-	if b.incomplete {
+	if b.awaitingContinuation {
 		return nil
 	}
 	_, err := r.decoder.Write(p)
@@ -248,8 +248,8 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	s.isConnect = head.Method == "CONNECT" || head.Upgrade != ""
 	s.isExtendedConnect = head.Upgrade != ""
 	v := &s.recv
-	v.head, v.headEndsStream = head, b.endStream
-	v.endStream, v.finalHeadersSeen, v.needsHandler = b.endStream, true, true
+	v.nextHead, v.headEndsStream = head, b.endStream
+	v.endStream, v.finalHeadersSeen, v.handlerNotStarted = b.endStream, true, true
 	v.isTunnel = s.isConnect
 	v.contentLength = b.contentLength
 	if b.tooLarge { // the headers are incomplete
@@ -259,9 +259,9 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 		v.reservedHeaderBytes = int64(b.size)
 	}
 	v.window = newRecvWindow(c.reader.initialWindow, c)
-	c.out.mu.Lock()
-	s.send.initWindow(c.out.peerInitialWindow) // only this goroutine changes peerInitialWindow
-	c.out.mu.Unlock()
+	c.writer.mu.Lock()
+	s.send.initWindow(c.writer.peerInitialWindow) // only this goroutine changes peerInitialWindow
+	c.writer.mu.Unlock()
 	if b.endStream {
 		s.closeFlags.Store(closedRecv)
 	}
@@ -272,8 +272,8 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 		return
 	}
 	c.streams[s.id] = s
-	c.openStreams++
-	c.runningHandlers++
+	c.openStreamCount++
+	c.runningHandlerCount++
 	c.mu.Unlock()
 	if s.isConnect {
 		c.opts.Budget.adjustTunnelCount(1)
@@ -282,7 +282,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 		c.Shutdown(0)
 	}
 	c.controlFrameLimiter.refill(controlFramesPerDataFrame)
-	c.reader.markForWake(s)
+	c.reader.scheduleStreamWakeup(s)
 }
 
 // handleResponse validates response headers and queues them on their stream. It
@@ -300,7 +300,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		head.Fields.Del(header.ContentLength) // meaningless here (RFC 9110, 9.3.6)
 		b.contentLength = -1
 	}
-	bodiless := s.isHead || status == 204 || status == 304
+	bodiless := s.isHEADRequest || status == 204 || status == 304
 	if b.endStream && b.contentLength > 0 && !bodiless {
 		b.markMalformed("body is shorter than content-length")
 	}
@@ -308,11 +308,11 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		return head, c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
 	}
 	if !final {
-		if v.informationalCount++; int(v.informationalCount) > c.opts.Limits.MaxInformationalResponses {
+		if v.informationalResponseCount++; int(v.informationalResponseCount) > c.opts.Limits.MaxInformationalResponses {
 			return head, c.resetForPeerError(s, message.EnhanceYourCalm, "too many informational responses")
 		}
 	} else {
-		v.finalHeadersSeen, v.isTunnel, v.bodiless = true, tunnel, bodiless
+		v.finalHeadersSeen, v.isTunnel, v.isBodilessResponse = true, tunnel, bodiless
 		if !bodiless {
 			v.contentLength = b.contentLength
 		}
@@ -324,8 +324,8 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	v.responseStarted = true
 	switch {
 	case v.err != nil: // the stream was reset concurrently
-	case v.head == nil:
-		v.head, v.headEndsStream = head, b.endStream
+	case v.nextHead == nil:
+		v.nextHead, v.headEndsStream = head, b.endStream
 	default:
 		v.queuedHeads = append(v.queuedHeads, queuedHead{head, b.endStream})
 	}
@@ -334,7 +334,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	if b.endStream {
 		c.onEndStream(s)
 	} else {
-		c.reader.markForWake(s)
+		c.reader.scheduleStreamWakeup(s)
 	}
 	return nil, nil
 }

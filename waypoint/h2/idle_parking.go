@@ -16,11 +16,11 @@ import (
 // the peer sends data, a new goroutine resumes the handler. Busy streams are
 // not affected.
 type parkState struct {
-	waiting           bool          // blocked in AwaitOrPark
-	waitingAtLastScan bool          // already waiting at the last ParkIdle
-	parkRequested     bool          // set by ParkIdle
-	resume            func()        // non-nil while parked
-	idleTimeout       time.Duration // set by CloseIdle; 0 means none
+	awaitingData   bool          // blocked in AwaitOrPark
+	idleAtLastScan bool          // already waiting at the last ParkIdle
+	parkRequested  bool          // set by ParkIdle
+	resumeHandler  func()        // non-nil while parked
+	idleTimeout    time.Duration // set by CloseIdle; 0 means none
 	// waitingSince is the time, in Unix nanoseconds, at which ParkIdle first
 	// found the handler waiting.
 	waitingSince int64
@@ -50,20 +50,20 @@ type Parkable interface {
 func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	r := &t.recv
 	p := &r.parkState
-	wouldBlock := func() bool { return r.data.size == 0 && !r.endStream && r.err == nil && !r.readClosed }
+	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.waiting, p.waitingAtLastScan, p.parkRequested = true, false, false
+	p.awaitingData, p.idleAtLastScan, p.parkRequested = true, false, false
 	for wouldBlock() && !p.parkRequested {
 		r.readCond.Wait()
 	}
-	p.waiting, parked = false, wouldBlock()
+	p.awaitingData, parked = false, wouldBlock()
 	r.mu.Unlock()
 	if !parked {
 		return false
 	}
 	resume := handler.Park()
 	r.mu.Lock()
-	p.resume = resume
+	p.resumeHandler = resume
 	p.parkCount++
 	r.parked.Store(true)
 	readable := !wouldBlock()
@@ -96,20 +96,21 @@ func (c *Conn) ParkIdle() (parked int) {
 		r := &s.recv
 		r.mu.Lock()
 		p := &r.parkState
-		if p.waiting && !p.waitingAtLastScan {
+		if p.awaitingData && !p.idleAtLastScan {
 			p.waitingSince = now
 		}
-		idle := (p.waiting || p.resume != nil) && p.idleTimeout > 0 && now-p.waitingSince >= int64(p.idleTimeout) &&
-			r.data.size == 0 && !r.readClosed
+		idle := (p.awaitingData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
+			now-p.waitingSince >= int64(p.idleTimeout) &&
+			r.bodyQueue.queuedBytes == 0 && !r.readClosed
 		if idle {
 			r.readClosed, r.writeStillOpen = true, true
 		}
-		if p.waiting {
-			if p.parkRequested = p.waitingAtLastScan; p.parkRequested {
+		if p.awaitingData {
+			if p.parkRequested = p.idleAtLastScan; p.parkRequested {
 				parked++
 				r.readCond.Broadcast()
 			}
-			p.waitingAtLastScan = true
+			p.idleAtLastScan = true
 		}
 		r.mu.Unlock()
 		if idle {
@@ -131,8 +132,8 @@ func (s *Stream) wakeReader() {
 func (s *Stream) unpark() {
 	r := &s.recv
 	r.mu.Lock()
-	f := r.parkState.resume
-	r.parkState.resume = nil
+	f := r.parkState.resumeHandler
+	r.parkState.resumeHandler = nil
 	r.parked.Store(false)
 	r.mu.Unlock()
 	if f != nil {

@@ -19,7 +19,7 @@ import (
 // existing connection. The normal window returns when the load drops.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
-	if upTo, usual := b.ScaleWindows(64); upTo != 64 || !usual ||
+	if upTo, usual := b.ScaleInitialWindows(64); upTo != 64 || !usual ||
 		b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
 		t.Errorf("64 requests: windows of %d for up to %d", b.initialWindow(normalInitialWindow, true), upTo)
 	}
@@ -32,7 +32,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	early := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "the window is full", func() bool { return b.QueuedBytes() == 1<<16 })
 
-	b.ScaleWindows(5000)
+	b.ScaleInitialWindows(5000)
 	const late = 20
 	var streams []*Stream
 	for range late {
@@ -51,7 +51,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 		}
 	}
 
-	b.ScaleWindows(1)
+	b.ScaleInitialWindows(1)
 	last := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.QueuedBytes() == (late/2+1)<<16 })
 	readHead(t, last)
@@ -73,7 +73,7 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 			case <-done:
 				return
 			case <-time.After(time.Millisecond):
-				b.ScaleWindows(n)
+				b.ScaleInitialWindows(n)
 			}
 		}
 	})
@@ -123,7 +123,9 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 	moving.Wait()
 	close(done)
 	changing.Wait()
-	testutil.WaitFor(t, "nothing is left in the budget", func() bool { return b.Grown() == 0 && b.QueuedBytes() == 0 })
+	testutil.WaitFor(t, "nothing is left in the budget", func() bool {
+		return b.WindowGrowthBytes() == 0 && b.QueuedBytes() == 0
+	})
 }
 
 type readerFunc func([]byte) (int, error)
@@ -149,8 +151,8 @@ func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 		tunnels = append(tunnels, s)
 	}
 	testutil.WaitFor(t, "the client knows", func() bool {
-		client.out.mu.Lock()
-		defer client.out.mu.Unlock()
+		client.writer.mu.Lock()
+		defer client.writer.mu.Unlock()
 		return tunnels[0].send.window == 8<<10
 	})
 	for _, s := range tunnels {

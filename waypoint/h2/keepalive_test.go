@@ -90,8 +90,8 @@ func TestHalfCloseIsNotACancel(t *testing.T) {
 // indefinitely.
 func TestMaxAge(t *testing.T) {
 	for name, o := range map[string]struct{ server, client Options }{
-		"server": {server: Options{MaxAge: time.Minute}},
-		"client": {client: Options{MaxAge: time.Minute}},
+		"server": {server: Options{MaxConnectionAge: time.Minute}},
+		"client": {client: Options{MaxConnectionAge: time.Minute}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFakeClockPair(t, o.server, o.client, echoHandler, func(server, client *Conn) {

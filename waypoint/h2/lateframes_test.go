@@ -86,13 +86,13 @@ func TestResetBeforeHeadersAreWritten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client.out.mu.Lock()
+		client.writer.mu.Lock()
 		wrote, reset := make(chan error, 1), make(chan struct{})
 		go func() { wrote <- s.WriteHead(getRequest("/"), false) }()
 		time.Sleep(time.Millisecond) // let WriteHead block on the lock
 		go func() { s.resetNow(message.Cancel); close(reset) }()
 		testutil.WaitFor(t, "the stream does not count any more", func() bool { return client.ActiveStreams() == 0 })
-		client.out.mu.Unlock()
+		client.writer.mu.Unlock()
 		if err := <-wrote; err == nil {
 			t.Error("the head was written after the reset")
 		}

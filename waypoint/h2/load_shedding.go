@@ -37,28 +37,28 @@ func (c *Conn) ShedStream() bool {
 }
 
 func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
-	o := &c.out
+	o := &c.writer
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		idle := s.recv.parkState.waiting || s.recv.parkState.resume != nil
+		idle := s.recv.parkState.awaitingData || s.recv.parkState.resumeHandler != nil
 		s.recv.mu.Unlock()
 		if idle {
 			continue
 		}
 		w := &s.send
-		last := framePosition{w.lastFrameGeneration, w.lastFrameOffset}
-		do(s, w.dataBlocked && w.frameAtLastCheck == last)
-		w.frameAtLastCheck = last
+		last := framePosition{w.lastFrameBufferGeneration, w.lastFrameOffset}
+		do(s, w.writeBlockedOnPeer && w.frameAtLastStallCheck == last)
+		w.frameAtLastStallCheck = last
 	}
 }
 
 // A framePosition identifies a frame by its output buffer and offset. It is
 // used to detect whether a stream has sent a frame since the last check.
 type framePosition struct {
-	generation uint64
-	offset     int32
+	bufferGeneration uint64
+	offset           int32
 }

@@ -19,11 +19,11 @@ func TestShedStreamOrder(t *testing.T) {
 		{[3]string{"/echo", "/wait", "/echo"}, 2, "1 5 3"},
 	} {
 		f := newFrameFixture(t, "", "server", "")
-		f.runLine("> SETTINGS 4=5") // a 5-byte window, never replenished
+		f.runScriptLine("> SETTINGS 4=5") // a 5-byte window, never replenished
 		for i, path := range c.streams {
 			id := string(rune('1' + 2*i))
-			f.runLine("> HEADERS " + id + head + path)
-			f.runLine("> DATA " + id + " 0123456789")
+			f.runScriptLine("> HEADERS " + id + head + path)
+			f.runScriptLine("> DATA " + id + " 0123456789")
 		}
 		f.collectOutput() // wait until sending has stalled
 		f.conn.BusyStreams()

@@ -30,11 +30,11 @@ import (
 // memory that backs these bytes can be a little more than twice as large,
 // because blocks are at least half full.
 type Budget struct {
-	limit             atomic.Int64
-	windowGrowthBytes atomic.Int64
-	queuedBytes       atomic.Int64
-	heldBytes         atomic.Int64
-	requestWindow     atomic.Int64 // set by ScaleWindows; 0 if never set
+	limit                    atomic.Int64
+	windowGrowthBytes        atomic.Int64
+	queuedBytes              atomic.Int64
+	retainedMessageBytes     atomic.Int64
+	requestStreamWindowBytes atomic.Int64 // set by ScaleWindows; 0 if never set
 
 	// tunnelCount is the number of tunnels that clients have open. Clients can
 	// fill the windows of all their tunnels before the proxy can react, so the
@@ -43,7 +43,7 @@ type Budget struct {
 	tunnelCount atomic.Int64
 	// tunnelWindow is the initial window, in bytes, of streams that clients
 	// open. Zero means normalInitialWindow.
-	tunnelWindow atomic.Int64
+	tunnelStreamWindowBytes atomic.Int64
 }
 
 // NewBudget returns a Budget of limit bytes. A quarter of the process's memory
@@ -64,7 +64,7 @@ func (b *Budget) Limit() int64 { return b.limit.Load() }
 
 // Grown returns the total number of bytes by which the receive windows of open
 // streams exceed their initial size.
-func (b *Budget) Grown() int64 { return b.windowGrowthBytes.Load() }
+func (b *Budget) WindowGrowthBytes() int64 { return b.windowGrowthBytes.Load() }
 
 // ScaleWindows sets the initial receive window of streams for the given number
 // of in-flight requests, so that their windows together use at most a quarter
@@ -73,12 +73,12 @@ func (b *Budget) Grown() int64 { return b.windowGrowthBytes.Load() }
 // has its normal size, which also stays valid when the number of requests
 // falls. Each connection announces the new window with its next request or
 // response.
-func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
+func (b *Budget) ScaleInitialWindows(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
 		initial /= 2
 	}
-	b.requestWindow.Store(initial)
+	b.requestStreamWindowBytes.Store(initial)
 	if initial == minInitialWindow {
 		return math.MaxInt64, false
 	}
@@ -99,12 +99,12 @@ func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 	if b == nil {
 		return size
 	}
-	if initial := b.requestWindow.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.requestStreamWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
 		size = min(initial, size)
 	}
 	if !client {
 		// Otherwise the configured window applies.
-		if initial := b.tunnelWindow.Load(); initial > 0 && initial < normalInitialWindow {
+		if initial := b.tunnelStreamWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
 			size = min(initial, size)
 		}
 	}
@@ -118,13 +118,13 @@ func (b *Budget) adjustTunnelCount(n int64) {
 		return
 	}
 	tunnels := b.tunnelCount.Add(n)
-	initial := cmp.Or(b.tunnelWindow.Load(), normalInitialWindow)
+	initial := cmp.Or(b.tunnelStreamWindowBytes.Load(), normalInitialWindow)
 	switch {
 	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
-		b.tunnelWindow.Store(initial / 2)
+		b.tunnelStreamWindowBytes.Store(initial / 2)
 	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8:
 		// Hysteresis, to avoid frequent changes.
-		b.tunnelWindow.Store(initial * 2)
+		b.tunnelStreamWindowBytes.Store(initial * 2)
 	}
 }
 
@@ -139,7 +139,7 @@ func (b *Budget) reserveWindowGrowth(n int64) bool {
 		return true
 	}
 	maxGrowth := b.limit.Load() / 2
-	if initial := b.requestWindow.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.requestStreamWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
 		maxGrowth /= 4 // many requests are in flight
 	}
 	if b.windowGrowthBytes.Add(n) > maxGrowth {
@@ -168,8 +168,8 @@ func (b *Budget) Hold(n int64) bool {
 	if b == nil {
 		return true
 	}
-	if b.heldBytes.Add(n) > b.HoldCapacity() {
-		b.heldBytes.Add(-n)
+	if b.retainedMessageBytes.Add(n) > b.MaxReservableBytes() {
+		b.retainedMessageBytes.Add(-n)
 		return false
 	}
 	return true
@@ -177,17 +177,17 @@ func (b *Budget) Hold(n int64) bool {
 
 // HoldCapacity returns the maximum number of bytes that [Budget.Hold] can
 // reserve in total. It must not be called on a nil Budget.
-func (b *Budget) HoldCapacity() int64 { return b.limit.Load() / 2 }
+func (b *Budget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 
 // Release frees n bytes that were reserved by [Budget.Hold].
 func (b *Budget) Release(n int64) {
 	if b != nil && n != 0 {
-		b.heldBytes.Add(-n)
+		b.retainedMessageBytes.Add(-n)
 	}
 }
 
 // HeldBytes returns the number of bytes currently reserved by [Budget.Hold].
-func (b *Budget) HeldBytes() int64 { return b.heldBytes.Load() }
+func (b *Budget) HeldBytes() int64 { return b.retainedMessageBytes.Load() }
 
 // shouldShrinkWindows reports whether queued bytes exceed half the limit, in
 // which case receive windows must shrink.

@@ -35,8 +35,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 			t.Error(n)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
-		if b != nil && (b.Grown() != 0 || b.QueuedBytes() != 0) {
-			t.Errorf("left in the budget: %d grown, %d queued", b.Grown(), b.QueuedBytes())
+		if b != nil && (b.WindowGrowthBytes() != 0 || b.QueuedBytes() != 0) {
+			t.Errorf("left in the budget: %d grown, %d queued", b.WindowGrowthBytes(), b.QueuedBytes())
 		}
 	}
 	roomy, tight := NewBudget(64<<20), NewBudget(1<<20)
@@ -48,8 +48,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	w := recvWindow{initialSize: 1 << 16, size: 1 << 16}
 	// half simulates reading half the window within the last round trip.
 	half := func(queued int) {
-		w.availableBytes, w.sampleBytes = w.size/2-int64(queued), 0
-		w.sampleStart = int64(time.Since(c.startTime) - time.Second/2)
+		w.availableBytes, w.readRateSampleBytes = w.size/2-int64(queued), 0
+		w.readRateSampleStart = int64(time.Since(c.startTime) - time.Second/2)
 		w.autotune(queued, c)
 	}
 	half(1 << 14)
@@ -59,15 +59,15 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	for range 20 {
 		half(0)
 	}
-	if w.size != 512<<10 || tight.Grown() != w.size-1<<16 {
-		t.Errorf("window %d, grown %d: half the budget is 512 KiB", w.size, tight.Grown())
+	if w.size != 512<<10 || tight.WindowGrowthBytes() != w.size-1<<16 {
+		t.Errorf("window %d, grown %d: half the budget is 512 KiB", w.size, tight.WindowGrowthBytes())
 	}
 	tight.addQueuedBytes(600 << 10) // more than half the budget is queued
 	for range 20 {
 		half(0)
 	}
-	if w.size != shrunkWindowSize || tight.Grown() != 0 {
-		t.Errorf("window %d, grown %d: it must shrink", w.size, tight.Grown())
+	if w.size != lowMemoryWindowSize || tight.WindowGrowthBytes() != 0 {
+		t.Errorf("window %d, grown %d: it must shrink", w.size, tight.WindowGrowthBytes())
 	}
 	tight.addQueuedBytes(600 << 10)
 	if !tight.isExhausted() {
@@ -80,7 +80,7 @@ func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	b.addQueuedBytes(1001)
 	var overloadCalls atomic.Int32
 	server, client := newConnPair(t, Options{
-		Budget: b, Overloaded: func() bool { overloadCalls.Add(1); return true },
+		Budget: b, ShouldRefuseStream: func() bool { overloadCalls.Add(1); return true },
 	}, Options{}, echoHandler)
 	s := openStream(t, client, getRequest("/"), true)
 	var h message.Head

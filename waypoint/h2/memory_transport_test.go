@@ -11,16 +11,16 @@ import (
 // A memoryTransport is the in-memory transport of the connection that a test
 // script drives.
 type memoryTransport struct {
-	onWrite                         func([]byte) // receives the written bytes
-	onClose                         func(string) // receives "closed" or "half-closed"
-	supportsBulk, supportsHalfClose bool
+	onWrite                           func([]byte) // receives the written bytes
+	onClose                           func(string) // receives "closed" or "half-closed"
+	supportsBulkIO, supportsHalfClose bool
 
 	mu                      sync.Mutex
-	changed                 sync.Cond
+	stateChanged            sync.Cond
 	rtt                     time.Duration
-	in                      []byte
+	unreadInput             []byte
 	readErr, writeErr       error
-	stalled                 bool // the peer is not reading
+	peerStoppedReading      bool // the peer is not reading
 	closed                  bool
 	lastReadSize            int // buffer size of the last Read
 	bytesRead, bytesWritten int64
@@ -31,37 +31,37 @@ var errWireBroken = errors.New("the wire is broken")
 
 func newMemoryTransport(onWrite func([]byte), onClose func(string)) *memoryTransport {
 	w := &memoryTransport{onWrite: onWrite, onClose: onClose}
-	w.changed.L = &w.mu
+	w.stateChanged.L = &w.mu
 	return w
 }
 
-func (w *memoryTransport) update(f func(*memoryTransport)) {
+func (w *memoryTransport) updateWithLock(f func(*memoryTransport)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f(w)
-	w.changed.Broadcast()
+	w.stateChanged.Broadcast()
 }
 
 func (w *memoryTransport) Read(p []byte) (int, error) { return w.readInput(p, true) }
 
-func (w *memoryTransport) ReadReady(p []byte) (int, error) { return w.readInput(p, false) }
+func (w *memoryTransport) ReadNonBlocking(p []byte) (int, error) { return w.readInput(p, false) }
 
 func (w *memoryTransport) readInput(p []byte, wait bool) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for w.lastReadSize = len(p); ; w.changed.Wait() {
+	for w.lastReadSize = len(p); ; w.stateChanged.Wait() {
 		switch {
 		case w.closed:
 			return 0, io.ErrClosedPipe
-		case len(w.in) > 0:
-			n := copy(p, w.in)
-			w.in = w.in[n:]
+		case len(w.unreadInput) > 0:
+			n := copy(p, w.unreadInput)
+			w.unreadInput = w.unreadInput[n:]
 			w.bytesRead += int64(n)
 			return n, nil
 		case w.readErr != nil:
 			return 0, w.readErr
 		case !wait:
-			return 0, ErrNotReady
+			return 0, ErrWouldBlock
 		}
 	}
 }
@@ -69,13 +69,13 @@ func (w *memoryTransport) readInput(p []byte, wait bool) (int, error) {
 func (w *memoryTransport) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for ; ; w.changed.Wait() {
+	for ; ; w.stateChanged.Wait() {
 		switch {
 		case w.closed:
 			return 0, io.ErrClosedPipe
 		case w.writeErr != nil:
 			return 0, w.writeErr
-		case !w.stalled:
+		case !w.peerStoppedReading:
 			w.bytesWritten += int64(len(p))
 			w.onWrite(p)
 			return len(p), nil
@@ -84,7 +84,7 @@ func (w *memoryTransport) Write(p []byte) (int, error) {
 }
 
 func (w *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
-	w.update(func(w *memoryTransport) {
+	w.updateWithLock(func(w *memoryTransport) {
 		w.lastWriteSizes = nil
 		for _, b := range bufs {
 			w.lastWriteSizes = append(w.lastWriteSizes, len(b))
@@ -94,7 +94,7 @@ func (w *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
 	return int64(n), err
 }
 
-func (w *memoryTransport) SupportsBulk() bool { return w.supportsBulk }
+func (w *memoryTransport) SupportsBulkIO() bool { return w.supportsBulkIO }
 
 func (w *memoryTransport) RoundTrip() time.Duration {
 	w.mu.Lock()
@@ -111,7 +111,7 @@ func (w *memoryTransport) CloseWrite() error {
 }
 
 func (w *memoryTransport) Close() error {
-	w.update(func(w *memoryTransport) {
+	w.updateWithLock(func(w *memoryTransport) {
 		if !w.closed {
 			w.closed = true
 			w.onClose("closed")

@@ -20,7 +20,7 @@ type Options struct {
 	// PeerMaxStreams is the stream limit that a client assumes until the
 	// server's SETTINGS arrive. The default is 100, the minimum that RFC 9113,
 	// 6.5.2 recommends for servers.
-	PeerMaxStreams uint32
+	AssumedPeerMaxStreams uint32
 
 	// InitialWindow is the receive window of a new stream, in bytes. The
 	// default is 64 KiB, which fits most messages and is small enough for
@@ -65,7 +65,7 @@ type Options struct {
 
 	// MaxAge is the age at which the connection is shut down gracefully. Open
 	// streams are allowed to finish. Zero means no limit.
-	MaxAge time.Duration
+	MaxConnectionAge time.Duration
 
 	// MaxLifetimeStreams is the total number of streams after which a server
 	// shuts the connection down gracefully. Streams that the client opens
@@ -87,7 +87,7 @@ type Options struct {
 	// exhausted, and reports whether to reject the stream. If it is nil, the
 	// stream is rejected. It runs on the connection's reader goroutine and must
 	// not block.
-	Overloaded func() (refuse bool)
+	ShouldRefuseStream func() (refuse bool)
 
 	// Workers is the goroutine pool that runs a server's handlers. If it is
 	// nil, each stream gets a new goroutine.
@@ -106,7 +106,7 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	o.MaxConcurrentStreams = cmp.Or(o.MaxConcurrentStreams, 100)
-	o.PeerMaxStreams = cmp.Or(o.PeerMaxStreams, 100)
+	o.AssumedPeerMaxStreams = cmp.Or(o.AssumedPeerMaxStreams, 100)
 	o.InitialWindow = cmp.Or(o.InitialWindow, 1<<16)
 	o.MaxWindow = cmp.Or(o.MaxWindow, 4<<20)
 	o.ConnWindow = cmp.Or(o.ConnWindow, 16<<20)
@@ -195,7 +195,7 @@ type tokenBucket struct {
 	// first. They are not capped by burst, because a client that reads a large
 	// download in small reads may respond to one window of DATA with thousands
 	// of WINDOW_UPDATEs before it receives more.
-	extraTokens int
+	tokensEarnedByData int
 }
 
 func newTokenBucket(burst, perSecond int) tokenBucket {
@@ -203,8 +203,8 @@ func newTokenBucket(burst, perSecond int) tokenBucket {
 }
 
 func (b *tokenBucket) take(n int) bool {
-	if b.extraTokens >= n {
-		b.extraTokens -= n
+	if b.tokensEarnedByData >= n {
+		b.tokensEarnedByData -= n
 		return true
 	}
 	b.tokens -= n
@@ -233,7 +233,7 @@ const controlFramesPerDataFrame = 20
 // if it has at least this many bytes. Otherwise a peer could cause unlimited
 // work by reading a large response byte by byte: each WINDOW_UPDATE of 1 would
 // trigger a frame that permits more updates (CVE-2019-9511).
-const minTokenEarningFrameSize = 1 << 10
+const minDataFrameSizeForTokens = 1 << 10
 
 // maxExtraControlFrames caps the additional control frames that a peer may send
 // in return for the DATA frames that it has been sent. It is enough for a
@@ -243,9 +243,9 @@ const maxExtraControlFrames = 1 << 20
 
 // chargeControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
-func (c *Conn) chargeControlFrames(n int, frameName string) error {
-	if sent := c.out.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.extraTokens = int(min(int64(c.controlFrameLimiter.extraTokens)+
+func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
+	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
+		c.controlFrameLimiter.tokensEarnedByData = int(min(int64(c.controlFrameLimiter.tokensEarnedByData)+
 			sent*controlFramesPerDataFrame,
 			maxExtraControlFrames))
 	}
@@ -257,7 +257,7 @@ func (c *Conn) chargeControlFrames(n int, frameName string) error {
 
 // chargeReset counts a stream reset that the peer sent or caused. It returns a
 // connection error if the reset rate limit is exceeded.
-func (c *Conn) chargeReset() error {
+func (c *Conn) rateLimitStreamReset() error {
 	if done := c.completedStreams.Swap(0); done > 0 {
 		c.resetLimiter.refill(int(min(done, 1<<20)))
 	}

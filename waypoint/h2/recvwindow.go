@@ -15,9 +15,9 @@ type recvWindow struct {
 
 	// sampleStart is the start of the current read rate sample, in nanoseconds
 	// since Conn.startTime.
-	sampleStart   int64
-	sampleBytes   int64 // credit returned since sampleStart
-	sampledBefore bool  // this is not the stream's first sample
+	readRateSampleStart   int64
+	readRateSampleBytes   int64 // credit returned since sampleStart
+	hasPreviousRateSample bool  // this is not the stream's first sample
 
 	queueDrained bool // queue ran empty since the last credit
 	streamEnded  bool // queued data may still be read
@@ -26,7 +26,7 @@ type recvWindow struct {
 func newRecvWindow(first int64, c *Conn) recvWindow {
 	return recvWindow{
 		initialSize: first, maxInitialSize: first, size: first, availableBytes: first,
-		sampleStart: int64(time.Since(c.startTime)),
+		readRateSampleStart: int64(time.Since(c.startTime)),
 	}
 }
 
@@ -36,7 +36,7 @@ func (w *recvWindow) isExceeded() bool { return w.availableBytes < w.initialSize
 
 // shrunkWindowSize is the size to which receive windows shrink when the budget
 // is low. It fits one full frame.
-const shrunkWindowSize = defaultMaxFrameSize
+const lowMemoryWindowSize = defaultMaxFrameSize
 
 // minRTT is the lower bound on the round-trip time used for window tuning.
 // Below it, goroutine scheduling determines when credit is returned.
@@ -51,7 +51,7 @@ const highRTTThreshold = 2 * time.Millisecond
 // before a WINDOW_UPDATE is sent. A large window is therefore replenished long
 // before it is half empty, so the peer can keep sending while the update is in
 // transit. Updates still remain infrequent.
-const maxCreditBatch = 256 << 10
+const maxBytesBeforeWindowUpdate = 256 << 10
 
 // creditAfterRead returns the flow-control credit to send to the peer after a
 // read. The argument queued is the number of bytes that remain in the receive
@@ -59,14 +59,14 @@ const maxCreditBatch = 256 << 10
 // maxCreditBatch.
 func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
-	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxCreditBatch) {
+	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
 		return 0
 	}
 	w.autotune(queued, c)
-	return w.takeCredit(queued)
+	return w.takeWindowUpdateBytes(queued)
 }
 
-func (w *recvWindow) takeCredit(queued int) uint32 {
+func (w *recvWindow) takeWindowUpdateBytes(queued int) uint32 {
 	credit := w.size - w.availableBytes - int64(queued)
 	if credit <= 0 {
 		return 0 // the window has shrunk; withhold credit
@@ -78,11 +78,11 @@ func (w *recvWindow) takeCredit(queued int) uint32 {
 // autotune grows the window to match the bandwidth-delay product, or shrinks it
 // if the budget is low.
 func (w *recvWindow) autotune(queued int, c *Conn) {
-	w.sampleBytes += w.size - w.availableBytes - int64(queued)
+	w.readRateSampleBytes += w.size - w.availableBytes - int64(queued)
 	emptied := w.queueDrained
 	w.queueDrained = false
 	if c.opts.Budget.shouldShrinkWindows() {
-		if smaller := max(w.size/2, min(w.initialSize, shrunkWindowSize)); smaller < w.size {
+		if smaller := max(w.size/2, min(w.initialSize, lowMemoryWindowSize)); smaller < w.size {
 			c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size,
 				w.initialSize) - windowGrowth(smaller, w.initialSize))
 			w.size = smaller
@@ -120,11 +120,11 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 // lengthen the queue, and data that waits in a long queue leaves the CPU cache,
 // which makes every later copy three times slower.
 func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64) {
-	if w.sampleBytes < w.size/2 {
+	if w.readRateSampleBytes < w.size/2 {
 		return 0
 	}
-	fast := w.sampledBefore && now-w.sampleStart < rtt
-	w.sampleStart, w.sampleBytes, w.sampledBefore = now, 0, true
+	fast := w.hasPreviousRateSample && now-w.readRateSampleStart < rtt
+	w.readRateSampleStart, w.readRateSampleBytes, w.hasPreviousRateSample = now, 0, true
 	if !fast || int64(queued) >= w.size/8 {
 		return 0
 	}
@@ -142,10 +142,10 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 // Because data arrives in bursts, some is always queued, so the reader is
 // considered slow only if it never drains the queue.
 func (w *recvWindow) targetSizeForHighRTT(now, rtt int64) (want int64) {
-	elapsed := max(now-w.sampleStart, rtt)
-	want = min(int64(8*float64(w.sampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
-	if now-w.sampleStart >= rtt {
-		w.sampleStart, w.sampleBytes = now, 0
+	elapsed := max(now-w.readRateSampleStart, rtt)
+	want = min(int64(8*float64(w.readRateSampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
+	if now-w.readRateSampleStart >= rtt {
+		w.readRateSampleStart, w.readRateSampleBytes = now, 0
 	}
 	return want
 }
@@ -171,9 +171,9 @@ func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 // connection has announced to its peer. It is guarded by the lock of the
 // connection's [frameWriter].
 type initialWindowSetting struct {
-	size        int64 // value in the last SETTINGS sent
-	awaitingAck bool  // the peer has not acknowledged size
-	sizeChange  int64 // size minus the previous value
+	size              int64 // value in the last SETTINGS sent
+	awaitingAck       bool  // the peer has not acknowledged size
+	deltaFromPrevious int64 // size minus the previous value
 	// firstNewStreamID is, on a client, the ID of the first stream opened with
 	// the new size. Streams with lower IDs started with the previous size.
 	firstNewStreamID uint32
@@ -194,7 +194,7 @@ const minInitialWindow = 2 << 10
 // has not acknowledged an earlier change. The caller must hold the lock of the
 // connection's [frameWriter].
 func (c *Conn) announceInitialWindow() {
-	o := &c.out
+	o := &c.writer
 	f := &o.initialWindow
 	size := c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient)
 	if size == f.size || f.awaitingAck || o.err != nil || o.closing {
@@ -203,7 +203,7 @@ func (c *Conn) announceInitialWindow() {
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = initialWindowSetting{size: size, awaitingAck: true, sizeChange: size - f.size, firstNewStreamID: below}
+	*f = initialWindowSetting{size: size, awaitingAck: true, deltaFromPrevious: size - f.size, firstNewStreamID: below}
 	b := o.pendingBuffer()
 	b.b = appendSettings(b.b, setting{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()
@@ -213,10 +213,10 @@ func (c *Conn) announceInitialWindow() {
 // SETTINGS that the peer has not yet acknowledged. The peer may use that credit
 // as soon as it has read the SETTINGS.
 func (c *Conn) unackedWindowDelta(s *Stream) int64 {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	if f := &c.out.initialWindow; f.awaitingAck && f.affectsStream(c, s.id) {
-		return f.sizeChange
+	c.writer.mu.Lock()
+	defer c.writer.mu.Unlock()
+	if f := &c.writer.initialWindow; f.awaitingAck && f.affectsStream(c, s.id) {
+		return f.deltaFromPrevious
 	}
 	return 0
 }
@@ -224,14 +224,14 @@ func (c *Conn) unackedWindowDelta(s *Stream) int64 {
 // applyAckedWindow adjusts the receive windows of open streams to the initial
 // window that the peer has just acknowledged. It runs on the reader goroutine.
 func (c *Conn) applyAckedWindow() {
-	c.out.mu.Lock()
-	f := c.out.initialWindow
-	c.out.initialWindow.awaitingAck = false
-	c.out.mu.Unlock()
-	if !f.awaitingAck || f.sizeChange == 0 {
+	c.writer.mu.Lock()
+	f := c.writer.initialWindow
+	c.writer.initialWindow.awaitingAck = false
+	c.writer.mu.Unlock()
+	if !f.awaitingAck || f.deltaFromPrevious == 0 {
 		return
 	}
-	c.reader.initialWindow += f.sizeChange
+	c.reader.initialWindow += f.deltaFromPrevious
 	c.mu.Lock()
 	list := make([]*Stream, 0, len(c.streams))
 	for id, s := range c.streams {
@@ -245,13 +245,13 @@ func (c *Conn) applyAckedWindow() {
 		credit := uint32(0)
 		v.mu.Lock()
 		w := &v.window
-		w.initialSize += f.sizeChange
+		w.initialSize += f.deltaFromPrevious
 		w.maxInitialSize = max(w.maxInitialSize, w.initialSize)
-		w.availableBytes += f.sizeChange
-		w.size = max(w.size+f.sizeChange, min(w.initialSize, minInitialWindow))
-		if !v.endStream && v.err == nil && w.size-w.availableBytes-int64(v.data.size) >= w.size/2 {
+		w.availableBytes += f.deltaFromPrevious
+		w.size = max(w.size+f.deltaFromPrevious, min(w.initialSize, minInitialWindow))
+		if !v.endStream && v.err == nil && w.size-w.availableBytes-int64(v.bodyQueue.queuedBytes) >= w.size/2 {
 			// If the queue is empty, no later read would return this credit.
-			credit = w.takeCredit(v.data.size)
+			credit = w.takeWindowUpdateBytes(v.bodyQueue.queuedBytes)
 		}
 		v.mu.Unlock()
 		if credit > 0 {

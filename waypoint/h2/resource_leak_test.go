@@ -64,11 +64,11 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 	left := func(c *Conn) int {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.openStreams + len(c.streams) + c.runningHandlers
+		return c.openStreamCount + len(c.streams) + c.runningHandlerCount
 	}
 	testutil.WaitFor(t, "no stream is left", func() bool { return left(server)+left(client) == 0 })
 	for side, b := range map[string]*Budget{"server": sb, "client": cb} {
-		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.Grown() == 0 })
+		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.WindowGrowthBytes() == 0 })
 		testutil.WaitFor(t, "no byte of the "+side+" is queued", func() bool { return b.QueuedBytes() == 0 })
 		testutil.WaitFor(t, "no head of the "+side+" is held", func() bool { return b.HeldBytes() == 0 })
 	}

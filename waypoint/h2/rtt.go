@@ -21,12 +21,12 @@ const (
 	// transportRTTInterval is the minimum time between queries of the
 	// transport's RTT. A query is a system call, and every stream needs the RTT
 	// whenever it returns credit.
-	transportRTTInterval = 10 * time.Millisecond
+	transportRTTQueryInterval = 10 * time.Millisecond
 	// The RTT is considered to have increased when the recent PINGs all took at
 	// least rttIncreaseFactor times the known RTT and at least minIncreasedRTT.
 	// Load alone can cause smaller increases within a data center.
-	rttIncreaseFactor = 3
-	minIncreasedRTT   = 8 * time.Millisecond
+	rttIncreaseFactor      = 3
+	minRTTToDetectIncrease = 8 * time.Millisecond
 )
 
 var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
@@ -34,15 +34,15 @@ var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
 // An rttEstimator holds the round-trip time measurements of a connection. All
 // times are in nanoseconds, and zero means unknown.
 type rttEstimator struct {
-	minRTTNanos      atomic.Int64
-	recentProbes     [3]atomic.Int64 // RTTs of the latest PING probes
-	nextProbeIndex   int             // used only by the reader goroutine
-	probeSentAt      atomic.Int64    // relative to Conn.startTime
-	probePending     atomic.Bool     // a probe awaits its acknowledgment
-	noDataSinceProbe atomic.Bool     // no DATA since the last probe's ack
+	minRTTNanos         atomic.Int64
+	recentProbeRTTNanos [3]atomic.Int64 // RTTs of the latest PING probes
+	nextProbeIndex      int             // used only by the reader goroutine
+	probeSentAt         atomic.Int64    // relative to Conn.startTime
+	probePending        atomic.Bool     // a probe awaits its acknowledgment
+	noDataSinceProbe    atomic.Bool     // no DATA since the last probe's ack
 
-	transportRTT       atomic.Int64 // last value reported by the transport
-	nextTransportQuery atomic.Int64 // relative to Conn.startTime
+	transportRTT            atomic.Int64 // last value reported by the transport
+	nextTransportRTTQueryAt atomic.Int64 // relative to Conn.startTime
 }
 
 // recordSample records an RTT sample. Only the shortest sample is kept, because
@@ -56,11 +56,11 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 // adjustForRTTIncrease returns the shortest of the recent PING round trips if
 // it is much longer than knownRTT. Otherwise it returns knownRTT.
 func (p *rttEstimator) adjustForRTTIncrease(knownRTT time.Duration) time.Duration {
-	least := time.Duration(p.recentProbes[0].Load())
-	for i := range p.recentProbes {
-		least = min(least, time.Duration(p.recentProbes[i].Load()))
+	least := time.Duration(p.recentProbeRTTNanos[0].Load())
+	for i := range p.recentProbeRTTNanos {
+		least = min(least, time.Duration(p.recentProbeRTTNanos[i].Load()))
 	}
-	if least >= minIncreasedRTT && least >= rttIncreaseFactor*knownRTT {
+	if least >= minRTTToDetectIncrease && least >= rttIncreaseFactor*knownRTT {
 		return least
 	}
 	return knownRTT
@@ -82,8 +82,8 @@ type RTTReporter interface {
 // is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
-	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextTransportQuery.Load() {
-		p.nextTransportQuery.Store(now + int64(transportRTTInterval))
+	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextTransportRTTQueryAt.Load() {
+		p.nextTransportRTTQueryAt.Store(now + int64(transportRTTQueryInterval))
 		p.transportRTT.Store(int64(t.RoundTrip()))
 	}
 	return p.adjustForRTTIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
@@ -105,7 +105,7 @@ func (c *Conn) maybeProbeRTT() {
 		return
 	}
 	p.probePending.Store(true)
-	c.out.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
+	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
 }
 
 // recordDataReceived records that a DATA frame arrived, which allows
@@ -127,6 +127,6 @@ func (p *rttEstimator) onProbeAck(c *Conn) {
 	p.probePending.Store(false)
 	rtt := time.Since(c.startTime) - time.Duration(p.probeSentAt.Load())
 	p.recordSample(rtt)
-	p.recentProbes[p.nextProbeIndex].Store(int64(rtt))
-	p.nextProbeIndex = (p.nextProbeIndex + 1) % len(p.recentProbes)
+	p.recentProbeRTTNanos[p.nextProbeIndex].Store(int64(rtt))
+	p.nextProbeIndex = (p.nextProbeIndex + 1) % len(p.recentProbeRTTNanos)
 }

@@ -14,9 +14,9 @@ import (
 // unlimited bandwidth.
 type delayedConn struct {
 	net.Conn
-	oneWayDelay *atomic.Int64 // current value, in nanoseconds
-	reportsRTT  bool          // if false, RoundTrip returns 0
-	out         chan delayedWrite
+	oneWayDelay   *atomic.Int64 // current value, in nanoseconds
+	reportsRTT    bool          // if false, RoundTrip returns 0
+	pendingWrites chan delayedWrite
 
 	once   sync.Once
 	closed chan struct{}
@@ -29,13 +29,13 @@ type delayedWrite struct {
 
 func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *delayedConn {
 	f := &delayedConn{
-		Conn: nc, oneWayDelay: oneWayDelay, reportsRTT: reportsRTT, out: make(chan delayedWrite, 1<<16),
+		Conn: nc, oneWayDelay: oneWayDelay, reportsRTT: reportsRTT, pendingWrites: make(chan delayedWrite, 1<<16),
 		closed: make(chan struct{}),
 	}
 	go func() {
 		for {
 			select {
-			case p := <-f.out:
+			case p := <-f.pendingWrites:
 				time.Sleep(time.Until(p.deliverAt))
 				if _, err := nc.Write(p.data); err != nil {
 					return
@@ -50,7 +50,9 @@ func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *de
 
 func (f *delayedConn) Write(b []byte) (int, error) {
 	select {
-	case f.out <- delayedWrite{append([]byte(nil), b...), time.Now().Add(time.Duration(f.oneWayDelay.Load()))}:
+	case f.pendingWrites <- delayedWrite{
+		append([]byte(nil), b...), time.Now().Add(time.Duration(f.oneWayDelay.Load())),
+	}:
 		return len(b), nil
 	case <-f.closed:
 		return 0, net.ErrClosed

@@ -19,7 +19,7 @@ import (
 func (sc *scriptRunner) runCallLine(words []string) {
 	id, err := strconv.ParseUint(words[0], 10, 32)
 	if err != nil {
-		if result := sc.callConn(words[0], append(words[1:], "0s")[0]); result != nil {
+		if result := sc.callConnMethod(words[0], append(words[1:], "0s")[0]); result != nil {
 			sc.recordf(0, "= %v", result)
 		}
 		return
@@ -32,19 +32,19 @@ func (sc *scriptRunner) runCallLine(words []string) {
 	default:
 		var returned atomic.Bool
 		go func() {
-			result := u.runStreamCall(verb, words[2:])
-			if returned.Store(true); result != "ok" || u.clearBlocked(verb) {
+			result := u.callStreamMethod(verb, words[2:])
+			if returned.Store(true); result != "ok" || u.clearCallBlocked(verb) {
 				sc.recordf(u.id, "= %d %s: %s", id, verb, result)
 			}
 		}()
 		if synctest.Wait(); !returned.Load() {
 			sc.recordf(u.id, "= %d %s waits", id, verb)
-			u.markBlocked(verb)
+			u.markCallBlocked(verb)
 		}
 	}
 }
 
-func (sc *scriptRunner) callConn(verb, arg string) (result any) {
+func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
 	c := sc.conn
 	switch verb {
 	case "wait":
@@ -71,25 +71,25 @@ func (sc *scriptRunner) callConn(verb, arg string) (result any) {
 	case "give-up-one":
 		return c.ShedStream()
 	case "divide":
-		sc.budget.ScaleWindows(int64(sc.parseInt(arg)))
+		sc.budget.ScaleInitialWindows(int64(sc.parseInt(arg)))
 	case "others-queue":
 		n := int64(sc.parseInt(arg))
-		sc.budget.addQueuedBytes(n - sc.otherQueuedBytes)
-		sc.otherQueuedBytes = n
+		sc.budget.addQueuedBytes(n - sc.otherConnsQueuedBytes)
+		sc.otherConnsQueuedBytes = n
 	case "next-number":
 		c.mu.Lock()
 		c.nextStreamID = uint32(sc.parseInt(arg))
 		c.mu.Unlock()
 	case "forget": // as if many streams had closed since
 		c.mu.Lock()
-		c.closedIDs = closedStreamHistory{}
+		c.closedStreams = closedStreamHistory{}
 		c.mu.Unlock()
 	case "refused-early":
-		c.reader.rejectsBeforeSettingsAck = sc.parseInt(arg)
+		c.reader.streamsRefusedBeforeSettingsAck = sc.parseInt(arg)
 	case "read-buffer":
-		sc.transport.update(func(w *memoryTransport) { result = w.lastReadSize })
+		sc.transport.updateWithLock(func(w *memoryTransport) { result = w.lastReadSize })
 	case "pieces":
-		sc.transport.update(func(w *memoryTransport) { result, w.lastWriteSizes = w.lastWriteSizes, nil })
+		sc.transport.updateWithLock(func(w *memoryTransport) { result, w.lastWriteSizes = w.lastWriteSizes, nil })
 	default:
 		sc.t.Fatal("unknown call ", verb)
 	}
@@ -100,7 +100,7 @@ func (sc *scriptRunner) callConn(verb, arg string) (result any) {
 // under test. A call that succeeds immediately and has no result produces no
 // output.
 type streamDriver struct {
-	blockInPark             bool // until the "go-on" command
+	shouldBlockWhenParking  bool // until the "go-on" command
 	runner                  *scriptRunner
 	id                      uint32
 	stream                  *Stream
@@ -112,7 +112,7 @@ type streamDriver struct {
 func (sc *scriptRunner) newDriver(id uint32, s *Stream) *streamDriver {
 	u := &streamDriver{runner: sc, id: id, stream: s, commands: make(chan string, 1), blockedCalls: map[string]bool{}}
 	sc.mu.Lock()
-	sc.drivers[id] = u
+	sc.streamDrivers[id] = u
 	sc.mu.Unlock()
 	u.watchResets()
 	return u
@@ -122,7 +122,7 @@ func (sc *scriptRunner) newDriver(id uint32, s *Stream) *streamDriver {
 // stream if there is none. It returns nil if Open fails.
 func (sc *scriptRunner) driverFor(id uint32) *streamDriver {
 	sc.mu.Lock()
-	u := sc.drivers[id]
+	u := sc.streamDrivers[id]
 	sc.mu.Unlock()
 	if u != nil {
 		return u
@@ -135,13 +135,13 @@ func (sc *scriptRunner) driverFor(id uint32) *streamDriver {
 	return sc.newDriver(id, s)
 }
 
-func (u *streamDriver) markBlocked(verb string) {
+func (u *streamDriver) markCallBlocked(verb string) {
 	u.runner.mu.Lock()
 	defer u.runner.mu.Unlock()
 	u.blockedCalls[verb] = true
 }
 
-func (u *streamDriver) clearBlocked(verb string) bool {
+func (u *streamDriver) clearCallBlocked(verb string) bool {
 	u.runner.mu.Lock()
 	defer u.runner.mu.Unlock()
 	defer delete(u.blockedCalls, verb)
@@ -164,7 +164,7 @@ func (u *streamDriver) runCommands() {
 		case "panic":
 			panic("as asked")
 		}
-		u.blockInPark = order == "park-slowly"
+		u.shouldBlockWhenParking = order == "park-slowly"
 		if (tunnel{u.stream}).AwaitOrPark(u) {
 			u.runner.recordf(u.id, "= %d is parked", u.id)
 			return
@@ -174,7 +174,7 @@ func (u *streamDriver) runCommands() {
 }
 
 func (u *streamDriver) Park() func() {
-	if u.blockInPark {
+	if u.shouldBlockWhenParking {
 		<-u.commands
 	}
 	return func() {
@@ -185,13 +185,13 @@ func (u *streamDriver) Park() func() {
 
 // release ends the handler or, on a client, resets the stream, as the stream's
 // owner must eventually do.
-func (u *streamDriver) release() {
+func (u *streamDriver) endHandlerOrReset() {
 	if close(u.commands); u.runner.conn.isClient {
 		u.stream.Reset(message.Cancel)
 	}
 }
 
-func (u *streamDriver) runStreamCall(verb string, args []string) string {
+func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 	s, t := u.stream, tunnel{u.stream}
 	n := func(i int) int { return u.runner.parseInt(args[i]) }
 	switch verb {
@@ -232,7 +232,7 @@ func (u *streamDriver) runStreamCall(verb string, args []string) string {
 	case "write-block":
 		return formatError(s.WriteBlock(u.nextBodyBlock(n(0))))
 	case "write-other-block":
-		return formatError(s.WriteBlock(foreignBlock{u, u.nextBodyBytes(n(0))}))
+		return formatError(s.WriteBlock(externallyAllocatedBlock{u, u.nextBodyBytes(n(0))}))
 	case "write-framed":
 		return formatError(t.WriteFramed(u.nextBodyBytes(n(0)), u.nextBodyBytes(n(1)), nil, u.nextBodyBytes(n(2))))
 	case "write-framed-block":
@@ -252,7 +252,7 @@ func (u *streamDriver) runStreamCall(verb string, args []string) string {
 	case "close-idle":
 		t.CloseIdle(u.runner.parseDuration(args[0]))
 	case "grown":
-		return fmt.Sprint(t.Grown())
+		return fmt.Sprint(t.WindowGrowthBytes())
 	case "watch":
 		u.watchResets()
 	case "unwatch":
@@ -323,14 +323,14 @@ func (u *streamDriver) nextBodyBlock(n int) message.Block {
 }
 
 // A foreignBlock is a [message.Block] that was not allocated by this package.
-type foreignBlock struct {
+type externallyAllocatedBlock struct {
 	driver *streamDriver
 	data   []byte
 }
 
-func (b foreignBlock) Bytes() []byte { return b.data }
+func (b externallyAllocatedBlock) Bytes() []byte { return b.data }
 
-func (b foreignBlock) Free() {
+func (b externallyAllocatedBlock) Free() {
 	b.driver.runner.recordf(b.driver.id, "= %d: the block is given back", b.driver.id)
 }
 

@@ -18,25 +18,25 @@ import (
 type scriptedPeer struct {
 	runner            *scriptRunner
 	fixture           *frameFixture // writes frames into staged
-	stagedOutput      stagingConn
+	undeliveredOutput writeBufferingConn
 	sentBodyBytes     map[uint32]int // body bytes, by stream
 	receivedBodyBytes map[uint32]int
 
-	in          bytes.Buffer
-	framer      *http2.Framer
-	decoder     *hpack.Decoder
-	headerBlock []byte
+	receivedBytes bytes.Buffer
+	framer        *http2.Framer
+	decoder       *hpack.Decoder
+	headerBlock   []byte
 }
 
 // A stagingConn collects bytes that the peer has written but that are not yet
 // readable by the connection under test.
-type stagingConn struct {
+type writeBufferingConn struct {
 	net.Conn
-	b []byte
+	bufferedBytes []byte
 }
 
-func (s *stagingConn) Write(p []byte) (int, error) {
-	s.b = append(s.b, p...)
+func (s *writeBufferingConn) Write(p []byte) (int, error) {
+	s.bufferedBytes = append(s.bufferedBytes, p...)
 	return len(p), nil
 }
 
@@ -45,9 +45,9 @@ func newScriptedPeer(sc *scriptRunner) *scriptedPeer {
 		runner: sc, sentBodyBytes: map[uint32]int{}, receivedBodyBytes: map[uint32]int{},
 		decoder: hpack.NewDecoder(4096, nil),
 	}
-	f := &frameFixture{t: sc.t, peerConn: &p.stagedOutput, framer: http2.NewFramer(&p.stagedOutput, nil)}
+	f := &frameFixture{t: sc.t, peerConn: &p.undeliveredOutput, framer: http2.NewFramer(&p.undeliveredOutput, nil)}
 	f.enc, f.framer.AllowIllegalWrites = hpack.NewEncoder(&f.headerBlockBuf), true
-	p.fixture, p.framer = f, http2.NewFramer(nil, &p.in)
+	p.fixture, p.framer = f, http2.NewFramer(nil, &p.receivedBytes)
 	return p
 }
 
@@ -80,19 +80,19 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 		}
 		return
 	}
-	p, late := sc.remote, 0
+	p, late := sc.peer, 0
 	var then func(*memoryTransport)
 	for len(words) > 0 {
 		n := slices.Index(append(slices.Clip(words), ";"), ";")
 		switch one := words[:n]; one[0] {
 		case "stalls":
-			sc.transport.update(func(w *memoryTransport) { w.stalled = true })
+			sc.transport.updateWithLock(func(w *memoryTransport) { w.peerStoppedReading = true })
 			// Block the writer on this PING, so that all later output forms one
 			// batch.
 			sc.conn.Ping()
 			synctest.Wait()
 		case "reads":
-			then = func(w *memoryTransport) { w.stalled = false }
+			then = func(w *memoryTransport) { w.peerStoppedReading = false }
 		case "ends":
 			then = func(w *memoryTransport) { w.readErr = io.EOF }
 		case "breaks":
@@ -105,9 +105,10 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 		}
 		words = words[min(n+1, len(words)):]
 	}
-	sc.transport.update(func(w *memoryTransport) {
-		now := len(p.stagedOutput.b) - late
-		w.in, p.stagedOutput.b = append(w.in, p.stagedOutput.b[:now]...), p.stagedOutput.b[now:]
+	sc.transport.updateWithLock(func(w *memoryTransport) {
+		now := len(p.undeliveredOutput.bufferedBytes) - late
+		w.unreadInput, p.undeliveredOutput.bufferedBytes = append(w.unreadInput,
+			p.undeliveredOutput.bufferedBytes[:now]...), p.undeliveredOutput.bufferedBytes[now:]
 		if then != nil {
 			then(w)
 		}
@@ -146,7 +147,7 @@ func (p *scriptedPeer) writeFrame(words []string) {
 }
 
 func (p *scriptedPeer) writeFixtureFrame(words []string) {
-	p.fixture.runLine(`> "` + strings.Join(words, `" "`) + `"`)
+	p.fixture.runScriptLine(`> "` + strings.Join(words, `" "`) + `"`)
 }
 
 func (p *scriptedPeer) writeData(id uint32, n int, more []string) {
@@ -174,7 +175,7 @@ func (p *scriptedPeer) receive(b []byte) {
 	if greets {
 		p.runner.recordf(0, "< PREFACE")
 	}
-	for p.in.Write(b); p.in.Len() > 0; {
+	for p.receivedBytes.Write(b); p.receivedBytes.Len() > 0; {
 		frame, err := p.framer.ReadFrame()
 		if err != nil {
 			p.runner.t.Error("our side has sent what is no frame: ", err)

@@ -95,36 +95,36 @@ func runScript(t *testing.T, text string) string {
 }
 
 type scriptRunner struct {
-	t                *testing.T
-	conn             *Conn
-	transport        *memoryTransport
-	remote           *scriptedPeer
-	budget           *Budget
-	otherQueuedBytes int64 // budget used by other connections
+	t                     *testing.T
+	conn                  *Conn
+	transport             *memoryTransport
+	peer                  *scriptedPeer
+	budget                *Budget
+	otherConnsQueuedBytes int64 // budget used by other connections
 
 	skipHandshake, skipServe bool // the "raw" and "unserved" options
 
-	mu        sync.Mutex
-	lineStart time.Time // when the current script line began
-	output    []outputLine
-	drivers   map[uint32]*streamDriver
-	counters  map[string]int64
+	mu                sync.Mutex
+	lineStartTime     time.Time // when the current script line began
+	output            []outputLine
+	streamDrivers     map[uint32]*streamDriver
+	lastCounterValues map[string]int64
 }
 
 // An outputLine is one line of a test script's actual output.
 type outputLine struct {
-	elapsed time.Duration
-	stream  uint32
-	text    string
+	elapsed  time.Duration
+	streamID uint32
+	text     string
 }
 
 func newScriptRunner(t *testing.T, words []string) *scriptRunner {
 	sc := &scriptRunner{
-		t: t, budget: NewBudget(1 << 30), lineStart: time.Now(), drivers: map[uint32]*streamDriver{},
-		counters: map[string]int64{},
+		t: t, budget: NewBudget(1 << 30), lineStartTime: time.Now(), streamDrivers: map[uint32]*streamDriver{},
+		lastCounterValues: map[string]int64{},
 	}
-	sc.remote = newScriptedPeer(sc)
-	sc.transport = newMemoryTransport(sc.remote.receive, func(event string) { sc.recordf(0, "< %s", event) })
+	sc.peer = newScriptedPeer(sc)
+	sc.transport = newMemoryTransport(sc.peer.receive, func(event string) { sc.recordf(0, "< %s", event) })
 	o := Options{
 		Budget: sc.budget, Logger: slog.New(slog.DiscardHandler),
 		OnGoAway: func(*Conn) { sc.recordf(0, "= no new streams") },
@@ -157,7 +157,7 @@ func (sc *scriptRunner) serve() { sc.recordf(0, "= Serve: %s", formatError(sc.co
 func (sc *scriptRunner) applyOption(o *Options, word string) {
 	name, value, _ := strings.Cut(word, "=")
 	sizes := map[string]*uint32{
-		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.PeerMaxStreams, "window": &o.InitialWindow,
+		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.AssumedPeerMaxStreams, "window": &o.InitialWindow,
 		"max-window":  &o.MaxWindow,
 		"conn-window": &o.ConnWindow, "frame": &o.MaxFrameSize, "list": &o.MaxHeaderListSize,
 		"max-streams": &o.MaxLifetimeStreams,
@@ -169,10 +169,10 @@ func (sc *scriptRunner) applyOption(o *Options, word string) {
 		"informational": &o.Limits.MaxInformationalResponses,
 	}
 	times := map[string]*time.Duration{
-		"keepalive": &o.KeepaliveInterval, "idle": &o.IdleTimeout, "age": &o.MaxAge, "rtt": &sc.transport.rtt,
+		"keepalive": &o.KeepaliveInterval, "idle": &o.IdleTimeout, "age": &o.MaxConnectionAge, "rtt": &sc.transport.rtt,
 	}
 	switches := map[string]*bool{
-		"raw": &sc.skipHandshake, "unserved": &sc.skipServe, "bulk": &sc.transport.supportsBulk,
+		"raw": &sc.skipHandshake, "unserved": &sc.skipServe, "bulk": &sc.transport.supportsBulkIO,
 		"half-close": &sc.transport.supportsHalfClose, "connect-protocol": &o.EnableConnectProtocol,
 	}
 	switch {
@@ -187,7 +187,7 @@ func (sc *scriptRunner) applyOption(o *Options, word string) {
 	case name == "budget":
 		sc.budget.SetLimit(int64(sc.parseInt(value)))
 	case name == "overloaded":
-		o.Overloaded = func() bool { sc.recordf(0, "= asked whether to refuse"); return value == "refuse" }
+		o.ShouldRefuseStream = func() bool { sc.recordf(0, "= asked whether to refuse"); return value == "refuse" }
 	default:
 		sc.t.Fatal("unknown option ", word)
 	}
@@ -213,7 +213,7 @@ func (sc *scriptRunner) recordf(stream uint32, format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	sc.output = append(sc.output, outputLine{
-		time.Since(sc.lineStart), stream, strings.TrimSpace(fmt.Sprintf(format, args...)),
+		time.Since(sc.lineStartTime), stream, strings.TrimSpace(fmt.Sprintf(format, args...)),
 	})
 }
 
@@ -223,11 +223,11 @@ func (sc *scriptRunner) takeOutputLines() (lines []string) {
 	synctest.Wait()
 	sc.mu.Lock()
 	pending := sc.output
-	sc.output, sc.lineStart = nil, time.Now()
+	sc.output, sc.lineStartTime = nil, time.Now()
 	sc.mu.Unlock()
 	slices.SortStableFunc(pending, func(a, b outputLine) int {
 		order := cmp.Or(cmp.Compare(a.elapsed, b.elapsed), cmp.Compare(a.text[0], b.text[0]),
-			cmp.Compare(a.stream-1, b.stream-1))
+			cmp.Compare(a.streamID-1, b.streamID-1))
 		if order == 0 && a.text[0] == '=' {
 			return cmp.Compare(a.text, b.text)
 		}
@@ -260,11 +260,12 @@ func (sc *scriptRunner) changedCounters() (changed string) {
 		n    int64
 	}{
 		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.tunnelCount.Load()},
-		{"queued", b.QueuedBytes() - sc.otherQueuedBytes}, {"held", b.HeldBytes()}, {"grown", b.Grown()},
+		{"queued", b.QueuedBytes() - sc.otherConnsQueuedBytes}, {"held", b.HeldBytes()},
+		{"grown", b.WindowGrowthBytes()},
 		{"refused", stats.StreamsRefused}, {"resets", stats.ResetsSent}, {"left", stats.StreamsOpenAtClose},
 	} {
-		if sc.counters[c.name] != c.n {
-			sc.counters[c.name] = c.n
+		if sc.lastCounterValues[c.name] != c.n {
+			sc.lastCounterValues[c.name] = c.n
 			changed += fmt.Sprintf(" %s=%d", c.name, c.n)
 		}
 	}
@@ -276,10 +277,10 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.conn.Close(nil)
 	synctest.Wait()
 	sc.mu.Lock()
-	users := sc.drivers
+	users := sc.streamDrivers
 	sc.mu.Unlock()
 	for _, u := range users {
-		u.release()
+		u.endHandlerOrReset()
 	}
 	time.Sleep(time.Minute)
 	synctest.Wait()
@@ -290,19 +291,21 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	}
 	sc.changedCounters()
 	sc.conn.mu.Lock()
-	sc.counters["handlers"], sc.counters["known streams"] = int64(sc.conn.runningHandlers), int64(len(sc.conn.streams))
+	sc.lastCounterValues["handlers"], sc.lastCounterValues["known streams"] = int64(sc.conn.runningHandlerCount),
+		int64(len(sc.conn.streams))
 	sc.conn.mu.Unlock()
-	sc.conn.out.mu.Lock()
-	sc.counters["waiting writers"] = int64(sc.conn.out.dataWaiters + sc.conn.out.windowSharing.waitingStreams)
-	sc.conn.out.mu.Unlock()
+	sc.conn.writer.mu.Lock()
+	sc.lastCounterValues["waiting writers"] = int64(sc.conn.writer.blockedDataWriters +
+		sc.conn.writer.windowSharing.quotaBlockedStreams)
+	sc.conn.writer.mu.Unlock()
 	for _, name := range []string{
 		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
 	} {
-		if n := sc.counters[name]; n != 0 {
+		if n := sc.lastCounterValues[name]; n != 0 {
 			sc.t.Errorf("%s: %d at the end", name, n)
 		}
 	}
-	sc.transport.update(func(w *memoryTransport) {
+	sc.transport.updateWithLock(func(w *memoryTransport) {
 		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
 			s.BytesWritten != w.bytesWritten { // bytes discarded by linger are not counted
 			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead,

@@ -41,8 +41,8 @@ type sendWindowSharing struct {
 	// maxWindowUpdate is the largest credit that any stream has received in one
 	// WINDOW_UPDATE. The peer may have read this much without returning credit
 	// yet.
-	maxWindowUpdate int64
-	waitingStreams  int // streams that have used up their share
+	maxWindowUpdate     int64
+	quotaBlockedStreams int // streams that have used up their share
 }
 
 // smallConnWindowLimit is the connection window size below which the receiver
@@ -83,16 +83,16 @@ func (h *sendWindowSharing) updateThresholds(window int64) {
 // that s may use now. A result of zero or less means that s must wait. The
 // caller must hold out.mu.
 func (s *Stream) usableConnWindow() int64 {
-	w, h, left := &s.send, &s.conn.out.windowSharing, s.conn.out.connSendWindow
+	w, h, left := &s.send, &s.conn.writer.windowSharing, s.conn.writer.connSendWindow
 	sent := w.peakWindow - w.window // sent but not yet credited
 	limit := left
-	if others := h.maxConnWindow - left - sent; !w.creditReceived && others > h.maxConnWindow/8 {
+	if others := h.maxConnWindow - left - sent; !w.windowUpdateReceived && others > h.maxConnWindow/8 {
 		limit = w.peakWindow/2 + minSmallStreamQuota - sent
 	}
 	if free := min(left-h.reserveThreshold, limit); free >= maxSendDataSize {
 		return free // enough for a full frame
 	}
-	inFlight := sent - w.peerReadBytes
+	inFlight := sent - w.estimatedPeerReadBytes
 	return max(
 		min(left-h.reserveThreshold, limit),
 		min(left-h.fairShareThreshold-inFlight, limit),
@@ -112,15 +112,15 @@ func (s *Stream) usableConnWindow() int64 {
 // capped at the amount that a well-behaved peer may read without returning
 // credit.
 func (s *Stream) estimatePeerReadBytes() {
-	w, h := &s.send, &s.conn.out.windowSharing
+	w, h := &s.send, &s.conn.writer.windowSharing
 	frames := s.dataFramesReceived.Load()
-	if frames == w.framesReceivedAtReply {
+	if frames == w.dataFramesAtLastReply {
 		return
 	}
-	w.framesReceivedAtReply = frames
-	w.peerReadBytes = max(w.peerReadBytes,
-		min(w.sentBeforeReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
-	w.sentBeforeReply = w.peakWindow - w.window
+	w.dataFramesAtLastReply = frames
+	w.estimatedPeerReadBytes = max(w.estimatedPeerReadBytes,
+		min(w.uncreditedBytesAtLastReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
+	w.uncreditedBytesAtLastReply = w.peakWindow - w.window
 }
 
 // initWindow sets the stream's initial send window.
@@ -129,35 +129,36 @@ func (w *sendState) initWindow(window int64) { w.window, w.peakWindow = window, 
 // addSendCredit adds n bytes from the peer's WINDOW_UPDATE to the stream's send
 // window and wakes its writer. The caller must hold out.mu.
 func (s *Stream) addSendCredit(n int64) {
-	w, h := &s.send, &s.conn.out.windowSharing
+	w, h := &s.send, &s.conn.writer.windowSharing
 	w.window += n
 	w.peakWindow = max(w.peakWindow, w.window)
-	w.creditReceived = true
-	w.sentBeforeReply, w.peerReadBytes = max(w.sentBeforeReply-n, 0), max(w.peerReadBytes-n, 0)
+	w.windowUpdateReceived = true
+	w.uncreditedBytesAtLastReply, w.estimatedPeerReadBytes = max(w.uncreditedBytesAtLastReply-n, 0),
+		max(w.estimatedPeerReadBytes-n, 0)
 	h.maxWindowUpdate = max(h.maxWindowUpdate, n)
-	w.creditCond.Signal()
+	w.sendWindowCond.Signal()
 }
 
 // waitForWindowShare blocks a stream that has used up its share of the
 // connection window until the peer returns stream or connection credit. The
 // caller must hold out.mu.
-func (s *Stream) waitForWindowShare() {
-	o := &s.conn.out
+func (s *Stream) waitForConnWindowQuota() {
+	o := &s.conn.writer
 	o.wakeNextWaiter()
-	o.windowSharing.waitingStreams++
-	s.send.creditCond.Wait()
-	o.windowSharing.waitingStreams--
+	o.windowSharing.quotaBlockedStreams++
+	s.send.sendWindowCond.Wait()
+	o.windowSharing.quotaBlockedStreams--
 }
 
 // wakeShareWaiters wakes the streams blocked in waitForWindowShare after the
 // connection's send window has increased. The caller must hold out.mu.
-func (c *Conn) wakeShareWaiters() {
-	if c.out.windowSharing.waitingStreams == 0 {
+func (c *Conn) wakeQuotaBlockedStreams() {
+	if c.writer.windowSharing.quotaBlockedStreams == 0 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
-		s.send.creditCond.Signal()
+		s.send.sendWindowCond.Signal()
 	}
 }

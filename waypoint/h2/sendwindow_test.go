@@ -22,10 +22,10 @@ import (
 type manualCreditClient struct {
 	t                    *testing.T
 	server               *Conn
-	fr                   *http2.Framer
+	framer               *http2.Framer
 	headerBlockBuf       bytes.Buffer
 	enc                  *hpack.Encoder
-	nextID               uint32
+	nextStreamID         uint32
 	dataFrames           chan *http2.DataFrame // frames of streams from firstWatchedStreamID
 	firstWatchedStreamID atomic.Uint32
 	firstStreamBytes     atomic.Int64 // received on stream 1
@@ -68,7 +68,9 @@ func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCredi
 		_ = c.Serve()
 	})
 	fr, nc := dialRawClient(t, addr)
-	c := &manualCreditClient{t: t, server: <-ready, fr: fr, nextID: 1, dataFrames: make(chan *http2.DataFrame)}
+	c := &manualCreditClient{
+		t: t, server: <-ready, framer: fr, nextStreamID: 1, dataFrames: make(chan *http2.DataFrame),
+	}
 	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
 	c.enc = hpack.NewEncoder(&c.headerBlockBuf)
 	c.firstWatchedStreamID.Store(1 << 31)
@@ -110,10 +112,10 @@ func (c *manualCreditClient) sendRequest(path string) uint32 {
 	} {
 		c.must(c.enc.WriteField(f))
 	}
-	id := c.nextID
-	c.nextID += 2
+	id := c.nextStreamID
+	c.nextStreamID += 2
 	talk := strings.HasPrefix(path, "/talk/")
-	c.must(c.fr.WriteHeaders(http2.HeadersFrameParam{
+	c.must(c.framer.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: id, BlockFragment: c.headerBlockBuf.Bytes(), EndHeaders: true, EndStream: !talk,
 	}))
 	return id
@@ -127,7 +129,7 @@ func (c *manualCreditClient) startStalledDownloads(n int) {
 		c.sendRequest("/endless")
 	}
 	testutil.WaitFor(c.t, "all downloads stand still", func() bool { return countBlockedStreams(c.server) == n })
-	c.firstWatchedStreamID.Store(c.nextID)
+	c.firstWatchedStreamID.Store(c.nextStreamID)
 }
 
 // nextDataFrame waits for the next DATA frame on a stream that is not stalled.
@@ -164,11 +166,11 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 				c.sendRequest(fmt.Sprint("/", response))
 				for !c.nextDataFrame(fmt.Sprintf("the end of answer %d", i)).StreamEnded() {
 				}
-				c.must(c.fr.WriteWindowUpdate(0, response)) // the response was read
+				c.must(c.framer.WriteWindowUpdate(0, response)) // the response was read
 			}
 			was := c.firstStreamBytes.Load()
-			c.must(c.fr.WriteWindowUpdate(0, uint32(was))) // the first download was read
-			c.must(c.fr.WriteWindowUpdate(1, uint32(was)))
+			c.must(c.framer.WriteWindowUpdate(0, uint32(was))) // the first download was read
+			c.must(c.framer.WriteWindowUpdate(1, uint32(was)))
 			testutil.WaitFor(t, "the download that is read goes on", func() bool {
 				return c.firstStreamBytes.Load() > was
 			})
@@ -181,8 +183,8 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 // as much as the server may still send.
 type autoCreditClient struct {
 	*manualCreditClient
-	windowLeft, uncredited map[uint32]int // by stream ID; 0 is the connection
-	unreadStreams          map[uint32]bool
+	windowLeft, pendingWindowUpdateBytes map[uint32]int // by stream ID; 0 is the connection
+	unreadStreams                        map[uint32]bool
 }
 
 // startReading returns a client that reads new streams and sends WINDOW_UPDATE
@@ -191,9 +193,9 @@ type autoCreditClient struct {
 func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
 	r := &autoCreditClient{
 		manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
-		uncredited: map[uint32]int{}, unreadStreams: map[uint32]bool{},
+		pendingWindowUpdateBytes: map[uint32]int{}, unreadStreams: map[uint32]bool{},
 	}
-	for id := c.nextID; id < c.nextID+200; id += 2 {
+	for id := c.nextStreamID; id < c.nextStreamID+200; id += 2 {
 		r.windowLeft[id] = int(stream)
 	}
 	return r
@@ -206,10 +208,10 @@ func (r *autoCreditClient) nextDataFrame(description string) *http2.DataFrame {
 		if r.windowLeft[on] -= int(f.Length); r.unreadStreams[f.StreamID] {
 			continue
 		}
-		if r.uncredited[on] += int(f.Length); r.uncredited[on] >= r.windowLeft[on]/2 {
-			r.must(r.fr.WriteWindowUpdate(on, uint32(r.uncredited[on])))
-			r.windowLeft[on] += r.uncredited[on]
-			r.uncredited[on] = 0
+		if r.pendingWindowUpdateBytes[on] += int(f.Length); r.pendingWindowUpdateBytes[on] >= r.windowLeft[on]/2 {
+			r.must(r.framer.WriteWindowUpdate(on, uint32(r.pendingWindowUpdateBytes[on])))
+			r.windowLeft[on] += r.pendingWindowUpdateBytes[on]
+			r.pendingWindowUpdateBytes[on] = 0
 		}
 	}
 	return f
@@ -249,7 +251,7 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 				r := c.startReading(stream)
 				// Responses left; bytes of the current one.
 				left, got := map[uint32]int{}, map[uint32]int{}
-				sendByte := func(id uint32) { c.must(c.fr.WriteData(id, false, []byte("?"))) }
+				sendByte := func(id uint32) { c.must(c.framer.WriteData(id, false, []byte("?"))) }
 				for range of.nonReading {
 					id := c.sendRequest(fmt.Sprint("/talk/", of.response))
 					r.unreadStreams[id] = true
@@ -281,19 +283,19 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 }
 
 func connSendWindow(c *Conn) int64 {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	return c.out.connSendWindow
+	c.writer.mu.Lock()
+	defer c.writer.mu.Unlock()
+	return c.writer.connSendWindow
 }
 
 // countBlockedStreams returns the number of streams on c that are waiting for
 // send credit.
 func countBlockedStreams(c *Conn) int {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
+	c.writer.mu.Lock()
+	defer c.writer.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.out.windowSharing.waitingStreams
+	n := c.writer.windowSharing.quotaBlockedStreams
 	for _, s := range c.streams {
 		if s.send.window <= 0 {
 			n++

@@ -31,7 +31,7 @@ type Stream struct {
 	dataFramesReceived atomic.Uint32
 
 	// These flags do not change once the request headers are known.
-	isHead            bool // client only; the response has no body
+	isHEADRequest     bool // client only; the response has no body
 	isConnect         bool // becomes a tunnel after a 2xx response
 	isExtendedConnect bool // RFC 8441
 
@@ -53,15 +53,15 @@ type recvState struct {
 	mu       sync.Mutex
 	readCond sync.Cond
 
-	head        *message.Head // returned by the next ReadHead
+	nextHead    *message.Head // returned by the next ReadHead
 	queuedHeads []queuedHead  // returned after head
 	// headerLimitErr is set on a server if the request headers exceeded a
 	// limit. ReadHead returns it together with the incomplete headers.
 	headerLimitErr *message.MalformedError
 
-	data    chunkQueue
-	trailer header.Fields // empty if there are no trailers
-	err     *message.ResetError
+	bodyQueue chunkQueue
+	trailer   header.Fields // empty if there are no trailers
+	err       *message.ResetError
 
 	onReset         func(*message.ResetError)
 	unreportedReset *message.ResetError // occurred before OnReset was called
@@ -82,15 +82,15 @@ type recvState struct {
 	writeStillOpen  bool // readClosed, but Close was not called
 
 	// Only the connection's reader goroutine uses the remaining fields.
-	needsHandler       bool // server only; handler not started yet
-	wakePending        bool // listed in reader.streamsToWake
-	finalHeadersSeen   bool // non-1xx headers have arrived
-	isTunnel           bool // only DATA frames are allowed
-	bodiless           bool // a 204, a 304 or a response to HEAD
-	informationalCount uint16
-	pendingChunk       *chunk
-	contentLength      int64 // -1 if unknown
-	bodyBytes          int64 // received so far
+	handlerNotStarted          bool // server only; handler not started yet
+	wakePending                bool // listed in reader.streamsToWake
+	finalHeadersSeen           bool // non-1xx headers have arrived
+	isTunnel                   bool // only DATA frames are allowed
+	isBodilessResponse         bool // a 204, a 304 or a response to HEAD
+	informationalResponseCount uint16
+	zeroCopyReadChunk          *chunk
+	contentLength              int64 // -1 if unknown
+	bodyBytes                  int64 // received so far
 }
 
 type queuedHead struct {
@@ -106,29 +106,29 @@ type sendState struct {
 	peakWindow int64
 	// peerReadBytes is the number of uncredited bytes that the peer is assumed
 	// to have read. See estimatePeerReadBytes.
-	peerReadBytes int64
+	estimatedPeerReadBytes int64
 	// sentBeforeReply is the number of uncredited bytes that had been sent when
 	// the latest reply to the peer began.
-	sentBeforeReply int64
+	uncreditedBytesAtLastReply int64
 	// framesReceivedAtReply is the value of Stream.dataFramesReceived when the
 	// latest reply began.
-	framesReceivedAtReply uint32
-	creditReceived        bool // at least one WINDOW_UPDATE arrived
+	dataFramesAtLastReply uint32
+	windowUpdateReceived  bool // at least one WINDOW_UPDATE arrived
 
 	headersSent           bool // excludes 1xx responses
 	sentData              bool // at least one byte of the body was written
 	endStreamSent         bool
 	waitingForBufferSpace bool // on output.dataCond or headersCond
-	dataBlocked           bool // a write waits for the peer to read
+	writeBlockedOnPeer    bool // a write waits for the peer to read
 	frameQueued           bool
 	// lastFrameOffset is the offset of the stream's last frame in output.buf.
 	// It is valid only if lastFrameGeneration equals output.bufGeneration.
-	lastFrameOffset     int32
-	lastFrameGeneration uint64
-	frameAtLastCheck    framePosition // last frame seen by BusyStreams
+	lastFrameOffset           int32
+	lastFrameBufferGeneration uint64
+	frameAtLastStallCheck     framePosition // last frame seen by BusyStreams
 
-	creditCond sync.Cond // signals new send credit
-	err        *message.ResetError
+	sendWindowCond sync.Cond // signals new send credit
+	err            *message.ResetError
 }
 
 var _ message.Stream = (*Stream)(nil)
@@ -140,7 +140,7 @@ var headPool = sync.Pool{New: func() any { return new(message.Head) }}
 func newStream(c *Conn, id uint32) *Stream {
 	s := &Stream{conn: c, id: id}
 	s.recv.readCond.L = &s.recv.mu
-	s.send.creditCond.L = &c.out.mu
+	s.send.sendWindowCond.L = &c.writer.mu
 	s.recv.contentLength = -1
 	return s
 }
@@ -162,7 +162,7 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for r.head == nil {
+	for r.nextHead == nil {
 		switch {
 		case r.err != nil:
 			return false, r.err
@@ -173,10 +173,10 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 		}
 		r.readCond.Wait()
 	}
-	head, end := r.head, r.headEndsStream
-	r.head, r.headEndsStream = nil, false
+	head, end := r.nextHead, r.headEndsStream
+	r.nextHead, r.headEndsStream = nil, false
 	if len(r.queuedHeads) > 0 {
-		r.head, r.headEndsStream = r.queuedHeads[0].head, r.queuedHeads[0].endStream
+		r.nextHead, r.headEndsStream = r.queuedHeads[0].head, r.queuedHeads[0].endStream
 		r.queuedHeads = append(r.queuedHeads[:0], r.queuedHeads[1:]...)
 	}
 	*h, *head = *head, *h
@@ -200,7 +200,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 		r.mu.Unlock()
 		return 0, err
 	}
-	n := r.data.pop(p)
+	n := r.bodyQueue.pop(p)
 	s.returnCreditAndUnlock(n)
 	return n, nil
 }
@@ -212,7 +212,7 @@ func (s *Stream) returnCreditAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
 	if !r.endStream && r.err == nil {
-		credit = r.window.creditAfterRead(r.data.size, s.conn)
+		credit = r.window.creditAfterRead(r.bodyQueue.queuedBytes, s.conn)
 	}
 	r.mu.Unlock()
 	s.conn.opts.Budget.addQueuedBytes(-int64(n))
@@ -230,7 +230,7 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 		r.mu.Unlock()
 		return nil, err
 	}
-	b := r.data.popChunk(limit)
+	b := r.bodyQueue.popChunk(limit)
 	if b == nil {
 		r.mu.Unlock()
 		return nil, nil //nolint:nilnil // specified by message.BlockReader
@@ -251,7 +251,7 @@ func (s *Stream) Await() error {
 
 func (s *Stream) awaitData() error {
 	r := &s.recv
-	for r.data.size == 0 {
+	for r.bodyQueue.queuedBytes == 0 {
 		switch {
 		case r.readClosed:
 			return io.ErrClosedPipe
@@ -269,7 +269,7 @@ func (s *Stream) awaitData() error {
 func (s *Stream) Buffered() (n int, complete bool) {
 	s.recv.mu.Lock()
 	defer s.recv.mu.Unlock()
-	return s.recv.data.size, s.recv.endStream
+	return s.recv.bodyQueue.queuedBytes, s.recv.endStream
 }
 
 // Trailer implements [message.Stream].
@@ -311,7 +311,7 @@ var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 // data is true for a DATA frame and false for a HEADERS frame. It returns an
 // error if the stream can no longer write. The caller must hold out.mu.
 func (s *Stream) waitWritable(data bool) error {
-	o, w := &s.conn.out, &s.send
+	o, w := &s.conn.writer, &s.send
 	for {
 		switch {
 		case w.err != nil:
@@ -322,9 +322,9 @@ func (s *Stream) waitWritable(data bool) error {
 			return errors.New("h2: body written before headers")
 		case data && w.window <= 0:
 			o.wakeNextWaiter()
-			w.dataBlocked = true
-			w.creditCond.Wait()
-			w.dataBlocked = false
+			w.writeBlockedOnPeer = true
+			w.sendWindowCond.Wait()
+			w.writeBlockedOnPeer = false
 		case !data && !o.hasBufferSpace() && (o.closing || o.err != nil):
 			// The buffer will never drain.
 			return notSentError(errClosedBeforeSend)
@@ -332,16 +332,16 @@ func (s *Stream) waitWritable(data bool) error {
 			w.waitingForBufferSpace = true
 			// Do not use dataCond, whose waiters may be blocked on flow
 			// control. Headers do not need window credit.
-			o.headersCond.Wait()
+			o.headersWritableCond.Wait()
 			w.waitingForBufferSpace = false
 		case data && (!o.hasBufferSpace() || o.connSendWindow <= 0):
-			w.waitingForBufferSpace, w.dataBlocked = true, true
+			w.waitingForBufferSpace, w.writeBlockedOnPeer = true, true
 			o.waitForSendCapacity()
-			w.waitingForBufferSpace, w.dataBlocked = false, false
+			w.waitingForBufferSpace, w.writeBlockedOnPeer = false, false
 		case data && s.usableConnWindow() <= 0:
-			w.dataBlocked = true
-			s.waitForWindowShare()
-			w.dataBlocked = false
+			w.writeBlockedOnPeer = true
+			s.waitForConnWindowQuota()
+			w.writeBlockedOnPeer = false
 		default:
 			return nil
 		}
@@ -370,7 +370,7 @@ func (p *payloadParts) appendTo(b []byte, n int) []byte {
 func (s *Stream) Write(p []byte) (int, error) { return s.write(&payloadParts{p}) }
 
 func (s *Stream) write(p *payloadParts) (n int, err error) {
-	o := &s.conn.out
+	o := &s.conn.writer
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
@@ -387,7 +387,7 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 		s.send.sentData = s.send.sentData || k > 0
 		o.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minTokenEarningFrameSize {
+		if left -= int(k); left == 0 || k >= minDataFrameSizeForTokens {
 			o.dataFramesSent.Add(1)
 		}
 		o.wakeWriter()
@@ -418,7 +418,7 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 // [BulkTransport], or if the frame exceeds the send windows or the peer's
 // maximum frame size.
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
-	o := &s.conn.out
+	o := &s.conn.writer
 	k, ok := b.(*chunk)
 	if !ok || o.bulkTransport == nil || k.len() < minZeroCopyBytes {
 		return false, nil
@@ -438,7 +438,7 @@ func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) 
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
 	putFrameLength(h.b[s.send.lastFrameOffset:], int(n))
 	h.b = append(h.b, before...)
-	o.queueBlock(k)
+	o.queueZeroCopyChunk(k)
 	h.b = append(h.b, after...)
 	s.send.window -= n
 	s.send.sentData = true
@@ -455,10 +455,10 @@ const typicalHeaderBlockSize = 512
 // beginFrame appends a frame header to the output, records its position, and
 // returns the buffer for the payload. The caller must hold out.mu.
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
-	o, w := &s.conn.out, &s.send
+	o, w := &s.conn.writer, &s.send
 	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
 	b := o.pendingBuffer()
-	w.lastFrameOffset, w.lastFrameGeneration, w.frameQueued = int32(len(b.b)), o.bufGeneration, true
+	w.lastFrameOffset, w.lastFrameBufferGeneration, w.frameQueued = int32(len(b.b)), o.bufGeneration, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
 	return b
 }
@@ -466,8 +466,8 @@ func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffe
 // Flush implements [message.Stream]. It only returns any send error, because
 // each write has already woken the connection's writer.
 func (s *Stream) Flush() error {
-	s.conn.out.mu.Lock()
-	defer s.conn.out.mu.Unlock()
+	s.conn.writer.mu.Lock()
+	defer s.conn.writer.mu.Unlock()
 	if s.send.err != nil {
 		return s.send.err
 	}
@@ -492,7 +492,7 @@ func (s *Stream) WriteHead(h *message.Head, end bool) error {
 }
 
 func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
-	o := &s.conn.out
+	o := &s.conn.writer
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
@@ -504,10 +504,10 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	}
 	s.conn.announceInitialWindow()
 	if s.conn.isClient {
-		if h.Upgrade != "" && !o.peerExtendedConnect {
+		if h.Upgrade != "" && !o.peerAllowsExtendedConnect {
 			return false, errors.New("h2: server does not support extended CONNECT (SETTINGS_ENABLE_CONNECT_PROTOCOL)")
 		}
-		s.isHead = h.Method == "HEAD"
+		s.isHEADRequest = h.Method == "HEAD"
 		s.isConnect = h.Method == "CONNECT" || h.Upgrade != ""
 		s.isExtendedConnect = h.Upgrade != ""
 		if err := s.conn.assignStreamID(s); err != nil {
@@ -536,7 +536,7 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 // It adds CONTINUATION frames if the block exceeds the peer's frame size. The
 // caller must hold out.mu.
 func (s *Stream) writeHeaderBlock(end bool, encode func()) {
-	o := &s.conn.out
+	o := &s.conn.writer
 	flags := uint8(flagEndHeaders)
 	if end {
 		flags |= flagEndStream
@@ -584,7 +584,7 @@ func (s *Stream) CloseWrite(trailer *header.Fields) error {
 }
 
 func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
-	o, w := &s.conn.out, &s.send
+	o, w := &s.conn.writer, &s.send
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
@@ -600,7 +600,7 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	switch {
 	case trailer != nil && trailer.Len() > 0:
 		s.writeHeaderBlock(true, func() { o.headerEncoder.writeFields(trailer, true) })
-	case w.frameQueued && w.lastFrameGeneration == o.bufGeneration && o.buf != nil:
+	case w.frameQueued && w.lastFrameBufferGeneration == o.bufGeneration && o.buf != nil:
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
 		o.buf.b[w.lastFrameOffset+4] |= flagEndStream
@@ -610,9 +610,9 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 		w.endStreamSent = true
 		o.wakeWriter()
 	}
-	w.creditCond.Broadcast() // make a blocked Write fail
+	w.sendWindowCond.Broadcast() // make a blocked Write fail
 	if w.waitingForBufferSpace {
-		o.dataCond.Broadcast()
+		o.dataWritableCond.Broadcast()
 	}
 	return s.markHalfClosed(closedSend), nil
 }

@@ -68,8 +68,8 @@ func (s *Stream) isAwaitingResponse() bool {
 	if responded {
 		return false
 	}
-	s.conn.out.mu.Lock()
-	defer s.conn.out.mu.Unlock()
+	s.conn.writer.mu.Lock()
+	defer s.conn.writer.mu.Unlock()
 	return s.send.headersSent
 }
 
@@ -123,32 +123,32 @@ func (s *Stream) fail(e *message.ResetError) {
 	s.conn.removeStream(s, causePeerReset)
 	s.failReadsAndWrites(e, false, keep)
 	s.conn.finishStream(s)
-	if !recvComplete || !s.conn.isClient || e.Code != message.NoError || !e.Remote {
+	if !recvComplete || !s.conn.isClient || e.Code != message.NoError || !e.ResetByPeer {
 		s.reportReset(e)
 	}
 }
 
 // A resetKeepMode specifies which received data remains readable after a stream
 // is reset.
-type resetKeepMode uint8
+type dataRetentionOnReset uint8
 
 const (
-	keepNoDataAfterReset resetKeepMode = iota
-	keepBytesAfterReset                // buffered data, then the error
-	keepAllAfterReset                  // the complete message, with no error
+	keepNoDataAfterReset dataRetentionOnReset = iota
+	keepBytesAfterReset                       // buffered data, then the error
+	keepAllAfterReset                         // the complete message, with no error
 )
 
 // failReadsAndWrites makes reads and writes on s fail with the error e. The
 // [resetKeepMode] selects the received data that can still be read. If rst is
 // true, it also queues RST_STREAM as the stream's last frame.
-func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetKeepMode) {
+func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataRetentionOnReset) {
 	r := &s.recv
 	r.mu.Lock()
 	if keep != keepAllAfterReset && r.err == nil {
 		r.err = e
 	}
 	if keep == keepNoDataAfterReset {
-		r.head, r.queuedHeads = nil, nil
+		r.nextHead, r.queuedHeads = nil, nil
 	}
 	r.mu.Unlock()
 	s.wakeReader()
@@ -156,7 +156,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetK
 		s.discardUnread()
 	}
 
-	o, w := &s.conn.out, &s.send
+	o, w := &s.conn.writer, &s.send
 	o.mu.Lock()
 	flooded := false
 	if rst && s.id != 0 && o.err == nil && !o.closing {
@@ -169,10 +169,10 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetK
 	if w.err == nil {
 		w.err = e
 	}
-	w.creditCond.Broadcast()
+	w.sendWindowCond.Broadcast()
 	if w.waitingForBufferSpace {
-		o.dataCond.Broadcast()
-		o.headersCond.Broadcast()
+		o.dataWritableCond.Broadcast()
+		o.headersWritableCond.Broadcast()
 	}
 	o.mu.Unlock()
 	if flooded {
@@ -184,7 +184,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetK
 // budget.
 func (s *Stream) discardUnread() {
 	s.recv.mu.Lock()
-	n := s.recv.data.discardAll()
+	n := s.recv.bodyQueue.discardAll()
 	s.recv.mu.Unlock()
 	s.conn.opts.Budget.addQueuedBytes(-int64(n))
 }
@@ -225,15 +225,15 @@ const (
 // normally do not evict them. Late frames on a locally reset stream must not be
 // treated as errors.
 type closedStreamHistory struct {
-	localResets, otherCloses streamIDRing
+	locallyResetStreamIDs, otherClosedStreamIDs streamIDRing
 }
 
 // A streamIDRing is a ring buffer of the IDs of recently closed streams. It has
 // space for twice as many streams as a connection can have open, which is the
 // number that may still have frames in transit.
 type streamIDRing struct {
-	ids  []uint32
-	next int
+	ids            []uint32
+	nextWriteIndex int
 }
 
 const idRingSize = 256
@@ -246,28 +246,28 @@ func (r *streamIDRing) add(id uint32) {
 		r.ids = append(r.ids, id)
 		return
 	}
-	r.ids[r.next] = id
-	r.next = (r.next + 1) % idRingSize
+	r.ids[r.nextWriteIndex] = id
+	r.nextWriteIndex = (r.nextWriteIndex + 1) % idRingSize
 }
 
 func (c *closedStreamHistory) add(id uint32, cause closeCause) {
 	switch cause {
 	case causeLocalReset:
-		c.localResets.add(id)
+		c.locallyResetStreamIDs.add(id)
 	case causePeerReset:
-		c.otherCloses.add(id &^ 1)
+		c.otherClosedStreamIDs.add(id &^ 1)
 	default:
-		c.otherCloses.add(id)
+		c.otherClosedStreamIDs.add(id)
 	}
 }
 
 func (c *closedStreamHistory) causeOf(id uint32) closeCause {
 	switch {
-	case slices.Contains(c.localResets.ids, id):
+	case slices.Contains(c.locallyResetStreamIDs.ids, id):
 		return causeLocalReset
-	case slices.Contains(c.otherCloses.ids, id&^1):
+	case slices.Contains(c.otherClosedStreamIDs.ids, id&^1):
 		return causePeerReset
-	case slices.Contains(c.otherCloses.ids, id):
+	case slices.Contains(c.otherClosedStreamIDs.ids, id):
 		return causeCompleted
 	}
 	return causeUnknown

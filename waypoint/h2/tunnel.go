@@ -36,7 +36,7 @@ func (t tunnel) RoundTrip() time.Duration {
 // Grown returns the number of bytes of [Options.Budget] that the tunnel's
 // receive window has reserved by growing. The peer may use that credit at any
 // time, so it is released only when the tunnel ends.
-func (t tunnel) Grown() int64 {
+func (t tunnel) WindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
@@ -53,7 +53,7 @@ func (t tunnel) AwaitFor(d time.Duration) bool {
 	defer r.mu.Unlock()
 	var timer *time.Timer
 	timedOut := false
-	for r.data.size == 0 && !r.endStream && r.err == nil && !r.readClosed {
+	for r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed {
 		if timedOut || d <= 0 {
 			return false
 		}
@@ -78,7 +78,7 @@ func (t tunnel) Readable() bool {
 	r := &t.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.data.size > 0 || r.endStream || r.err != nil || r.readClosed
+	return r.bodyQueue.queuedBytes > 0 || r.endStream || r.err != nil || r.readClosed
 }
 
 // StopReading implements [message.ReadStopper].
@@ -88,7 +88,7 @@ func (s *Stream) StopReading() bool {
 	if !r.readClosed {
 		r.readClosed, r.writeStillOpen = true, true
 	}
-	unread := r.data.discardAll()
+	unread := r.bodyQueue.discardAll()
 	r.mu.Unlock()
 	s.conn.opts.Budget.addQueuedBytes(-int64(unread))
 	s.wakeReader()
@@ -112,7 +112,7 @@ func (t tunnel) Close() error {
 	r.mu.Lock()
 	alreadyClosed := r.readClosed && !r.writeStillOpen
 	r.readClosed, r.writeStillOpen = true, false
-	unread := r.data.discardAll()
+	unread := r.bodyQueue.discardAll()
 	r.readCond.Broadcast()
 	r.mu.Unlock()
 	t.conn.opts.Budget.addQueuedBytes(-int64(unread))

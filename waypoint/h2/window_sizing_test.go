@@ -78,10 +78,10 @@ func TestSendAllowance(t *testing.T) {
 		{name: "… as far as there is any", left: 7, want: 7},
 	} {
 		s := newStream(newConn(nil, Options{}, false), 1)
-		s.conn.out.windowSharing.updateThresholds(16 * mib)
-		s.conn.out.connSendWindow = c.left
+		s.conn.writer.windowSharing.updateThresholds(16 * mib)
+		s.conn.writer.connSendWindow = c.left
 		s.send.initWindow(4 * mib)
-		s.send.window, s.send.peerReadBytes, s.send.creditReceived = 4*mib-c.sent, c.read, c.credited
+		s.send.window, s.send.estimatedPeerReadBytes, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
 		if got := s.usableConnWindow(); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
@@ -119,12 +119,13 @@ func TestInferPeerReads(t *testing.T) {
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
 		}
-		if s.estimatePeerReadBytes(); s.send.peerReadBytes != step.read || s.send.peakWindow != step.most {
-			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes, s.send.peakWindow,
+		if s.estimatePeerReadBytes(); s.send.estimatedPeerReadBytes != step.read || s.send.peakWindow != step.most {
+			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.estimatedPeerReadBytes,
+				s.send.peakWindow,
 				step.read, step.most)
 		}
 	}
-	if !s.send.creditReceived {
+	if !s.send.windowUpdateReceived {
 		t.Error("credit is not noted")
 	}
 }
@@ -141,7 +142,7 @@ func TestBudgetScalesWindows(t *testing.T) {
 		{10000, 2 * kib, math.MaxInt64, 128 * kib},
 	} {
 		b := NewBudget(mib)
-		upTo, usual := b.ScaleWindows(c.requests)
+		upTo, usual := b.ScaleInitialWindows(c.requests)
 		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
 			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
 		}
@@ -149,8 +150,8 @@ func TestBudgetScalesWindows(t *testing.T) {
 			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
 		}
-		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.Grown() != c.growth {
-			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.Grown(), c.growth)
+		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.WindowGrowthBytes() != c.growth {
+			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.WindowGrowthBytes(), c.growth)
 		}
 	}
 }
@@ -192,8 +193,8 @@ func TestBudgetHalfLimitThresholds(t *testing.T) {
 		t.Error("more than half waits")
 	}
 	b.reserveWindowGrowth(2)
-	if b.releaseWindowGrowth(1); b.Grown() != 1 {
-		t.Errorf("grown by %d", b.Grown())
+	if b.releaseWindowGrowth(1); b.WindowGrowthBytes() != 1 {
+		t.Errorf("grown by %d", b.WindowGrowthBytes())
 	}
 }
 
@@ -207,9 +208,9 @@ func TestWindowTargetForHighRTT(t *testing.T) {
 		{now: 140, read: 300, want: 600, since: 140},
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
-		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read}
-		if got := w.targetSizeForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since ||
-			w.sampleBytes != c.readAfter {
+		w := recvWindow{size: 1000, readRateSampleStart: 100, readRateSampleBytes: c.read}
+		if got := w.targetSizeForHighRTT(c.now, rtt); got != c.want || w.readRateSampleStart != c.since ||
+			w.readRateSampleBytes != c.readAfter {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
 	}
@@ -229,9 +230,11 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 110, read: 500, since: 110},
 		{now: 109, read: 500, first: true, since: 109},
 	} {
-		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read, sampledBefore: !c.first}
-		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since ||
-			!w.sampledBefore || (w.sampleBytes == 0) != (c.since == c.now) {
+		w := recvWindow{
+			size: 1000, readRateSampleStart: 100, readRateSampleBytes: c.read, hasPreviousRateSample: !c.first,
+		}
+		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.readRateSampleStart != c.since ||
+			!w.hasPreviousRateSample || (w.readRateSampleBytes == 0) != (c.since == c.now) {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
 	}
@@ -251,7 +254,7 @@ func TestRTTIncreaseDetection(t *testing.T) {
 	} {
 		var p rttEstimator
 		for i, d := range c.recent {
-			p.recentProbes[i].Store(int64(d))
+			p.recentProbeRTTNanos[i].Store(int64(d))
 		}
 		if got := p.adjustForRTTIncrease(c.known); got != c.want {
 			t.Errorf("%+v: %v", c, got)

@@ -19,10 +19,10 @@ type WorkerPool struct {
 	mu sync.Mutex
 	// idle holds the idle workers in LIFO order, so that no more stacks stay
 	// grown than are needed.
-	idle          []chan handlerJob
-	minIdle       int  // lowest len(idle) since the last trim
-	trimScheduled bool // a call to trimIdle is pending
-	closed        bool
+	idleWorkers      []chan handlerJob
+	minIdleSinceTrim int  // lowest len(idle) since the last trim
+	trimScheduled    bool // a call to trimIdle is pending
+	closed           bool
 }
 
 const (
@@ -50,16 +50,16 @@ func (w *WorkerPool) start(j handlerJob) {
 		return
 	}
 	w.mu.Lock()
-	n := len(w.idle) - 1
+	n := len(w.idleWorkers) - 1
 	if n < 0 {
 		w.mu.Unlock()
 		go w.runWorker(j)
 		return
 	}
-	next := w.idle[n]
-	w.idle[n] = nil
-	w.idle = w.idle[:n]
-	w.minIdle = min(w.minIdle, n)
+	next := w.idleWorkers[n]
+	w.idleWorkers[n] = nil
+	w.idleWorkers = w.idleWorkers[:n]
+	w.minIdleSinceTrim = min(w.minIdleSinceTrim, n)
 	w.mu.Unlock()
 	next <- j
 }
@@ -70,13 +70,13 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 		j.run()
 		j = handlerJob{} // do not retain the stream while idle
 		w.mu.Lock()
-		if w.closed || len(w.idle) >= maxIdleWorkers {
+		if w.closed || len(w.idleWorkers) >= maxIdleWorkers {
 			w.mu.Unlock()
 			return
 		}
-		w.idle = append(w.idle, self)
+		w.idleWorkers = append(w.idleWorkers, self)
 		if !w.trimScheduled {
-			w.trimScheduled, w.minIdle = true, 0
+			w.trimScheduled, w.minIdleSinceTrim = true, 0
 			time.AfterFunc(workerTrimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
@@ -87,12 +87,12 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 // reschedules itself while other idle workers remain.
 func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
-	n := min(w.minIdle, len(w.idle))
-	unused := slices.Clone(w.idle[:n])
-	rest := copy(w.idle, w.idle[n:])
-	clear(w.idle[rest:])
-	w.idle = w.idle[:rest]
-	w.minIdle = rest
+	n := min(w.minIdleSinceTrim, len(w.idleWorkers))
+	unused := slices.Clone(w.idleWorkers[:n])
+	rest := copy(w.idleWorkers, w.idleWorkers[n:])
+	clear(w.idleWorkers[rest:])
+	w.idleWorkers = w.idleWorkers[:rest]
+	w.minIdleSinceTrim = rest
 	if w.trimScheduled = rest > 0; w.trimScheduled {
 		time.AfterFunc(workerTrimInterval, w.trimIdle)
 	}
@@ -106,8 +106,8 @@ func (w *WorkerPool) trimIdle() {
 // done.
 func (w *WorkerPool) Close() {
 	w.mu.Lock()
-	idle := w.idle
-	w.idle, w.closed = nil, true
+	idle := w.idleWorkers
+	w.idleWorkers, w.closed = nil, true
 	w.mu.Unlock()
 	for _, s := range idle {
 		close(s)

@@ -18,11 +18,11 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 			synctest.Wait()
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			return len(w.idle)
+			return len(w.idleWorkers)
 		}
 		c := &Conn{}
 		c.opts = Options{}.withDefaults()
-		c.out.init(nil)
+		c.writer.init(nil)
 		serve := func(f func()) {
 			s := newStream(c, 1)
 			s.closeFlags.Store(closedBoth)
@@ -85,8 +85,9 @@ func TestUnusedWorkersExit(t *testing.T) {
 			}
 			time.Sleep(workerTrimInterval + 2*time.Millisecond)
 			w.mu.Lock()
-			if len(w.idle) != step.idle || w.trimScheduled != (step.idle > 0) {
-				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i, len(w.idle), step.idle,
+			if len(w.idleWorkers) != step.idle || w.trimScheduled != (step.idle > 0) {
+				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i,
+					len(w.idleWorkers), step.idle,
 					w.trimScheduled)
 			}
 			w.mu.Unlock()

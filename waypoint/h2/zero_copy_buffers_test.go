@@ -14,7 +14,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
 	for range 200 {
 		var b, want []byte
-		var blocks []queuedBlock
+		var blocks []zeroCopyChunk
 		between := func(n int) {
 			for range n {
 				b = append(b, byte(r.Uint32()))
@@ -34,7 +34,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 				c.Bytes()[i] = byte(r.Uint32())
 			}
 			want = append(want, c.Bytes()...)
-			blocks = append(blocks, queuedBlock{len(b), c})
+			blocks = append(blocks, zeroCopyChunk{len(b), c})
 		}
 		between(r.IntN(2) * 17)
 		if got := bytes.Join(gatherBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
@@ -43,12 +43,12 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	}
 
 	var b []byte
-	var blocks []queuedBlock
+	var blocks []zeroCopyChunk
 	for range 8 {
 		c := newChunk(largeChunkSize)
 		c.writePos = len(c.buf)
 		b = appendFrameHeader(b, c.len(), frameData, 0, 1)
-		blocks = append(blocks, queuedBlock{len(b), c})
+		blocks = append(blocks, zeroCopyChunk{len(b), c})
 	}
 	bufs := gatherBuffers(nil, b, blocks)
 	for i, p := range bufs {
@@ -67,15 +67,15 @@ func TestQueuePopsWholeChunks(t *testing.T) {
 	c := newChunk(largeChunkSize)
 	c.writePos += copy(c.freeSpace(), text[20000:])
 	q.pushChunk(c)
-	if q.size != len(text) {
-		t.Fatal(q.size)
+	if q.queuedBytes != len(text) {
+		t.Fatal(q.queuedBytes)
 	}
 	got := make([]byte, 5)
 	got = got[:q.pop(got)]
 	if q.popChunk(100) != nil {
 		t.Error("a block beyond the limit")
 	}
-	for q.size > 0 {
+	for q.queuedBytes > 0 {
 		k := q.popChunk(1 << 20)
 		got = append(got, k.Bytes()...)
 		k.Free()
@@ -103,7 +103,7 @@ func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 		first.writePos, second.writePos = len(first.buf), len(second.buf)
 		var got []int
 		for _, p := range gatherBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
-			[]queuedBlock{{c.beyond, first}, {c.beyond + c.between, second}}) {
+			[]zeroCopyChunk{{c.beyond, first}, {c.beyond + c.between, second}}) {
 			got = append(got, len(p))
 		}
 		if !slices.Equal(got, c.want) {
@@ -137,19 +137,19 @@ func TestOutputDropsWrittenBlocks(t *testing.T) {
 	o.init(w)
 	c := newChunk(largeChunkSize)
 	c.writePos += minZeroCopyBytes
-	blocks := []queuedBlock{{1, c}}
+	blocks := []zeroCopyChunk{{1, c}}
 	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
 		blocks[0].chunk != nil ||
-		o.writeSlices[0] != nil {
+		o.vectoredWriteBufs[0] != nil {
 		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil,
-			o.writeSlices[0] != nil)
+			o.vectoredWriteBufs[0] != nil)
 	}
 }
 
 // TestNotReadyIsTemporary verifies that ErrNotReady is a temporary timeout,
 // because crypto/tls can continue reading only after such an error.
 func TestNotReadyIsTemporary(t *testing.T) {
-	if e := (notReadyError{}); !e.Timeout() || !e.Temporary() {
+	if e := (wouldBlockError{}); !e.Timeout() || !e.Temporary() {
 		t.Error(e)
 	}
 }

@@ -33,7 +33,7 @@ type Acceptor struct {
 	// ShouldShed reports whether to reject a new stream on conn while too much
 	// unread data is in memory (see [h2.Options.Overloaded]). If it is nil, all
 	// such streams are rejected.
-	ShouldShed func(conn *Conn) (reject bool)
+	ShouldRejectStream func(conn *Conn) (reject bool)
 	// OnHandshakeError, if non-nil, is called for each connection whose TLS
 	// handshake fails.
 	OnHandshakeError func(remote net.Addr, err error)
@@ -43,7 +43,7 @@ type Acceptor struct {
 	OnTunnelsParked func(n int)
 	// Limit caps the open connections of all acceptors that share it. If it is
 	// nil, there is no limit.
-	Limit *ConnLimit
+	ConnLimit *ConnLimit
 	// PendingConns caps the connections that have not opened a stream yet,
 	// across all acceptors that share it. If it is nil, there is no limit.
 	PendingConns *PendingConnLimiter
@@ -87,10 +87,10 @@ func (l *ConnLimit) release() {
 type DrainOptions struct {
 	// Grace is how long streams may continue after their connection's GOAWAY.
 	// Zero means no limit.
-	Grace time.Duration
+	StreamGracePeriod time.Duration
 	// NewConnGrace is how long a connection is served before it receives a
 	// GOAWAY, if it arrives during the drain or has not opened a stream yet.
-	NewConnGrace time.Duration
+	NewConnGoAwayDelay time.Duration
 }
 
 // AcceptStats holds connection counters. Active is a gauge.
@@ -102,12 +102,12 @@ type AcceptStats struct {
 
 // A Conn is an accepted HBONE connection.
 type Conn struct {
-	ID    uint64
-	TLS   tls.ConnectionState
-	Local net.Addr
+	ID        uint64
+	TLS       tls.ConnectionState
+	LocalAddr net.Addr
 	// Remote is the address of the client, the pod whose certificate was
 	// presented.
-	Remote net.Addr
+	RemoteAddr net.Addr
 	// UserData is for use by the owner of the [Acceptor].
 	UserData any
 
@@ -134,7 +134,7 @@ func (a *Acceptor) Serve(ctx context.Context, l net.Listener) error {
 	}()
 	done := make(chan struct{})
 	defer close(done)
-	go a.parkIdleLoop(done)
+	go a.parkIdleTunnelsLoop(done)
 	var pause time.Duration
 	for {
 		c, err := l.Accept()
@@ -150,16 +150,17 @@ func (a *Acceptor) Serve(ctx context.Context, l net.Listener) error {
 			continue
 		}
 		pause = 0
-		if !a.Limit.tryAcquire() {
+		if !a.ConnLimit.tryAcquire() {
 			_ = c.Close()
-			if a.Limit.Rejected.Load() == 1 {
-				a.Logger.Warn("downstream connection limit reached; rejecting new connections", "limit", a.Limit.Max,
+			if a.ConnLimit.Rejected.Load() == 1 {
+				a.Logger.Warn("downstream connection limit reached; rejecting new connections", "limit",
+					a.ConnLimit.Max,
 					"remote", c.RemoteAddr().String())
 			}
 			continue
 		}
 		go func() {
-			defer a.Limit.release()
+			defer a.ConnLimit.release()
 			a.serveConn(c)
 		}()
 	}
@@ -190,13 +191,13 @@ func (a *Acceptor) serveConn(raw net.Conn) {
 		_ = raw.Close()
 		return
 	}
-	conn := &Conn{ID: id, TLS: c.ConnectionState(), Local: raw.LocalAddr(), Remote: raw.RemoteAddr()}
+	conn := &Conn{ID: id, TLS: c.ConnectionState(), LocalAddr: raw.LocalAddr(), RemoteAddr: raw.RemoteAddr()}
 	if a.OnOpen != nil {
 		a.OnOpen(conn)
 	}
 	options := a.H2Options()
-	if a.ShouldShed != nil {
-		options.Overloaded = func() bool { return a.ShouldShed(conn) }
+	if a.ShouldRejectStream != nil {
+		options.ShouldRefuseStream = func() bool { return a.ShouldRejectStream(conn) }
 	}
 	conn.h2 = h2.NewServer(c, options, func(s *h2.Stream) {
 		a.PendingConns.remove(pending)
@@ -240,20 +241,21 @@ func (a *Acceptor) serveConn(raw net.Conn) {
 // goroutines are always counted at that shorter interval, because thousands of
 // tunnels can be opened within one idleParkInterval.
 const (
-	idleParkInterval   = time.Second
-	busyParkInterval   = idleParkInterval / 4
-	busyGoroutineCount = 1000
+	idleTunnelScanInterval     = time.Second
+	parkScanIntervalUnderLoad  = idleTunnelScanInterval / 4
+	highLoadGoroutineThreshold = 1000
 )
 
-func (a *Acceptor) parkIdleLoop(done chan struct{}) {
-	tick := time.Tick(busyParkInterval)
+func (a *Acceptor) parkIdleTunnelsLoop(done chan struct{}) {
+	tick := time.Tick(parkScanIntervalUnderLoad)
 	last := time.Now()
 	for {
 		select {
 		case <-done:
 			return
 		case now := <-tick:
-			if now.Sub(last) < idleParkInterval-busyParkInterval/2 && runtime.NumGoroutine() < busyGoroutineCount {
+			if now.Sub(last) < idleTunnelScanInterval-parkScanIntervalUnderLoad/2 &&
+				runtime.NumGoroutine() < highLoadGoroutineThreshold {
 				continue
 			}
 			last = now
@@ -295,13 +297,13 @@ func (a *Acceptor) Drain(d DrainOptions) {
 		if c.h2.Stats().StreamsOpened == 0 {
 			d.shutdownAfterGrace(c)
 		} else {
-			c.h2.Shutdown(d.Grace)
+			c.h2.Shutdown(d.StreamGracePeriod)
 		}
 	}
 }
 
 func (d *DrainOptions) shutdownAfterGrace(c *Conn) {
-	time.AfterFunc(d.NewConnGrace, func() { c.h2.Shutdown(d.Grace) })
+	time.AfterFunc(d.NewConnGoAwayDelay, func() { c.h2.Shutdown(d.StreamGracePeriod) })
 }
 
 // ActiveStreams returns the number of open streams on all connections.

@@ -31,8 +31,8 @@ type testAcceptor struct {
 	serveErr      chan error
 	clients       []net.Conn
 
-	mu     sync.Mutex
-	events []string
+	mu             sync.Mutex
+	callbackEvents []string
 }
 
 func (p *testAcceptor) Accept() (net.Conn, error) {
@@ -67,7 +67,7 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		p.Acceptor = &Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
 			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
-			Limit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
+			ConnLimit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
 				s.Tunnel().(interface{ AwaitOrPark(h2.Parkable) bool }).AwaitOrPark(nopParkable{})
@@ -86,10 +86,11 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		if err := <-p.serveErr; err != nil {
 			t.Error(err)
 		}
-		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.openConns.Load() != 0 ||
-			n.count != 0 || len(n.clients) != 0 {
+		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 ||
+			p.ConnLimit.openConns.Load() != 0 ||
+			n.pendingCount != 0 || len(n.pendingByClientIP) != 0 {
 			t.Errorf("left: %d active, %d known, %d in the limit, %d newcomers of %d clients", p.Stats.Active.Load(),
-				len(p.Conns()), p.Limit.openConns.Load(), n.count, len(n.clients))
+				len(p.Conns()), p.ConnLimit.openConns.Load(), n.pendingCount, len(n.pendingByClientIP))
 		}
 	})
 }
@@ -138,7 +139,7 @@ func (p *testAcceptor) mustOpenTunnel(c *h2.Conn) message.Conn {
 func (p *testAcceptor) recordEvent(words ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.events = append(p.events, fmt.Sprint(words...))
+	p.callbackEvents = append(p.callbackEvents, fmt.Sprint(words...))
 }
 
 // checkEvents verifies the callback events that were recorded since the last
@@ -148,10 +149,10 @@ func (p *testAcceptor) checkEvents(want ...string) {
 	synctest.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !slices.Equal(p.events, want) {
-		p.t.Errorf("heard %q, want %q", p.events, want)
+	if !slices.Equal(p.callbackEvents, want) {
+		p.t.Errorf("heard %q, want %q", p.callbackEvents, want)
 	}
-	p.events = nil
+	p.callbackEvents = nil
 }
 
 func isClosed(c net.Conn) bool {
@@ -162,7 +163,7 @@ func isClosed(c net.Conn) bool {
 func TestAcceptorTracksConnections(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		p.OnOpen = func(c *Conn) {
-			p.recordEvent("opened ", c.ID, " from ", c.Remote, " at ", c.Local, " ", c.TLS.HandshakeComplete)
+			p.recordEvent("opened ", c.ID, " from ", c.RemoteAddr, " at ", c.LocalAddr, " ", c.TLS.HandshakeComplete)
 		}
 	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
@@ -251,12 +252,13 @@ func TestServeReturnsWhenListenerCloses(t *testing.T) {
 }
 
 func TestLimitCountsFromAcceptToClose(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) { p.Limit.Max = 2 }, func(p *testAcceptor) {
+	withTestAcceptor(t, func(p *testAcceptor) { p.ConnLimit.Max = 2 }, func(p *testAcceptor) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
 			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) ||
-				p.Limit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
-				p.t.Errorf("round %d: %d accepted, %d refused", round, p.Stats.Accepted.Load(), p.Limit.Rejected.Load())
+				p.ConnLimit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
+				p.t.Errorf("round %d: %d accepted, %d refused", round, p.Stats.Accepted.Load(),
+					p.ConnLimit.Rejected.Load())
 			}
 			_, _ = first.Close(), second.Close()
 			synctest.Wait()
@@ -287,9 +289,9 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 					closed = append(closed, i-1)
 				}
 			}
-			if !slices.Equal(closed, c.closed) || p.PendingConns.Evicted.Load() != uint64(len(closed)) {
+			if !slices.Equal(closed, c.closed) || p.PendingConns.EvictedCount.Load() != uint64(len(closed)) {
 				p.t.Errorf("%s: %d were closed and %d counted, want %d", c.name, closed,
-					p.PendingConns.Evicted.Load(), c.closed)
+					p.PendingConns.EvictedCount.Load(), c.closed)
 			}
 		})
 	}
@@ -299,7 +301,7 @@ func TestShouldShedDecidesUnderOverload(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		// Exhausted from the start.
 		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} }
-		p.ShouldShed = func(c *Conn) bool { return c.ID == 1 }
+		p.ShouldRejectStream = func(c *Conn) bool { return c.ID == 1 }
 	}, func(p *testAcceptor) {
 		_, err := p.openTunnel(p.newClient())
 		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.IsRefusedStream() {
@@ -336,7 +338,7 @@ func TestManyGoroutinesSpeedUpParking(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		p.OnTunnelsParked = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
-		for range busyGoroutineCount {
+		for range highLoadGoroutineThreshold {
 			go time.Sleep(time.Second)
 		}
 		p.mustOpenTunnel(p.newClient())
@@ -353,7 +355,7 @@ func TestDrainTiming(t *testing.T) {
 		used, unused := p.newClient(), p.newClient()
 		tunnels := []message.Conn{p.mustOpenTunnel(used)}
 		began := time.Now()
-		p.Drain(DrainOptions{Grace: 20 * time.Second, NewConnGrace: 7 * time.Second})
+		p.Drain(DrainOptions{StreamGracePeriod: 20 * time.Second, NewConnGoAwayDelay: 7 * time.Second})
 		time.Sleep(time.Second)
 		late := p.newClient()
 		if used.CanOpen() {

@@ -13,23 +13,23 @@ import (
 // listener can also fail Accept before Close returns.
 type slowCloseListener struct {
 	net.Listener
-	closing, release chan struct{}
+	closeStarted, unblockClose chan struct{}
 }
 
 func (l *slowCloseListener) Accept() (net.Conn, error) {
-	<-l.closing
+	<-l.closeStarted
 	return nil, net.ErrClosed
 }
 
 func (l *slowCloseListener) Close() error {
-	close(l.closing)
-	<-l.release
+	close(l.closeStarted)
+	<-l.unblockClose
 	return nil
 }
 
 func TestServeReturnsAfterListenerIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &slowCloseListener{closing: make(chan struct{}), release: make(chan struct{})}
+		l := &slowCloseListener{closeStarted: make(chan struct{}), unblockClose: make(chan struct{})}
 		ctx, cancel := context.WithCancel(t.Context())
 		served := make(chan error, 1)
 		go func() { served <- (&Acceptor{Logger: slog.Default()}).Serve(ctx, l) }()
@@ -37,7 +37,7 @@ func TestServeReturnsAfterListenerIsClosed(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		returnedEarly := len(served) > 0
-		close(l.release)
+		close(l.unblockClose)
 		if returnedEarly {
 			t.Error("Serve returned while the listener was still open")
 		}

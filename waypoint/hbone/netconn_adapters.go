@@ -86,7 +86,7 @@ func ToNetConn(c message.Conn) net.Conn {
 
 type tunnelConn struct {
 	message.Conn
-	writeExpired atomic.Bool
+	writeDeadlineExpired atomic.Bool
 
 	mu            sync.Mutex
 	deadlineTimer *time.Timer
@@ -124,17 +124,17 @@ func (c *tunnelConn) SetReadDeadline(t time.Time) error { return c.SetDeadline(t
 // tunnel when it expires.
 func (c *tunnelConn) SetWriteDeadline(t time.Time) error {
 	if !t.IsZero() && time.Until(t) <= 0 {
-		c.writeExpired.Store(true)
+		c.writeDeadlineExpired.Store(true)
 		return c.SetDeadline(time.Time{})
 	}
-	c.writeExpired.Store(false)
+	c.writeDeadlineExpired.Store(false)
 	return c.SetDeadline(t)
 }
 
 // Write writes to the tunnel. It fails after SetWriteDeadline has been called
 // with a time in the past.
 func (c *tunnelConn) Write(p []byte) (int, error) {
-	if c.writeExpired.Load() {
+	if c.writeDeadlineExpired.Load() {
 		return 0, os.ErrDeadlineExceeded
 	}
 	return c.Conn.Write(p)

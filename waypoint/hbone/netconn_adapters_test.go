@@ -19,14 +19,14 @@ import (
 // first reset.
 type resetTimingConn struct {
 	message.Conn
-	startTime  time.Time
-	resetAfter atomic.Int64 // in seconds; -1 if it was never reset
+	startTime         time.Time
+	secondsUntilReset atomic.Int64 // in seconds; -1 if it was never reset
 }
 
 func (r *resetTimingConn) Write(p []byte) (int, error) { return len(p), nil }
 
 func (r *resetTimingConn) Reset(message.ResetCode) {
-	r.resetAfter.CompareAndSwap(-1, int64(time.Since(r.startTime)/time.Second))
+	r.secondsUntilReset.CompareAndSwap(-1, int64(time.Since(r.startTime)/time.Second))
 }
 
 func TestTunnelDeadlines(t *testing.T) {
@@ -65,20 +65,20 @@ func TestTunnelDeadlines(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tunnel := &resetTimingConn{startTime: time.Now()}
-			tunnel.resetAfter.Store(-1)
+			tunnel.secondsUntilReset.Store(-1)
 			conn := ToNetConn(tunnel)
 			if err := c.set(conn); err != nil {
 				t.Error(err)
 			}
-			if c.reset == 0 && tunnel.resetAfter.Load() != 0 {
+			if c.reset == 0 && tunnel.secondsUntilReset.Load() != 0 {
 				t.Errorf("%s: not reset at once", c.name)
 			}
 			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite ||
 				(n == 0) != c.noWrite {
 				t.Errorf("%s: wrote %d, %v", c.name, n, err)
 			}
-			if time.Sleep(time.Hour); tunnel.resetAfter.Load() != c.reset {
-				t.Errorf("%s: reset after %d s, want %d", c.name, tunnel.resetAfter.Load(), c.reset)
+			if time.Sleep(time.Hour); tunnel.secondsUntilReset.Load() != c.reset {
+				t.Errorf("%s: reset after %d s, want %d", c.name, tunnel.secondsUntilReset.Load(), c.reset)
 			}
 		})
 	}
@@ -129,7 +129,8 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	}
 	local, _ := net.Pipe()
 	c := TLSClient(local, &tls.Config{})
-	if !c.Readable() || c.SupportsBulk() || c.RoundTrip() != 0 || c.NetConn() != local || ToNetConn(c) != net.Conn(c) ||
+	if !c.Readable() || c.SupportsBulkIO() || c.RoundTrip() != 0 || c.NetConn() != local ||
+		ToNetConn(c) != net.Conn(c) ||
 		LocalAddr(&resetTimingConn{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")
 	}

@@ -18,19 +18,19 @@ import (
 // affected. Clients are identified by IP address, because nothing else is known
 // before the handshake.
 type PendingConnLimiter struct {
-	Max     int           // concurrent pending connections; 0: no limit
-	Evicted atomic.Uint64 // connections closed to stay within Max
+	Max          int           // concurrent pending connections; 0: no limit
+	EvictedCount atomic.Uint64 // connections closed to stay within Max
 
-	mu      sync.Mutex
-	count   int
-	clients map[netip.Addr]*list.List // lists of *pendingConn, oldest first
+	mu                sync.Mutex
+	pendingCount      int
+	pendingByClientIP map[netip.Addr]*list.List // lists of *pendingConn, oldest first
 }
 
 type pendingConn struct {
-	conn     net.Conn
-	clientIP netip.Addr
-	element  *list.Element
-	tracked  atomic.Bool
+	conn             net.Conn
+	clientIP         netip.Addr
+	element          *list.Element
+	countedByLimiter atomic.Bool
 }
 
 // add registers c as pending, and evicts another pending connection if the
@@ -42,20 +42,20 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	}
 	w.clientIP = AddrPort(c.RemoteAddr()).Addr()
 	n.mu.Lock()
-	if n.clients == nil {
-		n.clients = map[netip.Addr]*list.List{}
+	if n.pendingByClientIP == nil {
+		n.pendingByClientIP = map[netip.Addr]*list.List{}
 	}
-	largest := n.clients[w.clientIP]
+	largest := n.pendingByClientIP[w.clientIP]
 	if largest == nil {
 		largest = list.New()
-		n.clients[w.clientIP] = largest
+		n.pendingByClientIP[w.clientIP] = largest
 	}
 	w.element = largest.PushBack(w)
-	w.tracked.Store(true)
-	n.count++
+	w.countedByLimiter.Store(true)
+	n.pendingCount++
 	var evicted *pendingConn
-	if n.count > n.Max {
-		for _, other := range n.clients {
+	if n.pendingCount > n.Max {
+		for _, other := range n.pendingByClientIP {
 			if other.Len() > largest.Len() {
 				largest = other
 			}
@@ -65,7 +65,7 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	}
 	n.mu.Unlock()
 	if evicted != nil {
-		n.Evicted.Add(1)
+		n.EvictedCount.Add(1)
 		_ = evicted.conn.Close() // its serving goroutine sees the error
 	}
 	return w
@@ -74,22 +74,22 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 // remove unregisters w. It is called when the connection opens a stream and
 // when it closes, and does nothing if w is no longer pending.
 func (n *PendingConnLimiter) remove(w *pendingConn) {
-	if !w.tracked.Load() {
+	if !w.countedByLimiter.Load() {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if w.tracked.Load() {
+	if w.countedByLimiter.Load() {
 		n.removeLocked(w)
 	}
 }
 
 // removeLocked removes w from its client's list. The caller must hold n.mu.
 func (n *PendingConnLimiter) removeLocked(w *pendingConn) {
-	w.tracked.Store(false)
-	n.count--
-	l := n.clients[w.clientIP]
+	w.countedByLimiter.Store(false)
+	n.pendingCount--
+	l := n.pendingByClientIP[w.clientIP]
 	if l.Remove(w.element); l.Len() == 0 {
-		delete(n.clients, w.clientIP)
+		delete(n.pendingByClientIP, w.clientIP)
 	}
 }

@@ -49,7 +49,7 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 		flood = append(flood, from("127.0.0.3"))
 		// From the eighth connection on, each one evicts another. Wait for
 		// that, so that they are accepted in order.
-		for end := time.Now().Add(5 * time.Second); int(limiter.Evicted.Load()) < i-6 &&
+		for end := time.Now().Add(5 * time.Second); int(limiter.EvictedCount.Load()) < i-6 &&
 			time.Now().Before(end); { // the count is small
 			time.Sleep(time.Millisecond)
 		}

@@ -49,7 +49,7 @@ func (s *socket) readReady(p []byte) (int, error) {
 	}
 	n, err := s.read(p, s.readState.tryIONoWait)
 	if n == 0 && err == nil {
-		err = h2.ErrNotReady
+		err = h2.ErrWouldBlock
 	}
 	return n, err
 }

@@ -29,7 +29,7 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	if n, err := s.readReady(p); n != 1 || p[0] != 'b' || err != nil {
 		t.Errorf("%q, %v", p[:n], err)
 	}
-	if n, err := s.readReady(p); n != 0 || !errors.Is(err, h2.ErrNotReady) {
+	if n, err := s.readReady(p); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
 		t.Errorf("nothing has come: %d, %v", n, err)
 	}
 	_ = peer.Close()

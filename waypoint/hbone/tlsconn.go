@@ -54,7 +54,7 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 }
 
 // SupportsBulk implements [h2.BulkTransport].
-func (c *TLSConn) SupportsBulk() bool { return c.batcher != nil }
+func (c *TLSConn) SupportsBulkIO() bool { return c.batcher != nil }
 
 // RoundTrip implements [h2.RTTReporter].
 func (c *TLSConn) RoundTrip() time.Duration {
@@ -66,11 +66,11 @@ func (c *TLSConn) RoundTrip() time.Duration {
 
 // ReadReady implements [h2.BulkTransport]. Only the reading goroutine may call
 // it.
-func (c *TLSConn) ReadReady(p []byte) (int, error) {
-	c.batcher.nonBlocking = true
+func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
+	c.batcher.nonBlockingReads = true
 	n, err := c.Conn.Read(p)
-	c.batcher.nonBlocking = false
-	if n > 0 && err == h2.ErrNotReady { //nolint:errorlint // crypto/tls does not wrap this error
+	c.batcher.nonBlockingReads = false
+	if n > 0 && err == h2.ErrWouldBlock { //nolint:errorlint // crypto/tls does not wrap this error
 		err = nil // part of an alert follows the data
 	}
 	return n, err
@@ -158,8 +158,8 @@ var batchBufferPool = sync.Pool{New: func() any {
 // goroutine writes in the meantime keeps its position among them.
 type recordBatcher struct {
 	*socket
-	flushing    atomic.Bool
-	nonBlocking bool // Read returns instead of blocking
+	flushing         atomic.Bool
+	nonBlockingReads bool // Read returns instead of blocking
 
 	mu       sync.Mutex
 	batching bool
@@ -168,7 +168,7 @@ type recordBatcher struct {
 }
 
 func (c *recordBatcher) Read(p []byte) (int, error) {
-	if c.nonBlocking {
+	if c.nonBlockingReads {
 		return c.socket.readReady(p)
 	}
 	return c.socket.Read(p)

@@ -219,7 +219,7 @@ func TestFlushErrorIsSticky(t *testing.T) {
 func TestWriteBuffers(t *testing.T) {
 	server, client := newTLSPair(t)
 	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil ||
-		!server.SupportsBulk() {
+		!server.SupportsBulkIO() {
 		t.Error(n, err)
 	}
 	_ = server.Close()

@@ -217,7 +217,7 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 // closed.
 func TestConnLimitRejectsExtraConnection(t *testing.T) {
 	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
-		a.Limit = &hbone.ConnLimit{Max: 1}
+		a.ConnLimit = &hbone.ConnLimit{Max: 1}
 	})
 	first := dialHTTP2(t, addr)
 	if _, err := openTunnel(t, first, "10.0.0.1:80"); err != nil {
@@ -227,7 +227,7 @@ func TestConnLimitRejectsExtraConnection(t *testing.T) {
 		_ = c.Close()
 		t.Error("a second connection was accepted")
 	}
-	if n := a.Limit.Rejected.Load(); n != 1 {
+	if n := a.ConnLimit.Rejected.Load(); n != 1 {
 		t.Errorf("%d were refused", n)
 	}
 	first.Close(nil)
@@ -321,7 +321,7 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	before := dialHTTP2(t, addr)
 	testutil.WaitFor(t, "the connection is there", func() bool { return a.Stats.Active.Load() == 1 })
 	began := time.Now()
-	a.Drain(hbone.DrainOptions{NewConnGrace: grace})
+	a.Drain(hbone.DrainOptions{NewConnGoAwayDelay: grace})
 	conns := map[string]*h2.Conn{"just before": before, "during": dialHTTP2(t, addr)}
 	for name, c := range conns {
 		for range 3 {

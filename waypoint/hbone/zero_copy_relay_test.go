@@ -153,9 +153,9 @@ func TestRelayedBlocksArriveIntact(t *testing.T) {
 	}
 	all.Wait()
 	for end := time.Now().Add(5 * time.Second); budget.QueuedBytes() != 0 ||
-		budget.Grown() != 0; time.Sleep(time.Millisecond) {
+		budget.WindowGrowthBytes() != 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("left in the budget: %d queued, %d grown", budget.QueuedBytes(), budget.Grown())
+			t.Fatalf("left in the budget: %d queued, %d grown", budget.QueuedBytes(), budget.WindowGrowthBytes())
 		}
 	}
 }
@@ -184,7 +184,7 @@ func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 func TestReadReady(t *testing.T) {
 	server, client := newTLSPair(t)
 	buf := make([]byte, 100)
-	if n, err := client.ReadReady(buf); n != 0 || !errors.Is(err, h2.ErrNotReady) {
+	if n, err := client.ReadNonBlocking(buf); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
 		t.Fatal(n, err)
 	}
 	if _, err := server.Write([]byte("hello")); err != nil {
@@ -192,8 +192,8 @@ func TestReadReady(t *testing.T) {
 	}
 	got := 0
 	for end := time.Now().Add(5 * time.Second); got < 5 && time.Now().Before(end); {
-		n, err := client.ReadReady(buf[got:])
-		if err != nil && !errors.Is(err, h2.ErrNotReady) {
+		n, err := client.ReadNonBlocking(buf[got:])
+		if err != nil && !errors.Is(err, h2.ErrWouldBlock) {
 			t.Fatal(err)
 		}
 		got += n
@@ -209,11 +209,11 @@ func TestReadReady(t *testing.T) {
 	}
 	_ = server.Close()
 	for end := time.Now().Add(5 * time.Second); ; {
-		_, err := client.ReadReady(buf)
+		_, err := client.ReadNonBlocking(buf)
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		if !errors.Is(err, h2.ErrNotReady) || time.Now().After(end) {
+		if !errors.Is(err, h2.ErrWouldBlock) || time.Now().After(end) {
 			t.Fatal(err)
 		}
 	}

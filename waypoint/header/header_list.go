@@ -85,7 +85,7 @@ func (f *Fields) Append(name, value string) {
 }
 
 // AppendID adds a well-known header at the end of f.
-func (f *Fields) AppendID(id ID, value string) {
+func (f *Fields) AppendByID(id ID, value string) {
 	f.presentIDs.add(id)
 	f.list = append(f.list, Field{Name: namesByID[id], Value: value, ID: id})
 }
@@ -105,7 +105,9 @@ func (f *Fields) Value(id ID) string {
 
 // First is like [Fields.Value], but also reports whether the header is present,
 // because a value may be empty.
-func (f *Fields) First(id ID) (value string, ok bool) { return f.Value(id), f.presentIDs.Has(id) }
+func (f *Fields) LookupFirstValue(id ID) (value string, ok bool) {
+	return f.Value(id), f.presentIDs.Has(id)
+}
 
 // Has reports whether f contains the well-known header id.
 func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
@@ -116,7 +118,7 @@ func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
 
 // Take removes all values of a well-known header and returns the first, or ""
 // if the header is absent.
-func (f *Fields) Take(id ID) string {
+func (f *Fields) RemoveAndGetFirst(id ID) string {
 	v := f.Value(id)
 	f.Del(id)
 	return v
@@ -138,7 +140,7 @@ func (f *Fields) Count(id ID) int {
 
 // Nth returns the i-th value (counting from 0) of the named header. name must
 // be lower-case.
-func (f *Fields) Nth(name string, i int) (value string, ok bool) {
+func (f *Fields) NthValue(name string, i int) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {
 		return "", false
@@ -176,7 +178,7 @@ func (f *Fields) Joined(name string) (value string, ok bool) {
 }
 
 // Get returns the first value of the named header. name must be lower-case.
-func (f *Fields) Get(name string) (value string, ok bool) { return f.Nth(name, 0) }
+func (f *Fields) Get(name string) (value string, ok bool) { return f.NthValue(name, 0) }
 
 // Set makes value the only value of a well-known header. It overwrites the
 // first existing line in place and removes the rest. If the header is absent,
@@ -184,7 +186,7 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.Nth(name, 0
 func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
 // SetName is like [Fields.Set], but accepts any lower-case name.
-func (f *Fields) SetName(name, value string) { f.set(Lookup(name), name, value) }
+func (f *Fields) SetByName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {
 	if f.presentIDs.Has(id) {
@@ -215,7 +217,7 @@ func (f *Fields) Del(id ID) {
 }
 
 // DelName removes all values of the named header. name must be lower-case.
-func (f *Fields) DelName(name string) {
+func (f *Fields) DelByName(name string) {
 	if id := Lookup(name); id != Other {
 		f.Del(id)
 		return

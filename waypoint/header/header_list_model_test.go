@@ -40,19 +40,19 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 				f.Append(name, value)
 				list = append(list, line{name, value})
 			case 1:
-				f.AppendID(id, value)
+				f.AppendByID(id, value)
 				list = append(list, line{namesByID[id], value})
 			case 2:
 				f.Set(id, value)
 				set(namesByID[id], value)
 			case 3:
-				f.SetName(name, value)
+				f.SetByName(name, value)
 				set(name, value)
 			case 4:
 				f.Del(id)
 				del(namesByID[id])
 			case 5:
-				f.DelName(name)
+				f.DelByName(name)
 				del(name)
 			case 6:
 				f.DelFunc(func(e *Field) bool { return e.Name == name })
@@ -73,7 +73,7 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 					}
 				}
 				for i := range len(values) + 1 {
-					v, ok := f.Nth(name, i)
+					v, ok := f.NthValue(name, i)
 					if ok != (i < len(values)) || ok && v != values[i] {
 						t.Fatalf("round %d, step %d: value %d of %s is %q, %v; want %q", round, step, i,
 							name, v, ok, values)

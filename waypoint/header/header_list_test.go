@@ -26,22 +26,22 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	f.Append("x-own", "one")
 	f.Append("cookie", "b=2")
 	f.Append("x-own", "two")
-	if v, _ := f.Nth("cookie", 1); v != "b=2" || f.Count(Cookie) != 2 {
+	if v, _ := f.NthValue("cookie", 1); v != "b=2" || f.Count(Cookie) != 2 {
 		t.Errorf("second cookie = %q, count %d", v, f.Count(Cookie))
 	}
-	if v, ok := f.Nth("x-own", 1); v != "two" || !ok {
+	if v, ok := f.NthValue("x-own", 1); v != "two" || !ok {
 		t.Errorf("second x-own = %q", v)
 	}
-	if _, ok := f.Nth("x-own", 2); ok {
+	if _, ok := f.NthValue("x-own", 2); ok {
 		t.Error("there is no third x-own")
 	}
 
 	f.Set(Cookie, "c=3")
-	f.SetName("x-own", "three")
+	f.SetByName("x-own", "three")
 	if f.Len() != 2 || f.At(0).Value != "c=3" || f.At(1).Value != "three" {
 		t.Errorf("Set keeps the first place and drops the rest: %v", f.All())
 	}
-	f.DelName("x-own")
+	f.DelByName("x-own")
 	f.Del(Cookie)
 	if f.Len() != 0 {
 		t.Errorf("left over: %v", f.All())
@@ -55,8 +55,8 @@ func TestSteadyStateAllocatesNothing(t *testing.T) {
 		f.Append("host", "a")
 		f.Append("x-own", "b")
 		f.Set(XRequestID, "c")
-		f.SetName("x-own", "d")
-		f.DelName("x-own")
+		f.SetByName("x-own", "d")
+		f.DelByName("x-own")
 		if f.Value(Host) != "a" {
 			t.Fatal("host lost")
 		}

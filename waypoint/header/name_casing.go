@@ -19,8 +19,8 @@ type CaseFormat struct {
 // are written in HTTP/1.1. A nil NameCasing selects lower case. It is immutable
 // once built, so copies of a message may share it.
 type NameCasing struct {
-	original   map[string]string // keyed by lower-case name
-	properCase bool              // write other names Like-This
+	originalByLowerName map[string]string // keyed by lower-case name
+	properCase          bool              // write other names Like-This
 }
 
 // ProperCase is a [NameCasing] that writes all names Like-This.
@@ -29,15 +29,15 @@ var ProperCase = &NameCasing{properCase: true}
 // NewNameCasing returns an empty NameCasing. Names that are not added to it are
 // written Like-This if properOthers is true, and in lower case otherwise.
 func NewNameCasing(properOthers bool) *NameCasing {
-	return &NameCasing{original: map[string]string{}, properCase: properOthers}
+	return &NameCasing{originalByLowerName: map[string]string{}, properCase: properOthers}
 }
 
 // Add records the original spelling of a header name. The first argument is the
 // name in lowercase, and the second is the name as it was received. As in
 // Envoy, the first spelling of a repeated name is used.
 func (s *NameCasing) Add(lower, written string) {
-	if _, ok := s.original[lower]; !ok {
-		s.original[lower] = written
+	if _, ok := s.originalByLowerName[lower]; !ok {
+		s.originalByLowerName[lower] = written
 	}
 }
 
@@ -47,7 +47,7 @@ func (s *NameCasing) Format(name string) string {
 	if s == nil {
 		return name
 	}
-	if w, ok := s.original[name]; ok {
+	if w, ok := s.originalByLowerName[name]; ok {
 		return w
 	}
 	if !s.properCase {

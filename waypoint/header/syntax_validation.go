@@ -39,8 +39,8 @@ func ValidToken(s string) bool {
 }
 
 const (
-	byteLowBits  = 0x0101010101010101
-	byteHighBits = 0x8080808080808080
+	lowBitOfEachByte  = 0x0101010101010101
+	highBitOfEachByte = 0x8080808080808080
 )
 
 // ValidValue reports whether b is a valid header value, which has no control
@@ -50,8 +50,9 @@ const (
 func ValidValue(b []byte) bool {
 	for ; len(b) >= 8; b = b[8:] {
 		x := binary.LittleEndian.Uint64(b)
-		del := x ^ 0x7f*byteLowBits
-		if ((x-0x20*byteLowBits)&^x|(del-byteLowBits)&^del)&byteHighBits != 0 && !validValueBytes(b[:8]) {
+		del := x ^ 0x7f*lowBitOfEachByte
+		if ((x-0x20*lowBitOfEachByte)&^x|(del-lowBitOfEachByte)&^del)&highBitOfEachByte != 0 &&
+			!validValueBytes(b[:8]) {
 			return false
 		}
 	}

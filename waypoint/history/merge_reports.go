@@ -12,34 +12,39 @@ import (
 func MergeReports(reports []Report) *Report {
 	merged := &Report{StepSeconds: SampleInterval.Seconds(), Services: map[string]Series{}}
 	for _, r := range reports {
-		if r.End.After(merged.End) {
-			merged.End = r.End
+		if r.EndTime.After(merged.EndTime) {
+			merged.EndTime = r.EndTime
 		}
-		merged.Changes = mergeChanges(merged.Changes, r.Changes)
+		merged.ConfigChangeTimes = mergeConfigChangeTimes(merged.ConfigChangeTimes, r.ConfigChangeTimes)
 		for host, s := range r.Services {
 			sum := merged.Services[host]
-			merged.Services[host] = Series{addPoints(sum.Points, s.Points), mergeChanges(sum.Changes, s.Changes)}
+			merged.Services[host] = Series{
+				sumTimeSeries(sum.Points, s.Points), mergeConfigChangeTimes(sum.ConfigChangeTimes, s.ConfigChangeTimes),
+			}
 		}
 	}
 	return merged
 }
 
 // addPoints adds the points of two time series that end at the same time.
-func addPoints(a, b []Point) []Point {
+func sumTimeSeries(a, b []Point) []Point {
 	if len(a) < len(b) {
 		a, b = b, a
 	}
 	sum := slices.Clone(a)
 	for i, p := range b {
 		to := &sum[len(a)-len(b)+i]
-		*to = Point{to.Requests + p.Requests, to.Errors + p.Errors, to.Denied + p.Denied, max(to.P99, p.P99)}
+		*to = Point{
+			to.Requests + p.Requests, to.Errors + p.Errors, to.Denied + p.Denied,
+			max(to.P99LatencyMicros, p.P99LatencyMicros),
+		}
 	}
 	return sum
 }
 
 // mergeChanges returns the sorted union of two lists of configuration change
 // times. Changes less than [SampleInterval] apart count as the same push.
-func mergeChanges(a, b []time.Time) []time.Time {
+func mergeConfigChangeTimes(a, b []time.Time) []time.Time {
 	var merged []time.Time
 	for _, at := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), time.Time.Compare) {
 		if len(merged) == 0 || at.Sub(merged[len(merged)-1]) >= SampleInterval {

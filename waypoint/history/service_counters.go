@@ -19,20 +19,20 @@ const (
 // A ServiceHandle caches the counters of a filter chain's Service, which saves
 // a map lookup per request. The zero value is ready to use.
 type ServiceHandle struct {
-	service atomic.Pointer[serviceCounters]
+	counters atomic.Pointer[serviceCounters]
 }
 
 // serviceCounters holds the current counters and the past points of one
 // Service. The Recorder's mutex guards the fields that are not atomic.
 type serviceCounters struct {
 	// dropped is set when the Recorder drops the Service.
-	dropped atomic.Bool
+	evictedFromRecorder atomic.Bool
 
 	// Each record increments exactly one counter. The first index is 1 for
 	// errors.
 	requestLatencyBuckets [2][numLatencyBuckets]atomic.Uint32
-	sessions              [2]atomic.Uint32
-	denied                atomic.Uint32
+	tcpSessionCounts      [2]atomic.Uint32
+	deniedCount           atomic.Uint32
 
 	pointRing         [PointsPerSeries]Point
 	sampleCount       int // points appended so far
@@ -42,7 +42,7 @@ type serviceCounters struct {
 
 func (s *serviceCounters) countRecord(r *telemetry.Record) {
 	if r.Denied() {
-		s.denied.Add(1)
+		s.deniedCount.Add(1)
 		return
 	}
 	failed := 0
@@ -50,7 +50,7 @@ func (s *serviceCounters) countRecord(r *telemetry.Record) {
 		failed = 1
 	}
 	if r.Protocol == "" {
-		s.sessions[failed].Add(1)
+		s.tcpSessionCounts[failed].Add(1)
 		return
 	}
 	duration, _ := r.Duration.Get()
@@ -73,8 +73,8 @@ func bucketUpperBound(bucket int) uint32 {
 // appendPointAndReset appends a [Point] with the current counts to the
 // Service's history and resets the counters.
 func (s *serviceCounters) appendPointAndReset() {
-	p := Point{Denied: s.denied.Swap(0), Errors: s.sessions[1].Swap(0)}
-	p.Requests = p.Denied + p.Errors + s.sessions[0].Swap(0)
+	p := Point{Denied: s.deniedCount.Swap(0), Errors: s.tcpSessionCounts[1].Swap(0)}
+	p.Requests = p.Denied + p.Errors + s.tcpSessionCounts[0].Swap(0)
 
 	var histogram [numLatencyBuckets]uint32
 	var total uint32
@@ -88,7 +88,7 @@ func (s *serviceCounters) appendPointAndReset() {
 	// Skip the slowest 1% of the requests.
 	for i, slower := numLatencyBuckets-1, uint32(0); i >= 0 && total > 0; i-- {
 		if slower += histogram[i]; slower > total/100 {
-			p.P99 = max(bucketUpperBound(i), 1)
+			p.P99LatencyMicros = max(bucketUpperBound(i), 1)
 			break
 		}
 	}

@@ -38,7 +38,7 @@ type Point struct {
 	// P99 is the 99th percentile of the duration in microseconds, or 0 if no
 	// request was allowed. It is up to 25% too high. It excludes denied
 	// requests and TCP sessions.
-	P99 uint32 `json:"p99_us,omitempty"`
+	P99LatencyMicros uint32 `json:"p99_us,omitempty"`
 }
 
 // A Series holds the recent traffic statistics of one Service, with one point
@@ -48,17 +48,17 @@ type Series struct {
 	Points []Point `json:"points"`
 	// Changes are the times at which the Service's routes, policies or
 	// endpoints changed, at most one per step.
-	Changes []time.Time `json:"changes,omitempty"`
+	ConfigChangeTimes []time.Time `json:"changes,omitempty"`
 }
 
 // A Report is the recent traffic history of a set of Services. It is the
 // response of the /history admin endpoint.
 type Report struct {
-	End         time.Time `json:"end,omitzero"`
+	EndTime     time.Time `json:"end,omitzero"`
 	StepSeconds float64   `json:"step_seconds"`
 	// Changes are the times at which any configuration changed, at most one per
 	// step.
-	Changes []time.Time `json:"changes,omitempty"`
+	ConfigChangeTimes []time.Time `json:"changes,omitempty"`
 	// Services omits the Services without traffic in the last 15 minutes.
 	Services map[string]Series `json:"services"`
 }
@@ -82,10 +82,10 @@ func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
 	if h == nil {
 		return
 	}
-	s := handle.service.Load()
-	if s == nil || s.dropped.Load() {
+	s := handle.counters.Load()
+	if s == nil || s.evictedFromRecorder.Load() {
 		s = h.countersForChain(r.FilterChain)
-		handle.service.Store(s)
+		handle.counters.Store(s)
 	}
 	s.countRecord(r)
 }
@@ -135,7 +135,7 @@ func (h *Recorder) sampleAllServices() {
 		// again.
 		if s.appendPointAndReset(); s.idleSampleCount >= PointsPerSeries ||
 			host == "" && len(h.services) < maxServices {
-			s.dropped.Store(true)
+			s.evictedFromRecorder.Store(true)
 			delete(h.services, host)
 		}
 	}
@@ -170,12 +170,12 @@ func appendChangeTime(changes []time.Time, now time.Time) []time.Time {
 	if n := len(changes); n > 0 && now.Sub(changes[n-1]) < SampleInterval {
 		return changes
 	}
-	return append(recentChanges(changes, now), now)
+	return append(recentConfigChangeTimes(changes, now), now)
 }
 
 // recentChanges returns a copy of the configuration change times that fall
 // within the retained history.
-func recentChanges(changes []time.Time, now time.Time) []time.Time {
+func recentConfigChangeTimes(changes []time.Time, now time.Time) []time.Time {
 	var out []time.Time
 	for _, at := range changes {
 		if now.Sub(at) < PointsPerSeries*SampleInterval {
@@ -191,15 +191,18 @@ func (h *Recorder) Report(hosts []string) *Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	report := &Report{
-		End: now, StepSeconds: SampleInterval.Seconds(), Changes: recentChanges(h.configChangeTimes, now),
-		Services: map[string]Series{},
+		EndTime: now, StepSeconds: SampleInterval.Seconds(),
+		ConfigChangeTimes: recentConfigChangeTimes(h.configChangeTimes, now),
+		Services:          map[string]Series{},
 	}
 	if len(h.services) > 0 {
-		report.End = h.lastSampleTime
+		report.EndTime = h.lastSampleTime
 	}
 	for _, host := range hosts {
 		if s := h.services[host]; s != nil && host != "" {
-			report.Services[host] = Series{Points: s.points(), Changes: recentChanges(s.configChangeTimes, now)}
+			report.Services[host] = Series{
+				Points: s.points(), ConfigChangeTimes: recentConfigChangeTimes(s.configChangeTimes, now),
+			}
 		}
 	}
 	return report

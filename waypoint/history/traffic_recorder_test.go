@@ -43,10 +43,10 @@ func TestPointsSummarizeEachStep(t *testing.T) {
 
 		report := h.Report([]string{"cart", "catalog"})
 		want := map[string]Series{"cart": {
-			Points:  []Point{{Requests: 102, Errors: 1, Denied: 1, P99: 114_687}, {}},
-			Changes: []time.Time{changed},
+			Points:            []Point{{Requests: 102, Errors: 1, Denied: 1, P99LatencyMicros: 114_687}, {}},
+			ConfigChangeTimes: []time.Time{changed},
 		}}
-		if !reflect.DeepEqual(report.Services, want) || len(report.Changes) != 2 {
+		if !reflect.DeepEqual(report.Services, want) || len(report.ConfigChangeTimes) != 2 {
 			t.Errorf("got %+v, want %+v and 2 changes", report, want)
 		}
 	})
@@ -115,13 +115,20 @@ func TestBucketBoundsAreWithinAQuarter(t *testing.T) {
 func TestMergeAlignsTheLatestPoints(t *testing.T) {
 	at := time.Unix(1000, 0)
 	got := MergeReports([]Report{
-		{End: at, Services: map[string]Series{"cart": {[]Point{{Requests: 2, P99: 9}}, []time.Time{at}}}},
-		{End: at.Add(time.Second), Services: map[string]Series{
-			"cart": {[]Point{{Requests: 1}, {Requests: 3, Errors: 1, P99: 5}}, []time.Time{at.Add(time.Millisecond)}},
+		{
+			EndTime: at, Services: map[string]Series{
+				"cart": {[]Point{{Requests: 2, P99LatencyMicros: 9}}, []time.Time{at}},
+			},
+		},
+		{EndTime: at.Add(time.Second), Services: map[string]Series{
+			"cart": {
+				[]Point{{Requests: 1}, {Requests: 3, Errors: 1, P99LatencyMicros: 5}},
+				[]time.Time{at.Add(time.Millisecond)},
+			},
 		}},
 	})
-	want := Series{[]Point{{Requests: 1}, {Requests: 5, Errors: 1, P99: 9}}, []time.Time{at}}
-	if !reflect.DeepEqual(got.Services["cart"], want) || !got.End.Equal(at.Add(time.Second)) {
+	want := Series{[]Point{{Requests: 1}, {Requests: 5, Errors: 1, P99LatencyMicros: 9}}, []time.Time{at}}
+	if !reflect.DeepEqual(got.Services["cart"], want) || !got.EndTime.Equal(at.Add(time.Second)) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -28,9 +28,9 @@ const (
 	// caMaxAttempts, caInitialBackoff and caJitter match Istio's CA client. It
 	// makes five attempts, with a delay that starts at 100 ms and doubles, with
 	// 10% jitter.
-	caMaxAttempts    = 5
-	caInitialBackoff = 100 * time.Millisecond
-	caJitter         = 0.1
+	caMaxAttempts           = 5
+	caInitialBackoff        = 100 * time.Millisecond
+	caBackoffJitterFraction = 0.1
 	// caTimeout limits one call to the CA. istiod responds within milliseconds,
 	// but an external signer may wait for manual approval of a
 	// CertificateSigningRequest. Istio's agent waits without a limit. TCP
@@ -39,7 +39,7 @@ const (
 	caTimeout = 10 * time.Minute
 	// caSlowLogDelay is how long a call to the CA may take before the proxy
 	// logs that it is still waiting.
-	caSlowLogDelay = 15 * time.Second
+	caSlowRequestLogThreshold = 15 * time.Second
 	// caPlaintextPort is the port on which istiod serves without TLS. It is
 	// used only if CA_ADDR specifies it.
 	caPlaintextPort = "15010"
@@ -55,7 +55,7 @@ var retriableCodes = []codes.Code{
 // issuedCerts holds the certificate chain and the root bundle that the CA
 // returned.
 type issuedCerts struct {
-	chain, root []byte // PEM
+	chainPEM, rootBundlePEM []byte // PEM
 }
 
 // requestCertificate sends csr to the CA and returns the issued certificates.
@@ -90,7 +90,7 @@ func (c *csrSource) requestCertificate(ctx context.Context, csr []byte) (*issued
 		if try == caMaxAttempts || !slices.Contains(retriableCodes, status.Code(err)) || ctx.Err() != nil {
 			return nil, fmt.Errorf("CA %s: %w", c.Address, err)
 		}
-		if err := sleepContext(ctx, addJitter(caInitialBackoff<<(try-1), caJitter)); err != nil {
+		if err := sleepContext(ctx, addJitter(caInitialBackoff<<(try-1), caBackoffJitterFraction)); err != nil {
 			return nil, err
 		}
 	}
@@ -118,7 +118,7 @@ func (c *csrSource) callCA(
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, md), caTimeout)
 	defer cancel()
 	start := time.Now()
-	slow := time.AfterFunc(caSlowLogDelay, func() {
+	slow := time.AfterFunc(caSlowRequestLogThreshold, func() {
 		c.log.Info("waiting for the CA to sign the certificate", "address", c.Address, "at most", caTimeout)
 	})
 	defer slow.Stop()
@@ -137,7 +137,7 @@ func parseCAResponse(chain []string) (*issuedCerts, error) {
 		return nil, fmt.Errorf(
 			"the CA's response has %d certificate(s); expected the certificate chain followed by the root", len(chain))
 	}
-	return &issuedCerts{chain: joinPEM(chain[:len(chain)-1]), root: []byte(chain[len(chain)-1])}, nil
+	return &issuedCerts{chainPEM: joinPEM(chain[:len(chain)-1]), rootBundlePEM: []byte(chain[len(chain)-1])}, nil
 }
 
 // transportCredentials returns the credentials for connecting to the CA. They
@@ -150,7 +150,7 @@ func (c *csrSource) transportCredentials() (credentials.TransportCredentials, er
 		return insecure.NewCredentials(), nil
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: cmp.Or(c.ServerName, c.host)}
-	if c.RootCA != systemRootsValue {
+	if c.RootCAFile != systemRootsKeyword {
 		path, err := c.caRootFile()
 		if err != nil {
 			return nil, err
@@ -175,8 +175,8 @@ func (c *csrSource) transportCredentials() (credentials.TransportCredentials, er
 // server and for peers. Certificates that are mounted there are issued by a
 // different CA.
 func (c *csrSource) caRootFile() (string, error) {
-	if c.RootCA != "" {
-		return resolvePath(c.rootDir, c.RootCA), nil
+	if c.RootCAFile != "" {
+		return resolvePath(c.rootDir, c.RootCAFile), nil
 	}
 	path := resolvePath(c.rootDir, istiodRootFile)
 	if _, err := os.Stat(path); err != nil {

@@ -38,18 +38,18 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	cfg.Log = log.logger()
 	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{RootDir: cfg.RootDir, Log: cfg.Log}))
 	testutil.WaitFor(t, "a certificate", func() bool {
-		return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+		return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
 	})
 	for _, s := range store.Secrets() {
-		if s.Name == TrustBundle && len(s.Anchors) != 1 {
-			t.Errorf("%d roots, want the one that can be read", len(s.Anchors))
+		if s.Name == TrustBundleSecretName && len(s.TrustedRoots) != 1 {
+			t.Errorf("%d roots, want the one that can be read", len(s.TrustedRoots))
 		}
 	}
 	if text := log.String(); !strings.Contains(text, "skipping an invalid root") ||
 		!strings.Contains(text, "negative serial number") {
 		t.Errorf("the log does not name the root that is left out:\n%s", text)
 	}
-	if err := store.SetAnchors(odd); err == nil {
+	if err := store.SetTrustAnchors(odd); err == nil {
 		t.Error("a bundle without a single root that can be read was taken")
 	}
 }
@@ -90,16 +90,16 @@ func TestMountedCertificates(t *testing.T) {
 			}
 			store := runSource(t, cfg)
 			testutil.WaitFor(t, "a certificate", func() bool {
-				return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+				return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
 			})
 			for _, s := range store.Secrets() {
 				switch s.Name {
-				case WorkloadCertificate:
+				case WorkloadCertSecretName:
 					if got := s.Chain[0].Issuer.CommonName == "other"; got != c.own {
 						t.Errorf("the certificate is the mounted one: %v, want %v", got, c.own)
 					}
-				case TrustBundle:
-					if got := s.Anchors[0].Subject.CommonName; got != c.root {
+				case TrustBundleSecretName:
+					if got := s.TrustedRoots[0].Subject.CommonName; got != c.root {
 						t.Errorf("root %q, want %q", got, c.root)
 					}
 				}
@@ -118,7 +118,7 @@ func TestMountedRootIsNotUsedForCA(t *testing.T) {
 	_, cfg := startCA(t)
 	writeFile(t, newTestCA(t, "other", nil).pem, cfg.RootDir, fileMountedDir, rootCertFile)
 	store := runSource(t, cfg)
-	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertSecretName) })
 }
 
 // TestOptionalTokenIsOmitted verifies that, with JWT_POLICY=none and no token
@@ -130,8 +130,8 @@ func TestOptionalTokenIsOmitted(t *testing.T) {
 	if err := os.Remove(filepath.Join(cfg.RootDir, defaultTokenFile)); err != nil {
 		t.Fatal(err)
 	}
-	ca.withLock(func() { ca.token = "" })
+	ca.withLock(func() { ca.expectedToken = "" })
 	cfg.CSR.TokenOptional = true
 	store := runSource(t, cfg)
-	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertSecretName) })
 }

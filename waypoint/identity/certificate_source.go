@@ -28,14 +28,14 @@ type Source interface {
 // These are the paths and special values that Istio's agent uses. The paths are
 // relative to the root directory.
 const (
-	credentialDir    = "var/run/secrets/workload-spiffe-credentials"
-	fileMountedDir   = "etc/certs"
-	sdsSocketDir     = "var/run/secrets/workload-spiffe-uds"
-	defaultSDSSocket = "socket"
-	istiodRootFile   = "var/run/secrets/istio/root-cert.pem"
-	istiodCRLFile    = "var/run/secrets/istio/crl/ca-crl.pem"
-	defaultTokenFile = "var/run/secrets/tokens/istio-token"
-	systemRootsValue = "SYSTEM"
+	credentialDir      = "var/run/secrets/workload-spiffe-credentials"
+	fileMountedDir     = "etc/certs"
+	sdsSocketDir       = "var/run/secrets/workload-spiffe-uds"
+	defaultSDSSocket   = "socket"
+	istiodRootFile     = "var/run/secrets/istio/root-cert.pem"
+	istiodCRLFile      = "var/run/secrets/istio/crl/ca-crl.pem"
+	defaultTokenFile   = "var/run/secrets/tokens/istio-token"
+	systemRootsKeyword = "SYSTEM"
 )
 
 // SourceConfig specifies how the workload obtains its certificate.
@@ -48,7 +48,7 @@ type SourceConfig struct {
 	// FileMounted (FILE_MOUNTED_CERTS) specifies that the certificates are
 	// mounted in ./etc/certs. The CA is not called, even if the files do not
 	// exist yet.
-	FileMounted bool
+	FileMountedCerts bool
 	// SDSSocket (WORKLOAD_IDENTITY_SOCKET_FILE) is the file name of an external
 	// SDS server's socket in ./var/run/secrets/workload-spiffe-uds. The default
 	// is "socket". With any other name, the source waits for the server and
@@ -85,7 +85,7 @@ func NewSource(c SourceConfig) (Source, error) {
 		return nil, err
 	}
 	if useSDS {
-		return &sdsSource{socket: socket, node: c.Node, log: c.Log}, nil
+		return &sdsSource{socketPath: socket, node: c.Node, log: c.Log}, nil
 	}
 	if hasNonEmptyFiles(filepath.Join(c.RootDir, credentialDir), certChainFile, keyFile, rootCertFile) {
 		return newFileSource(c, credentialDir, allCredentials), nil
@@ -96,25 +96,28 @@ func NewSource(c SourceConfig) (Source, error) {
 	// because they would never be renewed.
 	if !isSameDir(resolveOutputDir(c), mounted) {
 		mountedParts = credentialParts{
-			keyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile), roots: hasNonEmptyFiles(mounted, rootCertFile),
+			includesKeyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile),
+			includesRoots:   hasNonEmptyFiles(mounted, rootCertFile),
 		}
 	}
-	if c.FileMounted || mountedParts == allCredentials {
+	if c.FileMountedCerts || mountedParts == allCredentials {
 		return newFileSource(c, fileMountedDir, allCredentials), nil
 	}
 	ca, err := newCSRSource(c)
 	if err != nil || mountedParts == (credentialParts{}) {
 		return ca, err
 	}
-	ca.providedCredentials = credentialParts{keyPair: !mountedParts.keyPair, roots: !mountedParts.roots}
+	ca.providedCredentials = credentialParts{
+		includesKeyPair: !mountedParts.includesKeyPair, includesRoots: !mountedParts.includesRoots,
+	}
 	return &fileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), ca: ca}, nil
 }
 
 // credentialParts selects the credentials that a source provides: the workload
 // certificate with its key, the roots of the mesh, or both.
-type credentialParts struct{ keyPair, roots bool }
+type credentialParts struct{ includesKeyPair, includesRoots bool }
 
-var allCredentials = credentialParts{keyPair: true, roots: true}
+var allCredentials = credentialParts{includesKeyPair: true, includesRoots: true}
 
 // A fileAndCASource is a [Source] that reads the mounted credentials from files
 // and obtains the rest from the CA.

@@ -21,16 +21,16 @@ type ConnectionOptions struct {
 	// VerifyHosts, if not empty, requires the server's certificate to be valid
 	// for one of these hosts, in addition to the context's own checks. It
 	// implements auto_san_validation of the HTTP protocol options.
-	VerifyHosts []string
+	ExpectedServerNames []string
 }
 
 // A ClientContext is a compiled UpstreamTlsContext. It creates the TLS
 // configuration for connections to endpoints.
 type ClientContext struct {
 	commonTLSContext
-	sni         string
-	autoHostSNI bool
-	verifySNI   bool
+	sni                 string
+	autoHostSNI         bool
+	verifySANMatchesSNI bool
 }
 
 // ClientTLS compiles an UpstreamTlsContext. If ctx is rejected, the error names
@@ -43,9 +43,9 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 	}
 	c := &ClientContext{
 		commonTLSContext: *base, sni: ctx.GetSni(),
-		autoHostSNI: ctx.GetAutoHostSni(), verifySNI: ctx.GetAutoSniSanValidation(),
+		autoHostSNI: ctx.GetAutoHostSni(), verifySANMatchesSNI: ctx.GetAutoSniSanValidation(),
 	}
-	if c.validation == nil && c.verifySNI {
+	if c.peerVerifierSource == nil && c.verifySANMatchesSNI {
 		return nil, fieldErrorf("auto_sni_san_validation",
 			"requires a validation context with trusted_ca, because names in an unverified certificate "+
 				"cannot be trusted")
@@ -66,14 +66,14 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 	if o.SNI != "" {
 		cfg.ServerName = o.SNI
 	}
-	sni, extra := cfg.ServerName, slices.Clone(o.VerifyHosts)
+	sni, extra := cfg.ServerName, slices.Clone(o.ExpectedServerNames)
 	// crypto/tls can verify a chain only together with a host name, which mesh
 	// certificates do not have. InsecureSkipVerify disables that check.
 	// VerifyConnection is still called for every connection and performs the
 	// whole verification.
 	cfg.InsecureSkipVerify = true // replaced by VerifyConnection
 	cfg.VerifyConnection = func(cs tls.ConnectionState) error { return c.verifyServer(&cs, sni, extra) }
-	if len(c.certs) > 0 {
+	if len(c.certificateSecrets) > 0 {
 		cfg.GetClientCertificate = func(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			// Ignore the list of acceptable CAs, as Envoy does. It may be out
 			// of date during a root rotation.
@@ -91,27 +91,27 @@ func (c *ClientContext) verifyServer(cs *tls.ConnectionState, sni string, extra 
 	if err := c.Ready(); err != nil {
 		return err
 	}
-	if err := c.params.checkNegotiated(cs); err != nil {
+	if err := c.params.checkNegotiatedCipherSuite(cs); err != nil {
 		return err
 	}
-	if c.validation == nil {
+	if c.peerVerifierSource == nil {
 		if len(extra) > 0 {
 			return errors.New("auto_san_validation requires a validation context with trusted_ca")
 		}
 		return nil
 	}
 	if len(cs.PeerCertificates) == 0 {
-		return &VerifyError{Stage: "no certificate", Err: errors.New("the server sent none")}
+		return &VerifyError{FailedCheck: "no certificate", Err: errors.New("the server sent none")}
 	}
-	v, err := c.validation.load()
+	v, err := c.peerVerifierSource.currentVerifier()
 	if err != nil {
 		return err
 	}
 	var hosts []string
-	if c.verifySNI && sni != "" {
+	if c.verifySANMatchesSNI && sni != "" {
 		hosts = []string{sni}
 	}
-	if (len(hosts) > 0 || len(extra) > 0) && v.anchors == nil {
+	if (len(hosts) > 0 || len(extra) > 0) && v.trustedRootPool == nil {
 		return errors.New("names cannot be verified without trusted_ca")
 	}
 	return v.verifyPeer(cs.PeerCertificates, x509.ExtKeyUsageServerAuth, c.store.now(), hosts, extra)

@@ -19,8 +19,8 @@ type commonTLSContext struct {
 	alpn   []string
 	// certs holds the local certificates. An inline certificate gets an entry
 	// that belongs to no store.
-	certs      []*secretEntry
-	validation *verifierSource // nil if peers are not verified
+	certificateSecrets []*secretEntry
+	peerVerifierSource *verifierSource // nil if peers are not verified
 }
 
 func (e *secretEntry) certificate() (*tls.Certificate, error) {
@@ -39,21 +39,21 @@ func (e *secretEntry) certificate() (*tls.Certificate, error) {
 // default validation context is merged with the secret's current version. As in
 // Envoy, the secret's scalar fields take precedence and lists are concatenated.
 type verifierSource struct {
-	rootDir        string
-	fieldPath      string
-	defaultContext *tlsv3.CertificateValidationContext
-	staticVerifier *peerVerifier // set if the context refers to no secret
-	secretEntry    *secretEntry
-	cache          atomic.Pointer[mergedVerifier]
+	rootDir                  string
+	fieldPath                string
+	defaultValidationContext *tlsv3.CertificateValidationContext
+	staticVerifier           *peerVerifier // set if the context refers to no secret
+	secretEntry              *secretEntry
+	cachedMergedVerifier     atomic.Pointer[cachedPeerVerifier]
 }
 
-type mergedVerifier struct {
-	source   *secret
-	verifier *peerVerifier
-	err      error
+type cachedPeerVerifier struct {
+	sourceSecret *secret
+	verifier     *peerVerifier
+	err          error
 }
 
-func (r *verifierSource) load() (*peerVerifier, error) {
+func (r *verifierSource) currentVerifier() (*peerVerifier, error) {
 	if r.secretEntry == nil {
 		return r.staticVerifier, nil
 	}
@@ -61,24 +61,24 @@ func (r *verifierSource) load() (*peerVerifier, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c := r.cache.Load(); c != nil && c.source == sec {
+	if c := r.cachedMergedVerifier.Load(); c != nil && c.sourceSecret == sec {
 		return c.verifier, c.err
 	}
 	// Concurrent handshakes may both compile the verifier. Their results are
 	// equal.
-	m := &mergedVerifier{source: sec}
-	m.verifier, m.err = r.mergeSecret(sec)
-	r.cache.Store(m)
+	m := &cachedPeerVerifier{sourceSecret: sec}
+	m.verifier, m.err = r.buildVerifierFromSecret(sec)
+	r.cachedMergedVerifier.Store(m)
 	return m.verifier, m.err
 }
 
-func (r *verifierSource) mergeSecret(sec *secret) (*peerVerifier, error) {
-	if sec.validation == nil {
+func (r *verifierSource) buildVerifierFromSecret(sec *secret) (*peerVerifier, error) {
+	if sec.validationContext == nil {
 		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
 	merged := &tlsv3.CertificateValidationContext{}
-	proto.Merge(merged, r.defaultContext)
-	proto.Merge(merged, sec.validation)
+	proto.Merge(merged, r.defaultValidationContext)
+	proto.Merge(merged, sec.validationContext)
 	v, err := newVerifier(r.rootDir, r.fieldPath, merged)
 	if err != nil {
 		return nil, fmt.Errorf("secret %q: %w", sec.Name, err)
@@ -92,7 +92,7 @@ func (r *verifierSource) mergeSecret(sec *secret) (*peerVerifier, error) {
 	return v, nil
 }
 
-const commonFieldPath = "common_tls_context"
+const commonTLSContextFieldPath = "common_tls_context"
 
 // compileCommonContext compiles the CommonTlsContext ctx and marks the SDS
 // secrets that it refers to as required. The first argument is the upstream or
@@ -110,23 +110,25 @@ func (s *Store) compileCommonContext(
 		return nil, err
 	}
 	for i, tc := range ctx.GetTlsCertificates() {
-		pair, _, err := parseTLSCertificate(s.rootDir, fmt.Sprintf("%s.tls_certificates[%d]", commonFieldPath, i), tc)
+		pair, _, err := parseTLSCertificate(s.rootDir,
+			fmt.Sprintf("%s.tls_certificates[%d]", commonTLSContextFieldPath, i), tc)
 		if err != nil {
 			return nil, err
 		}
 		e := &secretEntry{}
 		e.current.Store(&secret{certificate: pair})
-		c.certs = append(c.certs, e)
+		c.certificateSecrets = append(c.certificateSecrets, e)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
-		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonFieldPath, i),
+		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name",
+			commonTLSContextFieldPath, i),
 			sds)
 		if err != nil {
 			return nil, err
 		}
-		c.certs = append(c.certs, e)
+		c.certificateSecrets = append(c.certificateSecrets, e)
 	}
-	if c.validation, err = c.compileValidation(ctx); err != nil {
+	if c.peerVerifierSource, err = c.compileValidation(ctx); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -146,19 +148,22 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*veri
 	case nil:
 		return nil, nil
 	case *tlsv3.CommonTlsContext_ValidationContext:
-		ref.fieldPath, ref.defaultContext = commonFieldPath+".validation_context", t.ValidationContext
+		ref.fieldPath, ref.defaultValidationContext = commonTLSContextFieldPath+".validation_context",
+			t.ValidationContext
 	case *tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig:
-		ref.fieldPath, sds = commonFieldPath+".validation_context_sds_secret_config", t.ValidationContextSdsSecretConfig
+		ref.fieldPath, sds = commonTLSContextFieldPath+".validation_context_sds_secret_config",
+			t.ValidationContextSdsSecretConfig
 	case *tlsv3.CommonTlsContext_CombinedValidationContext:
-		ref.fieldPath = commonFieldPath + ".combined_validation_context.default_validation_context"
-		ref.defaultContext = t.CombinedValidationContext.GetDefaultValidationContext()
+		ref.fieldPath = commonTLSContextFieldPath + ".combined_validation_context.default_validation_context"
+		ref.defaultValidationContext = t.CombinedValidationContext.GetDefaultValidationContext()
 		sds = t.CombinedValidationContext.GetValidationContextSdsSecretConfig()
 		if sds == nil {
-			return nil, fieldErrorf(commonFieldPath+".combined_validation_context.validation_context_sds_secret_config",
+			return nil, fieldErrorf(commonTLSContextFieldPath+
+				".combined_validation_context.validation_context_sds_secret_config",
 				"is missing")
 		}
 	default:
-		return nil, fieldErrorf(commonFieldPath+".validation_context_type", "%T is not supported", t)
+		return nil, fieldErrorf(commonTLSContextFieldPath+".validation_context_type", "%T is not supported", t)
 	}
 	if sds != nil {
 		e, err := c.requireSecret(ref.fieldPath+".name", sds)
@@ -169,7 +174,7 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*veri
 		return ref, ref.checkDefaultContext()
 	}
 	var err error
-	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaultContext); err != nil {
+	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaultValidationContext); err != nil {
 		return nil, err
 	}
 	if !ref.staticVerifier.hasCAOrPin() {
@@ -183,16 +188,16 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*veri
 // instead of at the first handshake. Only the trusted CA may be missing at this
 // point.
 func (r *verifierSource) checkDefaultContext() error {
-	if r.defaultContext == nil {
+	if r.defaultValidationContext == nil {
 		return nil
 	}
-	probe := proto.Clone(r.defaultContext).(*tlsv3.CertificateValidationContext)
+	probe := proto.Clone(r.defaultValidationContext).(*tlsv3.CertificateValidationContext)
 	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
 	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, but still supported
 	if _, err := newVerifier(r.rootDir, r.fieldPath, probe); err != nil {
 		return err
 	}
-	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaultContext)
+	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaultValidationContext)
 }
 
 // Ready returns nil if all secrets of the context are available. Otherwise it
@@ -200,12 +205,12 @@ func (r *verifierSource) checkDefaultContext() error {
 // context fail until it is ready.
 func (c *commonTLSContext) Ready() error {
 	var errs []error
-	for _, cert := range c.certs {
+	for _, cert := range c.certificateSecrets {
 		_, err := cert.certificate()
 		errs = append(errs, err)
 	}
-	if c.validation != nil {
-		_, err := c.validation.load()
+	if c.peerVerifierSource != nil {
+		_, err := c.peerVerifierSource.currentVerifier()
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
@@ -218,12 +223,12 @@ func (c *commonTLSContext) Ready() error {
 func (c *commonTLSContext) selectCertificate(
 	supports func(*tls.Certificate) error,
 ) (first *tls.Certificate, err error) {
-	for _, e := range c.certs {
+	for _, e := range c.certificateSecrets {
 		cert, err := e.certificate()
 		if err != nil {
 			return nil, err
 		}
-		if len(c.certs) == 1 || supports(cert) == nil {
+		if len(c.certificateSecrets) == 1 || supports(cert) == nil {
 			return cert, nil
 		}
 		if first == nil {
@@ -237,8 +242,8 @@ func (c *commonTLSContext) selectCertificate(
 // completed handshake that used this context.
 func (c *commonTLSContext) Peer(cs *tls.ConnectionState) Peer {
 	var local *tls.Certificate
-	if len(c.certs) > 0 {
-		local, _ = c.certs[0].certificate() // on error, the local name stays empty
+	if len(c.certificateSecrets) > 0 {
+		local, _ = c.certificateSecrets[0].certificate() // on error, the local name stays empty
 	}
 	return peerFromState(cs, local)
 }

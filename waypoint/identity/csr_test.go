@@ -35,15 +35,15 @@ type fakeCAServer struct {
 
 	mu               sync.Mutex
 	ttl              time.Duration
-	token            string // expected token; if empty, none may be sent
-	delay            time.Duration
+	expectedToken    string // expected token; if empty, none may be sent
+	responseDelay    time.Duration
 	extraRoots       []byte
 	rootsOverride    *string  // sent instead of the CA's roots
 	identityOverride string   // issued regardless of the request
 	nextErrors       []error  // for the next calls; nil means success
 	chainOverride    []string // sent instead of the issued chain
 	requests         []*securityv1.IstioCertificateRequest
-	metadata         []metadata.MD
+	receivedMetadata []metadata.MD
 }
 
 func (s *fakeCAServer) CreateCertificate(
@@ -52,8 +52,8 @@ func (s *fakeCAServer) CreateCertificate(
 	md, _ := metadata.FromIncomingContext(ctx)
 	s.mu.Lock()
 	s.requests = append(s.requests, req)
-	s.metadata = append(s.metadata, md)
-	delay := s.delay
+	s.receivedMetadata = append(s.receivedMetadata, md)
+	delay := s.responseDelay
 	s.mu.Unlock()
 	select {
 	case <-time.After(delay):
@@ -69,8 +69,8 @@ func (s *fakeCAServer) CreateCertificate(
 			return nil, err
 		}
 	}
-	if got := md.Get("authorization"); s.token == "" && len(got) > 0 ||
-		s.token != "" && (len(got) != 1 || got[0] != "Bearer "+s.token) {
+	if got := md.Get("authorization"); s.expectedToken == "" && len(got) > 0 ||
+		s.expectedToken != "" && (len(got) != 1 || got[0] != "Bearer "+s.expectedToken) {
 		return nil, status.Errorf(codes.Unauthenticated, "token %q", got)
 	}
 	if s.chainOverride != nil {
@@ -120,7 +120,7 @@ func startCA(t *testing.T) (*fakeCAServer, SourceConfig) {
 func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 	t.Helper()
 	ca := newTestCA(t, "mesh", nil)
-	s := &fakeCAServer{ca: ca, ttl: time.Hour, token: "token-1"}
+	s := &fakeCAServer{ca: ca, ttl: time.Hour, expectedToken: "token-1"}
 	chain, key := ca.issue(t, leafSpec{dns: []string{"istiod.istio-system.svc"}, notAfter: ca.cert.NotAfter})
 	pair := testutil.Must(tls.X509KeyPair(chain, key))
 	srv := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&pair)))
@@ -133,7 +133,7 @@ func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 	return s, SourceConfig{RootDir: dir, CSR: CSRConfig{
 		Address: ln.Addr().String(), ServerName: "istiod.istio-system.svc", ClusterID: "Kubernetes",
 		Headers: map[string]string{"x-team": "blue"}, CertSigner: "clusterissuers.example.com/mesh",
-		TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint", Key: KeyKind{ECDSA: true},
+		TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint", KeyKind: KeyKind{ECDSA: true},
 	}}
 }
 
@@ -144,12 +144,12 @@ func runSource(t *testing.T, cfg SourceConfig) *Store {
 
 func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	t.Helper()
-	return runUntilCleanup(t, testutil.Must(NewSource(cfg)), store)
+	return runSourceUntilTestEnds(t, testutil.Must(NewSource(cfg)), store)
 }
 
 // runUntilCleanup runs the certificate source src in the background until the
 // test ends. It returns the given Store, which src keeps updated.
-func runUntilCleanup(t *testing.T, src Source, store *Store) *Store {
+func runSourceUntilTestEnds(t *testing.T, src Source, store *Store) *Store {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -164,9 +164,9 @@ func runUntilCleanup(t *testing.T, src Source, store *Store) *Store {
 	return store
 }
 
-func workloadSerial(s *Store) string {
+func workloadCertSerialNumber(s *Store) string {
 	for _, sec := range s.Secrets() {
-		if sec.Name == WorkloadCertificate && len(sec.Chain) > 0 {
+		if sec.Name == WorkloadCertSecretName && len(sec.Chain) > 0 {
 			return sec.Chain[0].SerialNumber.String()
 		}
 	}
@@ -178,13 +178,13 @@ func TestCSRAndRotation(t *testing.T) {
 		ca, root := s.ca, s.source.rootDir
 		ca.withLock(func() { ca.ttl = 3 * time.Second })
 		s.source.outputDir = resolveOutputDir(SourceConfig{RootDir: root, OutputDir: "out"})
-		store := runUntilCleanup(t, s.source, s.store)
+		store := runSourceUntilTestEnds(t, s.source, s.store)
 		testutil.WaitFor(t, "first certificate", func() bool {
-			return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+			return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
 		})
 
 		ca.mu.Lock()
-		req, md := ca.requests[0], ca.metadata[0]
+		req, md := ca.requests[0], ca.receivedMetadata[0]
 		ca.mu.Unlock()
 		if req.GetValidityDuration() != 86400 ||
 			req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
@@ -202,13 +202,13 @@ func TestCSRAndRotation(t *testing.T) {
 		srv1, cli1, srvErr, _ := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 
-		first := workloadSerial(store)
+		first := workloadCertSerialNumber(store)
 		start := time.Now()
 		// Replace the token as the kubelet does. The next call must send the
 		// new token.
 		writeFile(t, []byte("token-2"), root, defaultTokenFile)
-		ca.withLock(func() { ca.token = "token-2" })
-		testutil.WaitFor(t, "rotation", func() bool { return workloadSerial(store) != first })
+		ca.withLock(func() { ca.expectedToken = "token-2" })
+		testutil.WaitFor(t, "rotation", func() bool { return workloadCertSerialNumber(store) != first })
 		if d := time.Since(start); d > 2800*time.Millisecond { // must be before expiry
 			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
 		}
@@ -230,7 +230,7 @@ func TestCSRAndRotation(t *testing.T) {
 				t.Errorf("OUTPUT_CERTS %s: %v", f, err)
 			}
 		}
-		if exp, ok := store.Status(WorkloadCertificate).Expiry(); !ok || time.Until(exp) > 3*time.Second {
+		if exp, ok := store.Status(WorkloadCertSecretName).Expiry(); !ok || time.Until(exp) > 3*time.Second {
 			t.Errorf("expiry %v %v", exp, ok)
 		}
 	})
@@ -246,7 +246,7 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 	start := time.Now()
 	store := runSource(t, cfg)
 	testutil.WaitFor(t, "certificate after two retriable errors", func() bool {
-		return store.Ready(WorkloadCertificate)
+		return store.Ready(WorkloadCertSecretName)
 	})
 	if d := time.Since(start); d < 250*time.Millisecond || d > 8*time.Second {
 		t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
@@ -264,17 +264,19 @@ func TestFailedRenewalKeepsCertificate(t *testing.T) {
 		ca.ttl = 2 * time.Second
 		// Not retriable, so Run's loop retries.
 		ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")}
-		store := runUntilCleanup(t, s.source, s.store)
-		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
-		first := workloadSerial(store)
-		ca.withLock(func() { ca.token = "changed" })
+		store := runSourceUntilTestEnds(t, s.source, s.store)
+		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadCertSecretName) })
+		first := workloadCertSerialNumber(store)
+		ca.withLock(func() { ca.expectedToken = "changed" })
 		n := ca.requestCount()
 		testutil.WaitFor(t, "refused renewals", func() bool { return ca.requestCount() > n+1 })
-		if workloadSerial(store) != first || !store.Ready(WorkloadCertificate) {
+		if workloadCertSerialNumber(store) != first || !store.Ready(WorkloadCertSecretName) {
 			t.Error("a failed renewal lost the old certificate")
 		}
-		ca.withLock(func() { ca.token = "token-1" })
-		testutil.WaitFor(t, "renewal after the CA came back", func() bool { return workloadSerial(store) != first })
+		ca.withLock(func() { ca.expectedToken = "token-1" })
+		testutil.WaitFor(t, "renewal after the CA came back", func() bool {
+			return workloadCertSerialNumber(store) != first
+		})
 	})
 }
 
@@ -300,7 +302,7 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 	ca.withLock(func() { ca.chainOverride, ca.ttl = nil, -time.Second })
 	_, err := src.renew(t.Context(), store)
 	wantError(t, err, "check for clock skew")
-	if store.Ready(WorkloadCertificate) {
+	if store.Ready(WorkloadCertSecretName) {
 		t.Error("a bad answer reached the store")
 	}
 }
@@ -311,7 +313,7 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 	t.Parallel()
 	ca, fromCA := startCA(t)
-	fromFiles := SourceConfig{RootDir: t.TempDir(), FileMounted: true}
+	fromFiles := SourceConfig{RootDir: t.TempDir(), FileMountedCerts: true}
 	chain, key := ca.ca.issue(t, leafSpec{uris: []string{waypointID}})
 	for name, content := range map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.ca.pem} {
 		writeFile(t, content, fromFiles.RootDir, fileMountedDir, name)
@@ -325,7 +327,7 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 		writeFile(t, ca.ca.issueCRL(t), cfg.RootDir, istiodCRLFile)
 		store := runSource(t, cfg)
 		testutil.WaitFor(t, name+": certificate", func() bool {
-			return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+			return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
 		})
 		server := newHBONEServerContext(t, store)
 		_, _, err, _ := runHandshake(t, server.Config(), client)
@@ -423,7 +425,7 @@ func TestCSRKeyTypes(t *testing.T) {
 	}
 	_, err := newCSRSource(withDiscardLogger(SourceConfig{
 		CSR: CSRConfig{
-			Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", Key: KeyKind{RSABits: 1024},
+			Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", KeyKind: KeyKind{RSABits: 1024},
 		},
 	}))
 	wantError(t, err, "invalid WORKLOAD_RSA_KEY_SIZE 1024")
@@ -448,7 +450,7 @@ func TestSourceSelection(t *testing.T) {
 		t.Error(got)
 	}
 	c = base(t)
-	c.FileMounted = true // with no files mounted yet
+	c.FileMountedCerts = true // with no files mounted yet
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, fileMountedDir) {
 		t.Error(got)
 	}

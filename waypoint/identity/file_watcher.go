@@ -26,15 +26,15 @@ type fileWatcher struct {
 	mu sync.Mutex
 	// inotify is nil before the first watch, or if the system cannot provide
 	// one. Changes are then detected only by the periodic resync.
-	inotify   *fsnotify.Watcher
-	started   bool
-	closed    bool
-	dirs      map[string]bool // a set
-	callbacks []func()
+	inotify     *fsnotify.Watcher
+	started     bool
+	closed      bool
+	watchedDirs map[string]bool // a set
+	callbacks   []func()
 }
 
 func newFileWatcher(debounce time.Duration, log *slog.Logger) *fileWatcher {
-	return &fileWatcher{debounce: debounce, log: log, done: make(chan struct{}), dirs: map[string]bool{}}
+	return &fileWatcher{debounce: debounce, log: log, done: make(chan struct{}), watchedDirs: map[string]bool{}}
 }
 
 // watch registers fn to be called after any change in the directory of one of
@@ -48,7 +48,7 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 	}
 	w.callbacks = append(w.callbacks, fn)
 	for _, p := range paths {
-		w.dirs[filepath.Dir(p)] = true
+		w.watchedDirs[filepath.Dir(p)] = true
 	}
 	if !w.started {
 		w.started = true
@@ -70,7 +70,7 @@ func (w *fileWatcher) watchDirectories() {
 	if w.inotify == nil || w.closed {
 		return
 	}
-	for dir := range w.dirs {
+	for dir := range w.watchedDirs {
 		_ = w.inotify.Add(dir)
 	}
 }

@@ -24,7 +24,7 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 			// The test generates the events.
 			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error)
 			var log logBuffer
-			w := NewStore(StoreOptions{Debounce: given, Log: log.logger()}).watcher
+			w := NewStore(StoreOptions{FileReloadDebounce: given, Log: log.logger()}).watcher
 			defer w.close()
 			w.started, w.inotify = true, &inotify
 			go w.run(w.inotify)

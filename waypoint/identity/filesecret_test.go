@@ -24,7 +24,7 @@ func TestFileSecretErrors(t *testing.T) {
 	}
 	wantError(t, os.Truncate(filepath.Join(root, "large.pem"), 4<<20), "")
 	wantError(t, os.Truncate(filepath.Join(root, "too-large.pem"), 4<<20+1), "")
-	s := newPollingStore(t, root, &logBuffer{})
+	s := newFilePollingStore(t, root, &logBuffer{})
 	for name, want := range map[string]string{
 		"file-cert:cert.pem~key.pem":  "",
 		"file-cert:none.pem~key.pem":  "none.pem: no such file",
@@ -48,7 +48,7 @@ func TestFileSecretErrors(t *testing.T) {
 func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
-		s := newPollingStore(t, t.TempDir(), &log)
+		s := newFilePollingStore(t, t.TempDir(), &log)
 		const name = "file-root:ca.pem"
 		s.RequireSecret(name)
 		s.RequireSecret(name)
@@ -104,20 +104,20 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 			var log logBuffer
 			root := t.TempDir()
 			mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))
-			s := runUntilCleanup(t, testutil.Must(NewSource(SourceConfig{RootDir: root, Log: log.logger()})),
-				newPollingStore(t, root, &log))
+			s := runSourceUntilTestEnds(t, testutil.Must(NewSource(SourceConfig{RootDir: root, Log: log.logger()})),
+				newFilePollingStore(t, root, &log))
 			synctest.Wait()
 			log.wantLines(t)
-			first := workloadSerial(s)
+			first := workloadCertSerialNumber(s)
 			removeFile(t, root, fileMountedDir, c.file)
 			if c.data != nil {
 				writeFile(t, c.data, root, fileMountedDir, c.file)
 			}
 			advanceTime(fileResyncInterval)
 			log.wantLines(t, "keeping the previous one…"+c.err)
-			wantRoots(t, s, TrustBundle, "mesh")
-			if first == "" || workloadSerial(s) != first {
-				t.Errorf("%s: the certificate was %q and is %q", c.file, first, workloadSerial(s))
+			wantRoots(t, s, TrustBundleSecretName, "mesh")
+			if first == "" || workloadCertSerialNumber(s) != first {
+				t.Errorf("%s: the certificate was %q and is %q", c.file, first, workloadCertSerialNumber(s))
 			}
 		})
 	}
@@ -127,14 +127,14 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 // updates its store after Run has returned.
 func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newPollingStore(t, t.TempDir(), &logBuffer{})
+		s := newFilePollingStore(t, t.TempDir(), &logBuffer{})
 		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "first", nil)))
 		ctx, cancel := context.WithTimeout(t.Context(), fileResyncInterval/2)
 		defer cancel()
 		wantError(t, testutil.Must(NewSource(SourceConfig{RootDir: s.rootDir})).Run(ctx, s), "deadline exceeded")
 		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "second", nil)))
 		advanceTime(fileResyncInterval)
-		wantRoots(t, s, TrustBundle, "first")
+		wantRoots(t, s, TrustBundleSecretName, "first")
 	})
 }
 
@@ -151,7 +151,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	}{
 		"all three":            {output: "out", parts: allCredentials, written: true},
 		"not asked for":        {parts: allCredentials},
-		"the CA has the rest":  {output: "out", parts: credentialParts{roots: true}},
+		"the CA has the rest":  {output: "out", parts: credentialParts{includesRoots: true}},
 		"the folder is a file": {output: "out", obstacle: "out", parts: allCredentials, err: "OUTPUT_CERTS: mkdir "},
 		"no room for a draft": {
 			output: "out", obstacle: "out/key.pem.tmp/a", parts: allCredentials, err: "OUTPUT_CERTS: open ",
@@ -170,7 +170,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 			wantError(t, newFileSource(SourceConfig{RootDir: root, OutputDir: c.output}, fileMountedDir,
 				c.parts).load(s),
 				c.err)
-			wantRoots(t, s, TrustBundle, "mesh")
+			wantRoots(t, s, TrustBundleSecretName, "mesh")
 			for name, data := range files {
 				got, err := os.ReadFile(filepath.Join(root, c.output, name))
 				if (err == nil) != c.written || c.written && string(got) != string(data) {
@@ -210,13 +210,14 @@ func TestOutputCertsAreNotTreatedAsMounted(t *testing.T) {
 func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
-		ca, s := newTestCA(t, "mesh", nil), newPollingStore(t, t.TempDir(), &log)
-		wantError(t, s.SetAnchors(ca.pem), "")
+		ca, s := newTestCA(t, "mesh", nil), newFilePollingStore(t, t.TempDir(), &log)
+		wantError(t, s.SetTrustAnchors(ca.pem), "")
 		list := ca.issueCRL(t)
 		wantActive := func(when string) {
 			t.Helper()
-			if got := listedStatus(s,
-				TrustBundle).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) != string(list) {
+			if got := findListedSecretStatus(s,
+				TrustBundleSecretName).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) !=
+				string(list) {
 				t.Errorf("%s the list is %q", when, got)
 			}
 		}

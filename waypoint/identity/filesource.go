@@ -64,8 +64,8 @@ func (f *fileSource) filePath(name string) string { return filepath.Join(f.dir, 
 func (f *fileSource) load(store *Store) error {
 	var files [3][]byte
 	for i, name := range []string{certChainFile, keyFile, rootCertFile} {
-		if name == rootCertFile && !f.providedCredentials.roots ||
-			name != rootCertFile && !f.providedCredentials.keyPair {
+		if name == rootCertFile && !f.providedCredentials.includesRoots ||
+			name != rootCertFile && !f.providedCredentials.includesKeyPair {
 			continue
 		}
 		var err error
@@ -73,13 +73,13 @@ func (f *fileSource) load(store *Store) error {
 			return err
 		}
 	}
-	if f.providedCredentials.keyPair {
+	if f.providedCredentials.includesKeyPair {
 		if err := store.SetWorkloadCertificate(files[0], files[1]); err != nil {
 			return err
 		}
 	}
-	if f.providedCredentials.roots {
-		if err := store.SetAnchors(files[2]); err != nil {
+	if f.providedCredentials.includesRoots {
+		if err := store.SetTrustAnchors(files[2]); err != nil {
 			return err
 		}
 	}

@@ -182,7 +182,7 @@ func TestConnectionOptionsOverrideContext(t *testing.T) {
 	chain, key := newTestCA(t, "a", nil).issue(t, leafSpec{dns: []string{"a.example"}})
 	_, _, _, err := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-	}, c.Config(ConnectionOptions{VerifyHosts: []string{"a.example"}}))
+	}, c.Config(ConnectionOptions{ExpectedServerNames: []string{"a.example"}}))
 	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
@@ -217,12 +217,14 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		},
 	} {
 		wantError(t, applyRootsSecret(s, validation(c.context)), c.err)
-		if a := s.getOrCreateEntry(TrustBundle, false).current.Load().Anchors; len(a) != 1 || !a[0].Equal(ca.cert) {
+		if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
+			!a[0].Equal(ca.cert) {
 			t.Errorf("%s: other roots are in force", c.context)
 		}
 	}
 	wantError(t, applyRootsSecret(s, validation(`{"trusted_ca": {"inline_string": `+quoteJSON(next.pem)+`}}`)), "")
-	if a := s.getOrCreateEntry(TrustBundle, false).current.Load().Anchors; len(a) != 1 || !a[0].Equal(next.cert) {
+	if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
+		!a[0].Equal(next.cert) {
 		t.Error("the new roots are not in force")
 	}
 
@@ -259,7 +261,7 @@ func TestInvalidCSRConfigIsRejected(t *testing.T) {
 		`invalid SERVICE_ACCOUNT "a\n"`:         func(c *CSRConfig) { c.ServiceAccount = "a\n" },
 		"invalid SECRET_GRACE_PERIOD_RATIO 1.5": func(c *CSRConfig) { c.RenewalGraceRatio = 1.5 },
 		"invalid SECRET_GRACE_PERIOD_RATIO -1":  func(c *CSRConfig) { c.RenewalGraceRatio = -1 },
-		"invalid WORKLOAD_RSA_KEY_SIZE 9000":    func(c *CSRConfig) { c.Key.RSABits = 9000 },
+		"invalid WORKLOAD_RSA_KEY_SIZE 9000":    func(c *CSRConfig) { c.KeyKind.RSABits = 9000 },
 	} {
 		c := good
 		change(&c)
@@ -287,11 +289,11 @@ func TestCATransportCredentials(t *testing.T) {
 			protocol: "tls", server: "istiod",
 		},
 		{
-			what: "a root of one's own", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"},
+			what: "a root of one's own", config: CSRConfig{Address: "istiod:15012", RootCAFile: "named.pem"},
 			mounted: []byte("none"), named: ca.pem, protocol: "tls", server: "istiod",
 		},
 		{
-			what: "the system's roots", config: CSRConfig{Address: "ca.example:443", RootCA: systemRootsValue},
+			what: "the system's roots", config: CSRConfig{Address: "ca.example:443", RootCAFile: systemRootsKeyword},
 			protocol: "tls", server: "ca.example",
 		},
 		{what: "in clear", config: CSRConfig{Address: "istiod:15010"}, protocol: "insecure"},
@@ -301,7 +303,7 @@ func TestCATransportCredentials(t *testing.T) {
 			err: "no PEM certificate",
 		},
 		{
-			what: "a root that is not there", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"},
+			what: "a root that is not there", config: CSRConfig{Address: "istiod:15012", RootCAFile: "named.pem"},
 			mounted: ca.pem, err: "named.pem",
 		},
 	} {

@@ -17,7 +17,7 @@ import (
 
 // StageSANMatch is the [VerifyError.Stage] for a valid certificate that does
 // not have an expected subject alternative name.
-const StageSANMatch = "subject alternative names"
+const FailedCheckSANMatch = "subject alternative names"
 
 // A VerifyError describes why a peer's certificate was rejected. Its stages
 // follow the steps of Envoy's validator, so that the logs of both proxies can
@@ -26,15 +26,16 @@ type VerifyError struct {
 	// Stage is the check that failed: "no certificate", "chain", "subject
 	// alternative names", "pinned certificate" or "identity". Revocation errors
 	// are reported as "chain".
-	Stage string
+	FailedCheck string
 	// Peer is the identity that the certificate claims. It is not authenticated
 	// if Stage is "chain".
-	Peer string
-	Err  error
+	ClaimedPeerIdentity string
+	Err                 error
 }
 
 func (e *VerifyError) Error() string {
-	return fmt.Sprintf("certificate of %s rejected (%s): %v", cmp.Or(e.Peer, "peer"), e.Stage, e.Err)
+	return fmt.Sprintf("certificate of %s rejected (%s): %v", cmp.Or(e.ClaimedPeerIdentity, "peer"),
+		e.FailedCheck, e.Err)
 }
 
 func (e *VerifyError) Unwrap() error { return e.Err }
@@ -44,10 +45,10 @@ func (e *VerifyError) Unwrap() error { return e.Err }
 type peerVerifier struct {
 	// anchors is nil if the context has no trusted CA. The chain is then not
 	// verified.
-	anchors      *x509.CertPool
-	anchorCerts  []*x509.Certificate
-	domainRoots  trustDomainRoots // nil if all anchors apply to all domains
-	skippedRoots []string         // unparsable certificates in trusted_ca
+	trustedRootPool  *x509.CertPool
+	trustedRootCerts []*x509.Certificate
+	domainRoots      trustDomainRoots // nil if all anchors apply to all domains
+	unparsableRoots  []string         // unparsable certificates in trusted_ca
 	// sanMatchers accepts a certificate if any matcher matches. If it is empty,
 	// all names are accepted.
 	sanMatchers      []sanMatcher
@@ -55,7 +56,7 @@ type peerVerifier struct {
 	pinnedSPKIHashes [][sha256.Size]byte
 	crls             []*x509.RevocationList
 	crlLeafOnly      bool
-	maxDepth         int // intermediates allowed; -1 means no limit
+	maxIntermediates int // intermediates allowed; -1 means no limit
 	chainCache       verifiedChainCache
 }
 
@@ -63,8 +64,8 @@ type peerVerifier struct {
 // resolved against root. path is the location of ctx within its message, for
 // use in errors.
 func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*peerVerifier, error) {
-	v := &peerVerifier{maxDepth: -1, crlLeafOnly: ctx.GetOnlyVerifyLeafCertCrl()}
-	if err := v.setAnchors(root, path, ctx); err != nil {
+	v := &peerVerifier{maxIntermediates: -1, crlLeafOnly: ctx.GetOnlyVerifyLeafCertCrl()}
+	if err := v.loadTrustedRoots(root, path, ctx); err != nil {
 		return nil, err
 	}
 	if err := v.setSANMatchers(path, ctx); err != nil {
@@ -73,19 +74,19 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*p
 	if err := v.setCertificatePins(path, ctx); err != nil {
 		return nil, err
 	}
-	if len(v.sanMatchers) > 0 && v.anchors == nil {
+	if len(v.sanMatchers) > 0 && v.trustedRootPool == nil {
 		// Envoy rejects this too. Names in an unverified certificate prove
 		// nothing.
 		return nil, fieldErrorf(path+".match_typed_subject_alt_names",
 			"requires trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
 	if d := ctx.GetMaxVerifyDepth(); d != nil {
-		v.maxDepth = int(d.GetValue())
+		v.maxIntermediates = int(d.GetValue())
 	}
 	if crl, err := readDataSource(root, ctx.GetCrl()); err != nil {
 		return nil, fieldErrorf(path+".crl", "%v", err)
 	} else if crl != nil {
-		if v.anchors == nil {
+		if v.trustedRootPool == nil {
 			return nil, fieldErrorf(path+".crl", "requires trusted_ca")
 		}
 		if v.crls, err = parseCRLs(crl); err != nil {
@@ -95,7 +96,7 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*p
 	return v, nil
 }
 
-func (v *peerVerifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidationContext) error {
+func (v *peerVerifier) loadTrustedRoots(root, path string, ctx *tlsv3.CertificateValidationContext) error {
 	pem, err := readDataSource(root, ctx.GetTrustedCa())
 	if err != nil {
 		return fieldErrorf(path+".trusted_ca", "%v", err)
@@ -106,9 +107,9 @@ func (v *peerVerifier) setAnchors(root, path string, ctx *tlsv3.CertificateValid
 		if err != nil {
 			return fieldErrorf(path+".trusted_ca", "%v", err)
 		}
-		v.anchors, v.anchorCerts, v.skippedRoots = newCertPool(certs), certs, skipped
+		v.trustedRootPool, v.trustedRootCerts, v.unparsableRoots = newCertPool(certs), certs, skipped
 	case ctx.GetSystemRootCerts() != nil:
-		if v.anchors, err = x509.SystemCertPool(); err != nil {
+		if v.trustedRootPool, err = x509.SystemCertPool(); err != nil {
 			return fieldErrorf(path+".system_root_certs", "%v", err)
 		}
 	}
@@ -164,7 +165,7 @@ func (v *peerVerifier) setCertificatePins(path string, ctx *tlsv3.CertificateVal
 // hasCAOrPin reports whether v has a trusted CA or a pinned certificate or
 // public key hash. Without any of these, Envoy accepts every certificate.
 func (v *peerVerifier) hasCAOrPin() bool {
-	return v.anchors != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0
+	return v.trustedRootPool != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0
 }
 
 // verifyPeer verifies a peer's chain, which must be non-empty and start with
@@ -184,9 +185,9 @@ func (v *peerVerifier) verifyPeer(
 ) error {
 	leaf := chain[0]
 	fail := func(stage string, err error) error {
-		return &VerifyError{Stage: stage, Peer: certIdentity(leaf), Err: err}
+		return &VerifyError{FailedCheck: stage, ClaimedPeerIdentity: certIdentity(leaf), Err: err}
 	}
-	if v.anchors != nil {
+	if v.trustedRootPool != nil {
 		if err := v.checkChain(chain, usage, now); err != nil {
 			return fail("chain", err)
 		}
@@ -198,11 +199,12 @@ func (v *peerVerifier) verifyPeer(
 	}
 	if len(hosts) == 0 && len(v.sanMatchers) > 0 &&
 		!slices.ContainsFunc(v.sanMatchers, func(m sanMatcher) bool { return m.matches(leaf) }) {
-		return fail(StageSANMatch, fmt.Errorf("none of %s matches %s", formatSANs(leaf), v.formatSANMatchers()))
+		return fail(FailedCheckSANMatch, fmt.Errorf("none of %s matches %s", formatSANs(leaf), v.formatSANMatchers()))
 	}
 	for _, wanted := range [][]string{hosts, extraHosts} {
-		if len(wanted) > 0 && !slices.ContainsFunc(wanted, func(host string) bool { return hostMatches(leaf, host) }) {
-			return fail(StageSANMatch, fmt.Errorf("none of %s matches %q", formatSANs(leaf), wanted))
+		if len(wanted) > 0 &&
+			!slices.ContainsFunc(wanted, func(host string) bool { return certMatchesHost(leaf, host) }) {
+			return fail(FailedCheckSANMatch, fmt.Errorf("none of %s matches %q", formatSANs(leaf), wanted))
 		}
 	}
 	return nil
@@ -217,7 +219,7 @@ func (v *peerVerifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	}
 	path, err := v.findValidPath(chain, usage, now)
 	if err == nil && len(v.crls) == 0 {
-		v.chainCache.add(key, commonValidity(path))
+		v.chainCache.add(key, intersectValidityPeriods(path))
 	}
 	return err
 }
@@ -228,7 +230,7 @@ func (v *peerVerifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 func (v *peerVerifier) findValidPath(
 	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time,
 ) ([]*x509.Certificate, error) {
-	roots := v.anchors
+	roots := v.trustedRootPool
 	if v.domainRoots != nil {
 		if roots = v.domainRoots.rootsFor(chain[0]); roots == nil {
 			return nil, fmt.Errorf("no root certificates for the trust domain of %q", certIdentity(chain[0]))
@@ -251,8 +253,8 @@ func (v *peerVerifier) findValidPath(
 }
 
 func (v *peerVerifier) checkCertPath(path []*x509.Certificate, now time.Time) error {
-	if inter := len(path) - 2; v.maxDepth >= 0 && inter > v.maxDepth {
-		return fmt.Errorf("chain has %d intermediates, max_verify_depth is %d", inter, v.maxDepth)
+	if inter := len(path) - 2; v.maxIntermediates >= 0 && inter > v.maxIntermediates {
+		return fmt.Errorf("chain has %d intermediates, max_verify_depth is %d", inter, v.maxIntermediates)
 	}
 	if len(v.crls) == 0 {
 		return nil

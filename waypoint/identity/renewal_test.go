@@ -39,8 +39,8 @@ type csrSimulation struct {
 	store  *Store
 	log    logBuffer
 
-	mu       sync.Mutex
-	attempts []caAttempt
+	mu         sync.Mutex
+	caAttempts []caAttempt
 }
 
 // A caAttempt records one request to the CA, as reported to
@@ -61,9 +61,9 @@ func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
 		cfg.CSR.OnRequestDone = func(latency time.Duration, err error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.attempts = append(s.attempts, caAttempt{time.Now(), latency, status.Code(err)})
+			s.caAttempts = append(s.caAttempts, caAttempt{time.Now(), latency, status.Code(err)})
 		}
-		s.source, s.store = testutil.Must(newCSRSource(cfg)), newPollingStore(t, cfg.RootDir, &s.log)
+		s.source, s.store = testutil.Must(newCSRSource(cfg)), newFilePollingStore(t, cfg.RootDir, &s.log)
 		s.source.dialOptions = options
 		test(t, s)
 	})
@@ -72,7 +72,7 @@ func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
 func (s *csrSimulation) observedAttempts() []caAttempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.attempts)
+	return slices.Clone(s.caAttempts)
 }
 
 // renew requests one certificate from the CA.
@@ -86,14 +86,14 @@ func (s *csrSimulation) renew(ctx context.Context) error {
 // request.
 func TestSlowCA(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
-		s.ca.withLock(func() { s.ca.delay = 70 * time.Second })
-		runUntilCleanup(t, s.source, s.store)
+		s.ca.withLock(func() { s.ca.responseDelay = 70 * time.Second })
+		runSourceUntilTestEnds(t, s.source, s.store)
 		advanceTime(15*time.Second - time.Millisecond)
 		s.log.wantLines(t)
 		advanceTime(time.Millisecond)
 		s.log.wantLines(t, "waiting for the CA to sign the certificate…10m0s")
 		advanceTime(55 * time.Second)
-		wantError(t, s.store.SecretError(WorkloadCertificate), "")
+		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
 		if n := s.ca.requestCount(); n != 1 {
 			t.Errorf("%d requests, want one", n)
 		}
@@ -107,12 +107,12 @@ func TestSlowCA(t *testing.T) {
 // retried after ten minutes.
 func TestUnresponsiveCAIsRetried(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
-		s.ca.withLock(func() { s.ca.delay = time.Hour })
-		runUntilCleanup(t, s.source, s.store)
+		s.ca.withLock(func() { s.ca.responseDelay = time.Hour })
+		runSourceUntilTestEnds(t, s.source, s.store)
 		synctest.Wait()
-		s.ca.withLock(func() { s.ca.delay = 0 })
+		s.ca.withLock(func() { s.ca.responseDelay = 0 })
 		advanceTime(11 * time.Minute)
-		wantError(t, s.store.SecretError(WorkloadCertificate), "")
+		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
 		if got := s.observedAttempts(); len(got) != 2 || got[0].latency != 10*time.Minute {
 			t.Errorf("observed %v", got)
 		}
@@ -173,7 +173,7 @@ func TestCARetryDelays(t *testing.T) {
 					s.ca.withLock(func() { s.ca.nextErrors = append(s.ca.nextErrors, status.Error(st.wantCode, "no")) })
 					all += st.pause.longest
 				}
-				runUntilCleanup(t, s.source, s.store)
+				runSourceUntilTestEnds(t, s.source, s.store)
 				advanceTime(all)
 				got := s.observedAttempts()
 				if len(got) <= len(steps) {
@@ -240,12 +240,12 @@ func TestCertificateRequestLogging(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		errUnauthenticated := status.Error(codes.Unauthenticated, "who are you")
 		s.ca.withLock(func() { s.ca.nextErrors = []error{errUnauthenticated, errUnauthenticated} })
-		runUntilCleanup(t, s.source, s.store)
+		runSourceUntilTestEnds(t, s.source, s.store)
 		advanceTime(time.Minute)
 		s.log.wantLines(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you",
 			"failed to get a workload certificate…failures=2",
 			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID,
-				listedStatus(s.store, WorkloadCertificate).Chain[0].SerialNumber))
+				findListedSecretStatus(s.store, WorkloadCertSecretName).Chain[0].SerialNumber))
 	})
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.identityOverride = clientID })
@@ -265,7 +265,7 @@ func TestCertificateRequestLogging(t *testing.T) {
 // logs nothing. That applies at every point where the loop can be waiting.
 func TestCancelStopsCertificateRequests(t *testing.T) {
 	for name, prepare := range map[string]func(*fakeCAServer){
-		"for an answer":    func(ca *fakeCAServer) { ca.delay = time.Hour },
+		"for an answer":    func(ca *fakeCAServer) { ca.responseDelay = time.Hour },
 		"for the next try": func(ca *fakeCAServer) { ca.nextErrors = []error{status.Error(codes.Unavailable, "no")} },
 		"for the next round": func(ca *fakeCAServer) {
 			ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")}
@@ -312,13 +312,13 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.rootDir },
 			"reading the service account token"},
 		"a named root that is not there": {
-			func(_ *testing.T, c *csrSource) { c.RootCA = "none.pem" }, "none.pem: no such file",
+			func(_ *testing.T, c *csrSource) { c.RootCAFile = "none.pem" }, "none.pem: no such file",
 		},
 		"an address that is none": {
 			func(_ *testing.T, c *csrSource) { c.Address = "%zz:15012" }, `CA address "%zz:15012"`,
 		},
 		"a key that cannot be made": {
-			func(_ *testing.T, c *csrSource) { c.Key = KeyKind{RSABits: 1024} },
+			func(_ *testing.T, c *csrSource) { c.KeyKind = KeyKind{RSABits: 1024} },
 			"generating the workload key: invalid WORKLOAD_RSA_KEY_SIZE",
 		},
 	} {
@@ -338,7 +338,7 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 // than Istio's default.
 func TestCustomTokenFile(t *testing.T) {
 	ca, cfg := startCA(t)
-	ca.withLock(func() { ca.token = "another" })
+	ca.withLock(func() { ca.expectedToken = "another" })
 	cfg.CSR.TokenFile = "token"
 	writeFile(t, []byte("another"), cfg.RootDir, "token")
 	_, err := testutil.Must(newCSRSource(withDiscardLogger(cfg))).renew(t.Context(), NewStore(StoreOptions{}))
@@ -350,7 +350,8 @@ func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
 		s.source.ClusterID, s.source.CertSigner = "", ""
 		wantError(t, s.renew(t.Context()), "")
 		s.ca.withLock(func() {
-			if id, md := s.ca.metadata[0].Get("clusterid"), s.ca.requests[0].GetMetadata(); id != nil || md != nil {
+			if id, md := s.ca.receivedMetadata[0].Get("clusterid"),
+				s.ca.requests[0].GetMetadata(); id != nil || md != nil {
 				t.Errorf("cluster %q, metadata %v", id, md)
 			}
 		})
@@ -364,7 +365,7 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 		runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 			s.ca.withLock(func() { s.ca.rootsOverride = &roots })
 			wantError(t, s.renew(t.Context()), "invalid response from the CA: root: ")
-			if s.store.Ready(WorkloadCertificate) {
+			if s.store.Ready(WorkloadCertSecretName) {
 				t.Errorf("with the roots %q the certificate is in use", roots)
 			}
 		})
@@ -375,8 +376,8 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 // response are joined correctly with or without trailing newlines.
 func TestCAResponseNewlinesAreNormalized(t *testing.T) {
 	got := testutil.Must(parseCAResponse([]string{"leaf", "first\n\n", "second\n", "root"}))
-	if string(got.chain) != "leaf\nfirst\nsecond\n" || string(got.root) != "root" {
-		t.Errorf("chain %q, root %q", got.chain, got.root)
+	if string(got.chainPEM) != "leaf\nfirst\nsecond\n" || string(got.rootBundlePEM) != "root" {
+		t.Errorf("chain %q, root %q", got.chainPEM, got.rootBundlePEM)
 	}
 }
 
@@ -391,7 +392,7 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 		read := func(name string) []byte { return testutil.Must(os.ReadFile(filepath.Join(s.source.outputDir, name))) }
 		pair, _, err := parseKeyPair(read(certChainFile), read(keyFile))
 		wantError(t, err, "")
-		if pair.Leaf.SerialNumber.String() != workloadSerial(s.store) ||
+		if pair.Leaf.SerialNumber.String() != workloadCertSerialNumber(s.store) ||
 			string(read(rootCertFile)) != string(s.ca.ca.pem) {
 			t.Error("the files are not what is in use")
 		}

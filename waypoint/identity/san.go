@@ -24,7 +24,7 @@ type sanMatcher struct {
 	sanTypes []tlsv3.SubjectAltNameMatcher_SanType
 	// exact is set for exact matchers. DNS names are compared with it using
 	// wildcard rules.
-	exact       string
+	exactName   string
 	pattern     authz.Pattern
 	description string // for error messages
 }
@@ -33,7 +33,7 @@ func (m sanMatcher) matches(c *x509.Certificate) bool {
 	for _, kind := range m.sanTypes {
 		for _, name := range sansOfType(c, kind) {
 			if m.pattern.Match(name) ||
-				kind == tlsv3.SubjectAltNameMatcher_DNS && m.exact != "" && dnsNameMatch(m.exact, name) {
+				kind == tlsv3.SubjectAltNameMatcher_DNS && m.exactName != "" && dnsNameMatch(m.exactName, name) {
 				return true
 			}
 		}
@@ -76,7 +76,7 @@ var allSANTypes = []tlsv3.SubjectAltNameMatcher_SanType{
 func compileSANMatcher(
 	path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType,
 ) (sanMatcher, error) {
-	out := sanMatcher{sanTypes: kinds, exact: m.GetExact()}
+	out := sanMatcher{sanTypes: kinds, exactName: m.GetExact()}
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
 		out.pattern, out.description = authz.Exact(p.Exact), fmt.Sprintf("exact %q", p.Exact)
@@ -125,7 +125,7 @@ func dnsNameMatch(hostName, certName string) bool {
 
 // hostMatches reports whether c is valid for host, which is a DNS name or an IP
 // address. It implements auto_sni_san_validation and auto_san_validation.
-func hostMatches(c *x509.Certificate, host string) bool {
+func certMatchesHost(c *x509.Certificate, host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return slices.ContainsFunc(c.IPAddresses, ip.Equal)
 	}

@@ -62,7 +62,7 @@ func TestSANMatcher(t *testing.T) {
 		"www.api.example.com": false, "example.": false, "10.0.0.1": true, "10.0.0.2": false,
 		"::ffff:10.0.0.1": true, "": false,
 	} {
-		if got := hostMatches(c, host); got != want {
+		if got := certMatchesHost(c, host); got != want {
 			t.Errorf("host %q: %v", host, got)
 		}
 	}

@@ -29,21 +29,21 @@ import (
 // Istio's agent, it opens one stream per secret. The server identifies the
 // workload through the socket, and renews certificates without a request.
 type sdsSource struct {
-	socket string
-	node   *corev3.Node
-	log    *slog.Logger
+	socketPath string
+	node       *corev3.Node
+	log        *slog.Logger
 
 	dialOptions []grpc.DialOption // lets tests connect in memory
 }
 
 const secretTypeURL = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
-func (s *sdsSource) String() string { return "SDS server at " + s.socket }
+func (s *sdsSource) String() string { return "SDS server at " + s.socketPath }
 
 // Run implements [Source]. It keeps retrying while the SDS server is
 // unreachable or has not registered this workload.
 func (s *sdsSource) Run(ctx context.Context, store *Store) error {
-	conn, err := grpc.NewClient("unix:"+s.socket,
+	conn, err := grpc.NewClient("unix:"+s.socketPath,
 		append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, s.dialOptions...)...)
 	if err != nil {
 		return err
@@ -52,8 +52,8 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 	client := secretv3.NewSecretDiscoveryServiceClient(conn)
 	var streams sync.WaitGroup
 	for name, apply := range map[string]func(*tlsv3.Secret) error{
-		WorkloadCertificate: func(in *tlsv3.Secret) error { return applyCertificateSecret(store, in) },
-		TrustBundle:         func(in *tlsv3.Secret) error { return applyRootsSecret(store, in) },
+		WorkloadCertSecretName: func(in *tlsv3.Secret) error { return applyCertificateSecret(store, in) },
+		TrustBundleSecretName:  func(in *tlsv3.Secret) error { return applyRootsSecret(store, in) },
 	} {
 		streams.Go(func() {
 			for failures := 0; ctx.Err() == nil; failures++ {
@@ -65,8 +65,9 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 					failures = 0
 				}
 				wait := backoffDelay(failures, maxStartupBackoff)
-				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket,
-					"in", wait.Round(time.Millisecond), "error", addSDSHint(err))
+				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name,
+					"socket", s.socketPath,
+					"in", wait.Round(time.Millisecond), "error", addSPIRETroubleshootingHint(err))
 				_ = sleepContext(ctx, wait) // the loop condition checks ctx
 			}
 		})
@@ -77,7 +78,7 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 
 // addSDSHint adds troubleshooting advice to err if it is one of the errors that
 // the SPIRE agent returns for an unregistered workload.
-func addSDSHint(err error) error {
+func addSPIRETroubleshootingHint(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:
 		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry "+
@@ -164,7 +165,7 @@ func applyRootsSecret(store *Store, in *tlsv3.Secret) error {
 		if err != nil {
 			return err
 		}
-		return store.SetAnchors(roots)
+		return store.SetTrustAnchors(roots)
 	}
 	var config tlsv3.SPIFFECertValidatorConfig
 	if err := custom.GetTypedConfig().UnmarshalTo(&config); err != nil {

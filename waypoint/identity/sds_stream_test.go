@@ -37,8 +37,8 @@ func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryRes
 // All other streams stay open without a response.
 type flakySDSServer struct {
 	secretv3.UnimplementedSecretDiscoveryServiceServer
-	certificate *tlsv3.Secret
-	endCodes    []codes.Code
+	certificate    *tlsv3.Secret
+	streamEndCodes []codes.Code
 
 	mu           sync.Mutex
 	requestTimes []time.Time
@@ -49,20 +49,20 @@ func (a *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 	if err != nil {
 		return err
 	}
-	n := len(a.endCodes)
-	if slices.Contains(request.GetResourceNames(), WorkloadCertificate) {
+	n := len(a.streamEndCodes)
+	if slices.Contains(request.GetResourceNames(), WorkloadCertSecretName) {
 		a.mu.Lock()
 		n, a.requestTimes = len(a.requestTimes), append(a.requestTimes, time.Now())
 		a.mu.Unlock()
 	}
 	switch {
-	case n >= len(a.endCodes):
+	case n >= len(a.streamEndCodes):
 		<-stream.Context().Done()
 		return stream.Context().Err()
-	case a.endCodes[n] == codes.OK:
+	case a.streamEndCodes[n] == codes.OK:
 		return stream.Send(newSDSResponse("1", a.certificate))
 	}
-	return status.Error(a.endCodes[n], "no")
+	return status.Error(a.streamEndCodes[n], "no")
 }
 
 // TestSDSReconnectDelays verifies that the source reconnects to an SDS server
@@ -84,10 +84,10 @@ func TestSDSReconnectDelays(t *testing.T) {
 			{codes.Internal, backoffRange(1), `Internal desc = no"`},
 		}
 		chain, key := newTestCA(t, "mesh", nil).issue(t, leafSpec{})
-		a := &flakySDSServer{certificate: newCertificateSecret(WorkloadCertificate, chain, key)}
+		a := &flakySDSServer{certificate: newCertificateSecret(WorkloadCertSecretName, chain, key)}
 		var logged []string
 		for _, s := range steps {
-			a.endCodes, logged = append(a.endCodes, s.end), append(logged, s.log)
+			a.streamEndCodes, logged = append(a.streamEndCodes, s.end), append(logged, s.log)
 		}
 		ln, options := newInMemoryListener()
 		server := grpc.NewServer()
@@ -99,10 +99,10 @@ func TestSDSReconnectDelays(t *testing.T) {
 		store := NewStore(StoreOptions{})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
-		wantError(t, (&sdsSource{socket: "/%zz", dialOptions: options}).Run(ctx, store), "invalid URL escape")
-		wantError(t, (&sdsSource{socket: "/socket", log: log.logger(), dialOptions: options}).Run(ctx, store),
+		wantError(t, (&sdsSource{socketPath: "/%zz", dialOptions: options}).Run(ctx, store), "invalid URL escape")
+		wantError(t, (&sdsSource{socketPath: "/socket", log: log.logger(), dialOptions: options}).Run(ctx, store),
 			"context canceled")
-		wantError(t, store.SecretError(WorkloadCertificate), "")
+		wantError(t, store.SecretError(WorkloadCertSecretName), "")
 		log.wantLines(t, logged...)
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -122,10 +122,10 @@ func TestSDSReconnectDelays(t *testing.T) {
 type scriptedStream struct {
 	secretv3.SecretDiscoveryServiceClient
 	grpc.ClientStream
-	closed    bool // opening or reading the stream fails
-	maxSends  int  // number of requests that Send accepts
-	responses []*discoveryv3.DiscoveryResponse
-	sent      []string
+	closed       bool // opening or reading the stream fails
+	maxSends     int  // number of requests that Send accepts
+	responses    []*discoveryv3.DiscoveryResponse
+	sentRequests []string
 }
 
 func (s *scriptedStream) StreamSecrets(
@@ -138,11 +138,11 @@ func (s *scriptedStream) StreamSecrets(
 }
 
 func (s *scriptedStream) Send(r *discoveryv3.DiscoveryRequest) error {
-	if len(s.sent) == s.maxSends {
+	if len(s.sentRequests) == s.maxSends {
 		return io.EOF
 	}
 	detail := r.GetErrorDetail()
-	s.sent = append(s.sent, fmt.Sprintf("%s/%s/%v/%s", r.GetVersionInfo(), r.GetResponseNonce(),
+	s.sentRequests = append(s.sentRequests, fmt.Sprintf("%s/%s/%v/%s", r.GetVersionInfo(), r.GetResponseNonce(),
 		codes.Code(detail.GetCode()), detail.GetMessage()))
 	return nil
 }
@@ -193,8 +193,8 @@ func TestSDSAckAndNack(t *testing.T) {
 			got, err := (&sdsSource{log: log.logger()}).streamSecret(t.Context(), &c.stream, "a",
 				func(*tlsv3.Secret) error { return nil })
 			wantError(t, err, c.err)
-			if got != c.got || !slices.Equal(c.stream.sent, c.sent) {
-				t.Errorf("got a secret: %t, sent %q; want %t, %q", got, c.stream.sent, c.got, c.sent)
+			if got != c.got || !slices.Equal(c.stream.sentRequests, c.sent) {
+				t.Errorf("got a secret: %t, sent %q; want %t, %q", got, c.stream.sentRequests, c.got, c.sent)
 			}
 			if logged, refused := strings.Contains(log.String(), "failed to apply"),
 				strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {

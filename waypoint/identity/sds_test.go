@@ -36,7 +36,7 @@ type fakeSPIREAgent struct {
 	mu             sync.Mutex
 	secrets        map[string]*tlsv3.Secret // nil if the workload is not registered
 	version        int
-	changed        chan struct{} // closed at the next change
+	secretsChanged chan struct{} // closed at the next change
 	ackedVersions  map[string]string
 	protocolErrors []string
 }
@@ -49,14 +49,14 @@ func (a *fakeSPIREAgent) setSecrets(secrets ...*tlsv3.Secret) {
 		a.secrets[s.GetName()] = s
 	}
 	a.version++
-	close(a.changed)
-	a.changed = make(chan struct{})
+	close(a.secretsChanged)
+	a.secretsChanged = make(chan struct{})
 }
 
 func (a *fakeSPIREAgent) snapshot() (secrets map[string]*tlsv3.Secret, version string, changed chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.secrets, fmt.Sprint(a.version), a.changed
+	return a.secrets, fmt.Sprint(a.version), a.secretsChanged
 }
 
 func (a *fakeSPIREAgent) recordProtocolError(format string, args ...any) {
@@ -158,7 +158,7 @@ func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 		config.TrustDomains = append(config.TrustDomains,
 			&tlsv3.SPIFFECertValidatorConfig_TrustDomain{Name: name, TrustBundle: inlineDataSource(pem)})
 	}
-	return &tlsv3.Secret{Name: TrustBundle,
+	return &tlsv3.Secret{Name: TrustBundleSecretName,
 		Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
 			CustomValidatorConfig: &corev3.TypedExtensionConfig{
 				Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Must(anypb.New(config)),
@@ -174,7 +174,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	dir := testutil.Must(os.MkdirTemp("", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	socket := filepath.Join(dir, sdsSocketDir, "socket")
-	a := &fakeSPIREAgent{changed: make(chan struct{}), ackedVersions: map[string]string{}}
+	a := &fakeSPIREAgent{secretsChanged: make(chan struct{}), ackedVersions: map[string]string{}}
 	end := a.listen(t, socket)
 	source := testutil.Must(NewSource(SourceConfig{
 		RootDir: dir, Log: slog.New(slog.DiscardHandler),
@@ -193,13 +193,14 @@ func TestSPIRECertificateRotation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return newCertificateSecret(WorkloadCertificate, chain, key), pair.Leaf.SerialNumber.String()
+		return newCertificateSecret(WorkloadCertSecretName, chain, key), pair.Leaf.SerialNumber.String()
 	}
 	serves := func(serial string) {
 		t.Helper()
 		testutil.WaitFor(t, "certificate "+serial, func() bool {
-			e := store.getOrCreateEntry(WorkloadCertificate, true).current.Load()
-			return store.SecretError(TrustBundle) == nil && e != nil && e.Chain[0].SerialNumber.String() == serial
+			e := store.getOrCreateEntry(WorkloadCertSecretName, true).current.Load()
+			return store.SecretError(TrustBundleSecretName) == nil && e != nil &&
+				e.Chain[0].SerialNumber.String() == serial
 		})
 	}
 	// The workload is not registered until this point.
@@ -211,7 +212,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	a.setSecrets(second, roots)
 	serves(serial)
 	// An unusable secret is rejected, and the previous one stays active.
-	a.setSecrets(newCertificateSecret(WorkloadCertificate, []byte("nonsense"), nil), roots)
+	a.setSecrets(newCertificateSecret(WorkloadCertSecretName, []byte("nonsense"), nil), roots)
 	third, next := issue()
 	end() // restart the agent
 	serves(serial)
@@ -222,7 +223,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 		_, version, _ := a.snapshot()
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		return a.ackedVersions[WorkloadCertificate] == version && a.ackedVersions[TrustBundle] == version
+		return a.ackedVersions[WorkloadCertSecretName] == version && a.ackedVersions[TrustBundleSecretName] == version
 	})
 	if len(a.protocolErrors) > 0 {
 		t.Error(a.protocolErrors)
@@ -230,7 +231,9 @@ func TestSPIRECertificateRotation(t *testing.T) {
 
 	// The roots of a trust domain are valid only for the identities of that
 	// domain.
-	v := testutil.Must((&verifierSource{rootDir: dir, secretEntry: store.getOrCreateEntry(TrustBundle, true)}).load())
+	v := testutil.Must((&verifierSource{
+		rootDir: dir, secretEntry: store.getOrCreateEntry(TrustBundleSecretName, true),
+	}).currentVerifier())
 	for _, c := range []struct {
 		by   *testCA
 		id   string

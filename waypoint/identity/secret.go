@@ -17,8 +17,8 @@ import (
 // These are the SDS names of the two secrets that this process provides itself.
 // istiod refers to them in every HBONE TLS context.
 const (
-	WorkloadCertificate = "default"
-	TrustBundle         = "ROOTCA"
+	WorkloadCertSecretName = "default"
+	TrustBundleSecretName  = "ROOTCA"
 )
 
 // redactedBytes is the placeholder that replaces sensitive data in config
@@ -34,9 +34,9 @@ type secret struct {
 
 	certificate *tls.Certificate // nil for a validation context
 
-	validation   *tlsv3.CertificateValidationContext // nil for a certificate
-	skippedRoots []string                            // roots that could not be parsed
-	domainRoots  trustDomainRoots                    // nil if all anchors apply to all domains
+	validationContext *tlsv3.CertificateValidationContext // nil for a certificate
+	unparsableRoots   []string                            // roots that could not be parsed
+	domainRoots       trustDomainRoots                    // nil if all anchors apply to all domains
 }
 
 // newSecret parses and validates an Envoy tls.v3.Secret message. Files that the
@@ -52,10 +52,10 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 		s.certificate, s.Chain, err = parseTLSCertificate(root, "tls_certificate", t.TlsCertificate)
 		redactCertificate(t.TlsCertificate)
 	case *tlsv3.Secret_ValidationContext:
-		s.validation = in.GetValidationContext()
+		s.validationContext = in.GetValidationContext()
 		var v *peerVerifier
-		if v, err = newVerifier(root, "validation_context", s.validation); err == nil {
-			s.Anchors, s.skippedRoots = v.anchorCerts, v.skippedRoots
+		if v, err = newVerifier(root, "validation_context", s.validationContext); err == nil {
+			s.TrustedRoots, s.unparsableRoots = v.trustedRootCerts, v.unparsableRoots
 		}
 	default:
 		err = fieldErrorf("type", "%T is not supported; the secret must be a certificate or a validation context", t)
@@ -64,10 +64,10 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 		return nil, fmt.Errorf("secret %q: %w", name, err)
 	}
 	var raw [][]byte
-	for _, c := range slices.Concat(s.Chain, s.Anchors) {
+	for _, c := range slices.Concat(s.Chain, s.TrustedRoots) {
 		raw = append(raw, c.Raw)
 	}
-	s.certDigest = contentVersion(raw...)
+	s.certDigest = versionFromContentHash(raw...)
 	return s, nil
 }
 
@@ -131,7 +131,7 @@ func newTrustAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
 // contentVersion derives the version string of a local secret from its public
 // content. Equal content therefore has the same version in config_dump across
 // restarts.
-func contentVersion(parts ...[]byte) string {
+func versionFromContentHash(parts ...[]byte) string {
 	h := sha256.New()
 	for _, p := range parts {
 		_, _ = fmt.Fprintf(h, "%d:", len(p)) // writing to a hash never fails

@@ -25,7 +25,7 @@ type SecretStatus struct {
 	Err     error
 	// Chain is the certificate chain, leaf first, and Anchors holds the trusted
 	// CAs. Only one of the two is set.
-	Chain, Anchors []*x509.Certificate
+	Chain, TrustedRoots []*x509.Certificate
 }
 
 // Expiry returns the time at which the secret expires. That is the leaf's
@@ -36,8 +36,8 @@ func (s SecretStatus) Expiry() (end time.Time, ok bool) {
 	switch {
 	case len(s.Chain) > 0:
 		return s.Chain[0].NotAfter, true
-	case len(s.Anchors) > 0:
-		return commonValidity(s.Anchors).notAfter, true
+	case len(s.TrustedRoots) > 0:
+		return intersectValidityPeriods(s.TrustedRoots).notAfter, true
 	}
 	return end, false
 }
@@ -74,7 +74,7 @@ func (e *secretEntry) status() SecretStatus {
 	if err != nil {
 		return SecretStatus{
 			Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name},
-			Warming: e.required.Load(), Err: err,
+			Warming: e.requiredByTLSContext.Load(), Err: err,
 		}
 	}
 	return sec.SecretStatus

@@ -28,7 +28,7 @@ type StoreOptions struct {
 	// Debounce is how long watched files must stay unchanged before they are
 	// reloaded, because a certificate and its key are rarely replaced in one
 	// step. Zero means 100 ms, the default of Istio's FILE_DEBOUNCE_DURATION.
-	Debounce time.Duration
+	FileReloadDebounce time.Duration
 	// Now returns the current time. The default is [time.Now]. Tests set it to
 	// simulate expiry.
 	Now func() time.Time
@@ -50,19 +50,19 @@ type Store struct {
 	watcher *fileWatcher
 
 	// mu serializes writers. Readers use secretEntry.current without a lock.
-	mu          sync.Mutex
-	entries     map[string]*secretEntry
-	subscribers map[*func(name string)]bool // a set
-	trustInputs trustBundleInputs
+	mu                sync.Mutex
+	entries           map[string]*secretEntry
+	subscribers       map[*func(name string)]bool // a set
+	trustBundleInputs trustBundleInputs
 }
 
 // A secretEntry holds the current version of one named secret. It lives as long
 // as its [Store], so TLS contexts can keep a pointer to it.
 type secretEntry struct {
-	name        string
-	current     atomic.Pointer[secret]
-	required    atomic.Bool           // set when a TLS context needs the secret
-	notReadyErr atomic.Pointer[error] // reason that the secret is not ready
+	name                 string
+	current              atomic.Pointer[secret]
+	requiredByTLSContext atomic.Bool           // set when a TLS context needs the secret
+	notReadyErr          atomic.Pointer[error] // reason that the secret is not ready
 }
 
 var errNotReceived = errors.New("not received yet")
@@ -75,7 +75,7 @@ func NewStore(o StoreOptions) *Store {
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	return &Store{
 		rootDir: cmp.Or(o.RootDir, "."), log: log, now: o.Now,
-		watcher:     newFileWatcher(cmp.Or(o.Debounce, 100*time.Millisecond), log),
+		watcher:     newFileWatcher(cmp.Or(o.FileReloadDebounce, 100*time.Millisecond), log),
 		entries:     map[string]*secretEntry{},
 		subscribers: map[*func(string)]bool{},
 	}
@@ -91,7 +91,7 @@ func (s *Store) Close() { s.watcher.close() }
 func (s *Store) getOrCreateEntry(name string, required bool) *secretEntry {
 	s.mu.Lock()
 	e := s.entryLocked(name)
-	first := required && !e.required.Swap(true)
+	first := required && !e.requiredByTLSContext.Swap(true)
 	s.mu.Unlock()
 	if first && isFileSecret(name) {
 		s.watchFileSecret(e)
@@ -156,7 +156,7 @@ func (s *Store) notify(name string) {
 // instead of receiving it over xDS. Istio's agent serves the same names from
 // its SDS socket.
 func isLocalSecret(name string) bool {
-	return name == WorkloadCertificate || name == TrustBundle || isFileSecret(name)
+	return name == WorkloadCertSecretName || name == TrustBundleSecretName || isFileSecret(name)
 }
 
 // SetXDSSecret stores a secret that was pushed over xDS. On error, the previous
@@ -177,7 +177,7 @@ func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 	sec, err := newSecret(s.rootDir, name, version, s.now(), in)
 	if err == nil && s.getOrCreateEntry(name, false).set(sec) {
-		s.announceSecretVersion(sec)
+		s.notifySecretUpdated(sec)
 	}
 	return err
 }
@@ -214,8 +214,8 @@ func (s *Store) RetainXDSSecrets(names []string) {
 // announceSecretVersion notifies the store's subscribers that sec is the new
 // version of a secret. It also logs any root certificates in sec that could not
 // be parsed. The caller must not hold s.mu.
-func (s *Store) announceSecretVersion(sec *secret) {
-	for _, c := range sec.skippedRoots {
+func (s *Store) notifySecretUpdated(sec *secret) {
+	for _, c := range sec.unparsableRoots {
 		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",
 			sec.Name, "reason", c)
 	}
@@ -237,8 +237,8 @@ func (e *secretEntry) set(sec *secret) (changed bool) {
 // PEM chain, leaf first, and its private key. On error, the previous
 // certificate is kept.
 func (s *Store) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
-	return s.setSecret(WorkloadCertificate, contentVersion(chainPEM),
-		newCertificateSecret(WorkloadCertificate, chainPEM, keyPEM))
+	return s.setSecret(WorkloadCertSecretName, versionFromContentHash(chainPEM),
+		newCertificateSecret(WorkloadCertSecretName, chainPEM, keyPEM))
 }
 
 // sortedEntries returns all entries of the store, sorted by name.

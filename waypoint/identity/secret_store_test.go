@@ -47,7 +47,7 @@ func TestXDSSecrets(t *testing.T) {
 	if !s.Ready("kubernetes://ns/cred") {
 		t.Error("a refused update took the good version away")
 	}
-	wantError(t, s.SetXDSSecret(TrustBundle, "v1", newTrustAnchorSecret(TrustBundle, ca.pem, nil)),
+	wantError(t, s.SetXDSSecret(TrustBundleSecretName, "v1", newTrustAnchorSecret(TrustBundleSecretName, ca.pem, nil)),
 		"reserved for a local secret")
 	wantError(t, s.SetXDSSecret("x", "v1", &tlsv3.Secret{
 		Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}},
@@ -93,28 +93,28 @@ func TestPrivateKeyIsNotKeptInDump(t *testing.T) {
 func TestTrustBundleMerges(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
-	if s.SetExtraAnchors([]string{"rubbish"}) == nil || s.SetCRL([]byte("rubbish")) == nil {
+	if s.SetExtraTrustAnchors([]string{"rubbish"}) == nil || s.SetCRL([]byte("rubbish")) == nil {
 		t.Error("rubbish is found only when the issuer's roots arrive, and would keep them out")
 	}
-	wantError(t, s.SetExtraAnchors([]string{string(b.pem)}), "")
-	if s.Ready(TrustBundle) {
+	wantError(t, s.SetExtraTrustAnchors([]string{string(b.pem)}), "")
+	if s.Ready(TrustBundleSecretName) {
 		t.Error("extra anchors alone made a trust bundle")
 	}
-	wantError(t, s.SetAnchors(a.pem), "")
-	if n := len(s.Secrets()[0].Anchors); n != 2 {
+	wantError(t, s.SetTrustAnchors(a.pem), "")
+	if n := len(s.Secrets()[0].TrustedRoots); n != 2 {
 		t.Errorf("%d anchors", n)
 	}
-	wantError(t, s.SetExtraAnchors([]string{"rubbish"}), "caCertificatesPem[0]: no PEM certificate")
-	if err := s.SetExtraAnchors([]string{
+	wantError(t, s.SetExtraTrustAnchors([]string{"rubbish"}), "caCertificatesPem[0]: no PEM certificate")
+	if err := s.SetExtraTrustAnchors([]string{
 		"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
 	}); err == nil {
 		t.Error("a broken root was taken")
 	}
-	wantError(t, s.SetExtraAnchors(nil), "")
-	if n := len(s.Secrets()[0].Anchors); n != 1 {
+	wantError(t, s.SetExtraTrustAnchors(nil), "")
+	if n := len(s.Secrets()[0].TrustedRoots); n != 1 {
 		t.Errorf("%d anchors", n)
 	}
-	if err := s.SetAnchors([]byte("rubbish")); err == nil || !s.Ready(TrustBundle) {
+	if err := s.SetTrustAnchors([]byte("rubbish")); err == nil || !s.Ready(TrustBundleSecretName) {
 		t.Errorf("rubbish roots: %v", err)
 	}
 }
@@ -122,7 +122,7 @@ func TestTrustBundleMerges(t *testing.T) {
 func TestFileSecretsReload(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	dir := t.TempDir()
-	s := NewStore(StoreOptions{RootDir: dir, Debounce: 20 * time.Millisecond})
+	s := NewStore(StoreOptions{RootDir: dir, FileReloadDebounce: 20 * time.Millisecond})
 	defer s.Close()
 	if err := os.MkdirAll(filepath.Join(dir, "tls"), 0o755); err != nil {
 		t.Fatal(err)
@@ -198,11 +198,11 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 	}
 	store := runSource(t, SourceConfig{RootDir: dir})
 	testutil.WaitFor(t, "mounted certificate", func() bool {
-		return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+		return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
 	})
-	first := workloadSerial(store)
+	first := workloadCertSerialNumber(store)
 	fill("..v2")
-	testutil.WaitFor(t, "replaced certificate", func() bool { return workloadSerial(store) != first })
+	testutil.WaitFor(t, "replaced certificate", func() bool { return workloadCertSerialNumber(store) != first })
 }
 
 // TestClosedStoreKeepsSecrets verifies that a closed store stops watching files
@@ -214,7 +214,7 @@ func TestClosedStoreKeepsSecrets(t *testing.T) {
 	s.Close()
 	s.Close() // closing twice is allowed
 	<-s.watcher.done
-	if !s.Ready(WorkloadCertificate) {
+	if !s.Ready(WorkloadCertSecretName) {
 		t.Error("the secrets are gone")
 	}
 }

@@ -50,17 +50,17 @@ func TestSubscribersAreNotified(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	first, cancelFirst := recordNotifications(t, s)
 	second, _ := recordNotifications(t, s)
-	wantError(t, s.SetAnchors(a.pem), "")
-	first(TrustBundle)
-	second(TrustBundle)
+	wantError(t, s.SetTrustAnchors(a.pem), "")
+	first(TrustBundleSecretName)
+	second(TrustBundleSecretName)
 	cancelFirst()
 	third, _ := recordNotifications(t, s)
-	wantError(t, s.SetAnchors(b.pem), "")
-	wantError(t, s.SetAnchors(b.pem), "")
-	wantError(t, s.SetAnchors([]byte("rubbish")), "no PEM certificate")
+	wantError(t, s.SetTrustAnchors(b.pem), "")
+	wantError(t, s.SetTrustAnchors(b.pem), "")
+	wantError(t, s.SetTrustAnchors([]byte("rubbish")), "no PEM certificate")
 	first()
-	second(TrustBundle)
-	third(TrustBundle)
+	second(TrustBundleSecretName)
+	third(TrustBundleSecretName)
 }
 
 // TestSecretChangeDetection verifies that an xDS secret is treated as changed
@@ -85,7 +85,7 @@ func TestSecretChangeDetection(t *testing.T) {
 		writeFile(t, c.ca.pem, s.rootDir, "ca.pem")
 		wantError(t, s.SetXDSSecret("roots", c.version,
 			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
-		if st := listedStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
+		if st := findListedSecretStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
 			st.Version != c.version || st.Warming {
 			t.Errorf("%s: %+v", c.what, st)
 		}
@@ -102,13 +102,13 @@ func TestSecretRemoval(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	var log logBuffer
 	s := NewStore(StoreOptions{Log: log.logger()})
-	s.MarkXDSSecretRemoved(WorkloadCertificate)
-	wantError(t, s.SecretError(WorkloadCertificate), "not received yet")
+	s.MarkXDSSecretRemoved(WorkloadCertSecretName)
+	wantError(t, s.SecretError(WorkloadCertSecretName), "not received yet")
 	s.MarkXDSSecretRemoved("never sent")
 	wantError(t, s.SecretError("never sent"), "removed by the control plane")
 	log.wantLines(t)
 
-	wantError(t, s.SetAnchors(ca.pem), "")
+	wantError(t, s.SetTrustAnchors(ca.pem), "")
 	for _, name := range []string{"back again", "dropped", "kept"} {
 		wantError(t, s.SetXDSSecret(name, "1", newTrustAnchorSecret(name, ca.pem, nil)), "")
 	}
@@ -124,7 +124,7 @@ func TestSecretRemoval(t *testing.T) {
 	for _, st := range s.Secrets() {
 		listed = append(listed, st.Name)
 	}
-	if !slices.Equal(listed, []string{TrustBundle, "kept"}) {
+	if !slices.Equal(listed, []string{TrustBundleSecretName, "kept"}) {
 		t.Errorf("listed: %q", listed)
 	}
 }
@@ -171,7 +171,7 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	wantError(t, s.SetXDSSecret("a", "1", in), "")
 	want := parseSecretJSON(t, begin+`}, `+certificate+`, "private_key": {"inline_bytes": "W3JlZGFjdGVkXQ=="}}}`)
-	if got := listedStatus(s, "a").Secret; !proto.Equal(got, want) {
+	if got := findListedSecretStatus(s, "a").Secret; !proto.Equal(got, want) {
 		t.Errorf("the dump has %v", got)
 	}
 	if !proto.Equal(in, sent) {
@@ -185,7 +185,7 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 // inputs.
 func TestContentVersionIsStable(t *testing.T) {
 	// The first eight bytes of the SHA-256 of "1:a2:bc".
-	if got := contentVersion([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
+	if got := versionFromContentHash([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
 		t.Error(got)
 	}
 }
@@ -198,22 +198,24 @@ func TestTrustBundleComposition(t *testing.T) {
 	unended := func(ca *testCA) []byte { return bytes.TrimSpace(ca.pem) }
 	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
-		v := testutil.Must((&verifierSource{secretEntry: s.getOrCreateEntry(TrustBundle, false)}).load())
+		v := testutil.Must((&verifierSource{
+			secretEntry: s.getOrCreateEntry(TrustBundleSecretName, false),
+		}).currentVerifier())
 		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth,
 			time.Now(), nil, nil), want)
 	}
 	wantError(t, s.SetCRL([]byte("x")), "no PEM revocation list")
-	wantError(t, s.SetAnchors(unended(a)), "")
-	wantError(t, s.SetAnchors([]byte("rubbish")), "no PEM certificate")
-	wantError(t, s.SetAnchors(nil), "no PEM certificate")
-	wantError(t, s.SetExtraAnchors([]string{string(extra.pem)}), "")
-	wantRoots(t, s, TrustBundle, "a", "extra")
-	if crl := listedStatus(s, TrustBundle).Secret.GetValidationContext().GetCrl(); crl != nil {
+	wantError(t, s.SetTrustAnchors(unended(a)), "")
+	wantError(t, s.SetTrustAnchors([]byte("rubbish")), "no PEM certificate")
+	wantError(t, s.SetTrustAnchors(nil), "no PEM certificate")
+	wantError(t, s.SetExtraTrustAnchors([]string{string(extra.pem)}), "")
+	wantRoots(t, s, TrustBundleSecretName, "a", "extra")
+	if crl := findListedSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl(); crl != nil {
 		t.Errorf("a revocation list from nowhere: %v", crl)
 	}
 
 	wantError(t, s.SetTrustDomains(map[string][]byte{"one": unended(a), "two": unended(b)}), "")
-	wantRoots(t, s, TrustBundle, "a", "b")
+	wantRoots(t, s, TrustBundleSecretName, "a", "b")
 	wantVerify(a, "spiffe://one/x", "")
 	wantVerify(b, "spiffe://one/x", "unknown authority")
 	wantVerify(a, "https://one/x", `no root certificates for the trust domain of "https://one/x"`)
@@ -225,8 +227,8 @@ func TestTrustBundleComposition(t *testing.T) {
 	wantVerify(a, "spiffe://three/x", "")
 	wantVerify(a, "spiffe://one/x", "no root certificates for the trust domain")
 
-	wantError(t, s.SetAnchors(b.pem), "")
-	wantRoots(t, s, TrustBundle, "b", "extra")
+	wantError(t, s.SetTrustAnchors(b.pem), "")
+	wantRoots(t, s, TrustBundleSecretName, "b", "extra")
 	wantVerify(b, "spiffe://one/x", "")
 }
 

@@ -44,17 +44,19 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	}
 	c := &ServerContext{commonTLSContext: *base, requireSNI: ctx.GetRequireSni().GetValue()}
 	switch {
-	case len(c.certs) == 0:
-		return nil, fieldErrorf(commonFieldPath+".tls_certificate_sds_secret_configs", "a server needs a certificate")
+	case len(c.certificateSecrets) == 0:
+		return nil, fieldErrorf(commonTLSContextFieldPath+".tls_certificate_sds_secret_configs",
+			"a server needs a certificate")
 	case !ctx.GetRequireClientCertificate().GetValue():
 		return nil, fieldErrorf("require_client_certificate",
 			"must be true, because policies need the client's identity")
-	case c.validation == nil:
+	case c.peerVerifierSource == nil:
 		return nil, fieldErrorf("require_client_certificate",
 			"requires a validation context with trusted_ca, because an unverified certificate does not prove "+
 				"an identity")
 	case !slices.Contains(c.alpn, hboneALPN):
-		return nil, fieldErrorf(commonFieldPath+".alpn_protocols", "must contain %q, but is %q", hboneALPN, c.alpn)
+		return nil, fieldErrorf(commonTLSContextFieldPath+".alpn_protocols", "must contain %q, but is %q",
+			hboneALPN, c.alpn)
 	}
 	c.config = c.params.baseConfig(c.alpn)
 	// crypto/tls only collects the client's certificate. The verify method
@@ -93,13 +95,13 @@ func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
 // VerifySettings identifies the TLS settings and the trust bundle of a
 // [ServerContext]. Contexts with equal values accept the same clients.
 type VerifySettings struct {
-	context  *ServerContext
-	verifier *peerVerifier
+	serverContext *ServerContext
+	verifier      *peerVerifier
 }
 
 // VerifySettings returns the settings that c currently uses to verify clients.
 func (c *ServerContext) VerifySettings() VerifySettings {
-	v, _ := c.validation.load() // v is nil without a trust bundle
+	v, _ := c.peerVerifierSource.currentVerifier() // v is nil without a trust bundle
 	return VerifySettings{c, v}
 }
 
@@ -107,7 +109,7 @@ func (c *ServerContext) VerifySettings() VerifySettings {
 // the current settings and trust bundle of c. It returns an error if c would
 // now reject that client. Certificate validity is checked as of the given
 // handshake time, because a connection may outlive its certificate.
-func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time.Time) error {
+func (c *ServerContext) ReverifyOpenConnection(cs tls.ConnectionState, handshake time.Time) error {
 	switch {
 	case c.requireSNI && cs.ServerName == "":
 		return errors.New("the client sent no server name, but require_sni is set")
@@ -121,16 +123,16 @@ func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time
 }
 
 func (c *ServerContext) verifyClient(cs tls.ConnectionState, now time.Time) error {
-	if err := c.params.checkNegotiated(&cs); err != nil {
+	if err := c.params.checkNegotiatedCipherSuite(&cs); err != nil {
 		return err
 	}
 	if cs.NegotiatedProtocol != hboneALPN {
 		return fmt.Errorf("negotiated ALPN %q, but %q is required", cs.NegotiatedProtocol, hboneALPN)
 	}
 	if len(cs.PeerCertificates) == 0 {
-		return &VerifyError{Stage: "no certificate", Err: errors.New("the client sent none")}
+		return &VerifyError{FailedCheck: "no certificate", Err: errors.New("the client sent none")}
 	}
-	v, err := c.validation.load()
+	v, err := c.peerVerifierSource.currentVerifier()
 	if err != nil {
 		return err
 	}
@@ -139,7 +141,7 @@ func (c *ServerContext) verifyClient(cs tls.ConnectionState, now time.Time) erro
 		return err
 	}
 	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], "spiffe://") {
-		return &VerifyError{Stage: "identity", Peer: certIdentity(leaf),
+		return &VerifyError{FailedCheck: "identity", ClaimedPeerIdentity: certIdentity(leaf),
 			Err: fmt.Errorf("a SPIFFE certificate must have exactly one URI SAN, but this one has %q", uris)}
 	}
 	return nil

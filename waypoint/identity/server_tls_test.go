@@ -73,7 +73,7 @@ func TestSecretExpiry(t *testing.T) {
 	for _, anchors := range [][]*testCA{{ca, {cert: &early}}, {{cert: &early}, ca}} {
 		s := SecretStatus{}
 		for _, a := range anchors {
-			s.Anchors = append(s.Anchors, a.cert)
+			s.TrustedRoots = append(s.TrustedRoots, a.cert)
 		}
 		if end, ok := s.Expiry(); !ok || !end.Equal(early.NotAfter) {
 			t.Error(end, ok)

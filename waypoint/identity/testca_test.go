@@ -64,8 +64,8 @@ type leafSpec struct {
 	notAfter  time.Time
 	// The default is server and client authentication, as in istiod's
 	// certificates.
-	usages []x509.ExtKeyUsage
-	key    any // public key; generated if nil
+	extKeyUsages []x509.ExtKeyUsage
+	key          any // public key; generated if nil
 }
 
 func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
@@ -74,8 +74,8 @@ func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
 	template.DNSNames, template.IPAddresses = l.dns, l.ips
 	template.NotBefore = cmp.Or(l.notBefore, time.Now().Add(-2*time.Minute))
 	template.NotAfter = cmp.Or(l.notAfter, time.Now().Add(time.Hour))
-	if l.usages != nil {
-		template.ExtKeyUsage = l.usages
+	if l.extKeyUsages != nil {
+		template.ExtKeyUsage = l.extKeyUsages
 	}
 	if l.rawSAN != nil {
 		template.ExtraExtensions = []pkix.Extension{{Id: oidSubjectAltName, Value: l.rawSAN}}
@@ -143,7 +143,7 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 
 // newPollingStore returns a store for use in simulated time. It does not use
 // inotify, and reloads its files every fileResyncInterval.
-func newPollingStore(t testing.TB, root string, log *logBuffer) *Store {
+func newFilePollingStore(t testing.TB, root string, log *logBuffer) *Store {
 	s := NewStore(StoreOptions{RootDir: root, Log: log.logger()})
 	s.watcher.started = true
 	go s.watcher.run(nil)
@@ -160,7 +160,7 @@ func advanceTime(d time.Duration) {
 
 // listedStatus returns the entry for name in s.Secrets, or the zero value if
 // the name is not listed.
-func listedStatus(s *Store, name string) SecretStatus {
+func findListedSecretStatus(s *Store, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {
 			return st
@@ -174,7 +174,7 @@ func listedStatus(s *Store, name string) SecretStatus {
 func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 	t.Helper()
 	var got []string
-	for _, c := range listedStatus(s, name).Anchors {
+	for _, c := range findListedSecretStatus(s, name).TrustedRoots {
 		got = append(got, c.Subject.CommonName)
 	}
 	if !slices.Equal(got, want) {
@@ -258,7 +258,7 @@ func newWorkloadStore(t testing.TB, ca *testCA, id string) *Store {
 	if err := s.SetWorkloadCertificate(chain, key); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.SetAnchors(ca.pem); err != nil {
+	if err := s.SetTrustAnchors(ca.pem); err != nil {
 		t.Fatal(err)
 	}
 	return s

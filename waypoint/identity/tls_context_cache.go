@@ -12,27 +12,27 @@ import (
 // key. Callers must use equal keys for contexts with equal content. All methods
 // are safe for concurrent use.
 type ContextCache struct {
-	Store   *Store
-	clients keyedCache[*ClientContext]
-	servers keyedCache[*ServerContext]
+	Store          *Store
+	clientContexts keyedCache[*ClientContext]
+	serverContexts keyedCache[*ServerContext]
 }
 
 // Client returns the compiled form of the upstream TLS context m, compiling it
 // if key is not cached.
 func (c *ContextCache) Client(key string, m *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
-	return c.clients.getOrCompile(key, func() (*ClientContext, error) { return c.Store.ClientTLS(m) })
+	return c.clientContexts.getOrCompile(key, func() (*ClientContext, error) { return c.Store.ClientTLS(m) })
 }
 
 // Server returns the compiled form of the HBONE port's TLS context m, compiling
 // it if key is not cached.
 func (c *ContextCache) Server(key string, m *tlsv3.DownstreamTlsContext) (*ServerContext, error) {
-	return c.servers.getOrCompile(key, func() (*ServerContext, error) { return c.Store.ServerTLS(m) })
+	return c.serverContexts.getOrCompile(key, func() (*ServerContext, error) { return c.Store.ServerTLS(m) })
 }
 
 // secretsTimeout is how long a handshake waits for certificates that arrive
 // later than the configuration that refers to them. ztunnel allows 10 seconds
 // in total.
-const secretsTimeout = 5 * time.Second
+const secretWaitTimeout = 5 * time.Second
 
 // WaitForSecrets waits up to secretsTimeout for the secrets of ctx, and returns
 // an error if they are still missing. Without the wait, crypto/tls would fail
@@ -48,7 +48,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 		default:
 		}
 	})()
-	timeout := time.After(secretsTimeout)
+	timeout := time.After(secretWaitTimeout)
 	for {
 		// Check after subscribing, so that the last change cannot be missed.
 		err := ctx.Ready()

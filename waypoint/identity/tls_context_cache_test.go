@@ -71,7 +71,7 @@ func TestWaitForSecrets(t *testing.T) {
 				defer time.AfterFunc(c.certificate, func() {
 					testutil.Must(0, s.SetWorkloadCertificate(chain, key))
 				}).Stop()
-				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetAnchors(ca.pem)) }).Stop()
+				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetTrustAnchors(ca.pem)) }).Stop()
 				synctest.Wait()
 				start := time.Now()
 				wantError(t, (&ContextCache{Store: s}).WaitForSecrets(server), c.err)
@@ -102,8 +102,8 @@ func TestContextDefaults(t *testing.T) {
 			t.Errorf("up to %s: %+v", tls.VersionName(most), cfg)
 		}
 	}
-	for _, name := range []string{WorkloadCertificate, TrustBundle} {
-		if !listedStatus(s, name).Warming {
+	for _, name := range []string{WorkloadCertSecretName, TrustBundleSecretName} {
+		if !findListedSecretStatus(s, name).Warming {
 			t.Errorf("%s is not listed as awaited", name)
 		}
 	}
@@ -169,13 +169,13 @@ func TestClientContextVerifiesServer(t *testing.T) {
 			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnectionOptions{HostName: "b.example"},
 		},
 		"one of several hosts": {
-			common: trusted, o: ConnectionOptions{VerifyHosts: []string{"b.example", "a.example"}},
+			common: trusted, o: ConnectionOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
 		},
 		"a hash does not vouch for the SNI": {
 			common: pinned, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}, err: "without trusted_ca",
 		},
 		"a hash does not vouch for the host": {
-			common: pinned, o: ConnectionOptions{VerifyHosts: []string{"a.example"}}, err: "without trusted_ca",
+			common: pinned, o: ConnectionOptions{ExpectedServerNames: []string{"a.example"}}, err: "without trusted_ca",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -294,11 +294,11 @@ func TestValidationContextMergesSecret(t *testing.T) {
 		wantError(t, s.SetXDSSecret("roots", name,
 			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"inline_string": `+quoteJSON(ca.pem)+`},
 			"match_subject_alt_names": [{"exact": "`+name+`"}]}}`)), "")
-		v := testutil.Must(client.validation.load())
+		v := testutil.Must(client.peerVerifierSource.currentVerifier())
 		if got, want := v.formatSANMatchers(), `[exact "context", exact "`+name+`"]`; got != want || len(v.crls) != 1 {
 			t.Errorf("%s with %d revocation lists, want %s with one", got, len(v.crls), want)
 		}
-		if testutil.Must(client.validation.load()) != v {
+		if testutil.Must(client.peerVerifierSource.currentVerifier()) != v {
 			t.Error("merged again for the same version: the chains that were proven are forgotten")
 		}
 	}

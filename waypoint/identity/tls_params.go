@@ -18,7 +18,7 @@ type tlsParams struct {
 	curves       []tls.CurveID
 	// allowedSuites, if set, lists the suites that may be negotiated. A
 	// connection with any other suite is closed.
-	allowedSuites []uint16
+	complianceAllowedSuites []uint16
 }
 
 // defaultCurves omits X25519MLKEM768, which Go prefers by default. ztunnel
@@ -54,7 +54,7 @@ var aesGCMSuites = []uint16{
 	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
 }
 
-const paramsFieldPath = "common_tls_context.tls_params"
+const tlsParamsFieldPath = "common_tls_context.tls_params"
 
 // compileTLSParams compiles the tls_params of a server or client context. As in
 // Envoy, the default minimum version is TLS 1.2, and the default maximum is TLS
@@ -78,21 +78,21 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 		out.maxVersion = v
 	}
 	if out.minVersion > out.maxVersion {
-		return out, fieldErrorf(paramsFieldPath, "minimum version %s is above the maximum %s",
+		return out, fieldErrorf(tlsParamsFieldPath, "minimum version %s is above the maximum %s",
 			tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
 	}
 	if names := p.GetEcdhCurves(); len(names) > 0 {
-		if out.curves = lookupSupported(curvesByName, names); len(out.curves) == 0 {
-			return out, fieldErrorf(paramsFieldPath+".ecdh_curves", "none of %q is available", names)
+		if out.curves = lookupSupportedByName(curvesByName, names); len(out.curves) == 0 {
+			return out, fieldErrorf(tlsParamsFieldPath+".ecdh_curves", "none of %q is available", names)
 		}
 	}
 	// A "[A|B]" group means equal preference. Go treats the whole list that
 	// way, so the groups can be flattened.
 	if list := p.GetCipherSuites(); len(list) > 0 {
-		out.cipherSuites = lookupSupported(cipherSuitesByName,
+		out.cipherSuites = lookupSupportedByName(cipherSuitesByName,
 			strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
 		if len(out.cipherSuites) == 0 && out.minVersion < tls.VersionTLS13 {
-			return out, fieldErrorf(paramsFieldPath+".cipher_suites", "none of %q is available", list)
+			return out, fieldErrorf(tlsParamsFieldPath+".cipher_suites", "none of %q is available", list)
 		}
 	}
 	for _, policy := range p.GetCompliancePolicies() {
@@ -106,7 +106,7 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 // lookupSupported looks up each of the given cipher suite or curve names in a
 // map of supported values, and returns the values found. Unsupported names are
 // skipped, so they are not offered in handshakes.
-func lookupSupported[T any](all map[string]T, names []string) (out []T) {
+func lookupSupportedByName[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {
 			out = append(out, id)
@@ -123,12 +123,12 @@ func lookupSupported[T any](all map[string]T, names []string) (out []T) {
 // crypto/tls cannot disable ChaCha20 in TLS 1.3, so a connection that
 // negotiates it is closed after the handshake.
 func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_CompliancePolicy) error {
-	const path = paramsFieldPath + ".compliance_policies"
+	const path = tlsParamsFieldPath + ".compliance_policies"
 	if policy != tlsv3.TlsParameters_FIPS_202205 {
 		return fieldErrorf(path, "%v is not supported; use FIPS_202205", policy)
 	}
 	o.minVersion = max(o.minVersion, tls.VersionTLS12)
-	o.allowedSuites = aesGCMSuites
+	o.complianceAllowedSuites = aesGCMSuites
 	if len(o.cipherSuites) == 0 {
 		o.cipherSuites = aesGCMSuites[2:]
 	}
@@ -164,8 +164,8 @@ func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 // checkNegotiated returns an error if cs uses a cipher suite that the
 // compliance policy forbids. crypto/tls cannot be configured to avoid all such
 // suites.
-func (o *tlsParams) checkNegotiated(cs *tls.ConnectionState) error {
-	if len(o.allowedSuites) > 0 && !slices.Contains(o.allowedSuites, cs.CipherSuite) {
+func (o *tlsParams) checkNegotiatedCipherSuite(cs *tls.ConnectionState) error {
+	if len(o.complianceAllowedSuites) > 0 && !slices.Contains(o.complianceAllowedSuites, cs.CipherSuite) {
 		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",
 			tls.CipherSuiteName(cs.CipherSuite))
 	}

@@ -36,7 +36,7 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 		{name: "good", ca: ca, leaf: leafSpec{uris: []string{clientID}}},
 		{
 			name: "no extended key usage serves all roles", ca: ca,
-			leaf: leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{}},
+			leaf: leafSpec{uris: []string{clientID}, extKeyUsages: []x509.ExtKeyUsage{}},
 		},
 		{name: "wrong trust domain", ca: ca, leaf: leafSpec{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
 			err: `certificate of spiffe://evil.local/ns/app/sa/client rejected (subject alternative names)`},
@@ -62,7 +62,7 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 		},
 		{
 			name: "server-only certificate", ca: ca, leaf: leafSpec{
-				uris: []string{clientID}, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+				uris: []string{clientID}, extKeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 			}, err: "incompatible key usage",
 		},
 		{
@@ -178,7 +178,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	ca2 := newTestCA(t, "mesh 2", nil)
 	chain, key := ca2.issue(t, leafSpec{uris: []string{waypointID}})
 	wantError(t, s.SetWorkloadCertificate(chain, key), "")
-	wantError(t, peer.SetExtraAnchors([]string{string(ca2.pem)}), "")
+	wantError(t, peer.SetExtraTrustAnchors([]string{string(ca2.pem)}), "")
 
 	_, cli2, srvErr, cliErr := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
@@ -194,7 +194,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	}
 
 	// After the old root is removed, its certificates are no longer trusted.
-	wantError(t, s.SetAnchors(ca2.pem), "")
+	wantError(t, s.SetTrustAnchors(ca2.pem), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "unknown authority")
 }
@@ -215,7 +215,7 @@ func TestNotReadyFailsClosed(t *testing.T) {
 	wantError(t, srvErr, `secret "ROOTCA" is not ready`)
 	wantError(t, server.Ready(), `secret "ROOTCA" is not ready`)
 
-	wantError(t, s.SetAnchors(ca.pem), "")
+	wantError(t, s.SetTrustAnchors(ca.pem), "")
 	wantError(t, server.Ready(), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
@@ -227,7 +227,7 @@ func TestNotReadyFailsClosed(t *testing.T) {
 func TestClientWithoutCertificateFails(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := NewStore(StoreOptions{})
-	wantError(t, s.SetAnchors(ca.pem), "")
+	wantError(t, s.SetTrustAnchors(ca.pem), "")
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`)))
 	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
 	_, _, _, cliErr := runHandshake(t, &tls.Config{
@@ -283,11 +283,11 @@ func TestUpstreamSANVerification(t *testing.T) {
 			name: "host SNI", rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`,
 			o: ConnectionOptions{HostName: "no.example.com"}, err: "none of",
 		},
-		{name: "verify hosts", o: ConnectionOptions{VerifyHosts: []string{"api.example.com"}}},
+		{name: "verify hosts", o: ConnectionOptions{ExpectedServerNames: []string{"api.example.com"}}},
 		{
 			name:    "verify hosts and matchers both",
 			matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`,
-			o:       ConnectionOptions{VerifyHosts: []string{"x.example.com"}}, err: "none of",
+			o:       ConnectionOptions{ExpectedServerNames: []string{"x.example.com"}}, err: "none of",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -425,7 +425,7 @@ func TestCompliancePolicy(t *testing.T) {
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 {
 		t.Errorf("curve %v", id)
 	}
-	if err := c.params.checkNegotiated(&tls.ConnectionState{
+	if err := c.params.checkNegotiatedCipherSuite(&tls.ConnectionState{
 		CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256,
 	}); err == nil {
 		t.Error("ChaCha20 passes the FIPS policy")

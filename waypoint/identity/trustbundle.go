@@ -16,14 +16,14 @@ import (
 type trustBundleInputs struct {
 	// anchors holds the issuer's roots, or the roots of all trust domains, in
 	// PEM form.
-	anchors      string
-	extraAnchors []string // roots added by the mesh configuration
-	crl          []byte
-	domainRoots  trustDomainRoots // nil if all anchors apply to all domains
+	issuerRootsPEM     string
+	meshConfigRootsPEM []string // roots added by the mesh configuration
+	crl                []byte
+	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
 	// domainVersionHashInputs holds the name and the roots of each trust
 	// domain. It is hashed into the bundle's version, to distinguish bundles
 	// that assign the same roots to different domains.
-	domainVersionHashInputs [][]byte
+	trustDomainNamesAndRoots [][]byte
 }
 
 // trustDomainRoots maps each trust domain to the roots that may sign its
@@ -44,14 +44,14 @@ func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 // certificate has provided. The trust bundle "ROOTCA" consists of these roots
 // and those set with [Store.SetExtraAnchors]. On error, the previous bundle is
 // kept.
-func (s *Store) SetAnchors(pem []byte) error {
+func (s *Store) SetTrustAnchors(pem []byte) error {
 	// updateTrustBundle would treat empty data as roots that have not arrived
 	// yet.
 	if len(pem) == 0 {
 		return errNoCertificates
 	}
 	return s.updateTrustBundle(func(t *trustBundleInputs) {
-		t.anchors, t.domainRoots, t.domainVersionHashInputs = string(pem), nil, nil
+		t.issuerRootsPEM, t.domainRoots, t.trustDomainNamesAndRoots = string(pem), nil, nil
 	})
 }
 
@@ -79,7 +79,7 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 		named = append(named, []byte(name), roots[name])
 	}
 	return s.updateTrustBundle(func(t *trustBundleInputs) {
-		t.anchors, t.domainRoots, t.domainVersionHashInputs = string(all), pools, named
+		t.issuerRootsPEM, t.domainRoots, t.trustDomainNamesAndRoots = string(all), pools, named
 	})
 }
 
@@ -87,13 +87,13 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 // (ProxyConfig.caCertificatesPem). It validates them immediately. If an invalid
 // root were detected only when the issuer's roots arrive, it would cause those
 // to be rejected too.
-func (s *Store) SetExtraAnchors(pems []string) error {
+func (s *Store) SetExtraTrustAnchors(pems []string) error {
 	for i, p := range pems {
 		if _, _, err := parseRoots([]byte(p)); err != nil {
 			return fmt.Errorf("caCertificatesPem[%d]: %w", i, err)
 		}
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) { t.extraAnchors = slices.Clone(pems) })
+	return s.updateTrustBundle(func(t *trustBundleInputs) { t.meshConfigRootsPEM = slices.Clone(pems) })
 }
 
 // SetCRL replaces the PEM certificate revocation lists that apply to "ROOTCA".
@@ -114,29 +114,29 @@ func (s *Store) SetCRL(pem []byte) error {
 // from the mesh configuration are not sufficient to trust the mesh.
 func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	s.mu.Lock()
-	t := s.trustInputs
-	if change(&t); t.anchors == "" {
-		s.trustInputs = t
+	t := s.trustBundleInputs
+	if change(&t); t.issuerRootsPEM == "" {
+		s.trustBundleInputs = t
 		s.mu.Unlock()
 		return nil
 	}
-	roots := []string{t.anchors}
+	roots := []string{t.issuerRootsPEM}
 	if t.domainRoots == nil {
-		roots = append(roots, t.extraAnchors...)
+		roots = append(roots, t.meshConfigRootsPEM...)
 	}
 	pem := joinPEM(roots)
-	sec, err := newSecret(s.rootDir, TrustBundle, contentVersion(append([][]byte{pem, t.crl},
-		t.domainVersionHashInputs...)...), s.now(), newTrustAnchorSecret(TrustBundle, pem, t.crl))
+	sec, err := newSecret(s.rootDir, TrustBundleSecretName, versionFromContentHash(append([][]byte{pem, t.crl},
+		t.trustDomainNamesAndRoots...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
 	changed := false
 	if err == nil {
-		s.trustInputs, sec.domainRoots = t, t.domainRoots
+		s.trustBundleInputs, sec.domainRoots = t, t.domainRoots
 		// Set the secret while holding the lock, so that the later of two
 		// concurrent changes wins.
-		changed = s.entryLocked(TrustBundle).set(sec)
+		changed = s.entryLocked(TrustBundleSecretName).set(sec)
 	}
 	s.mu.Unlock()
 	if changed {
-		s.announceSecretVersion(sec)
+		s.notifySecretUpdated(sec)
 	}
 	return err
 }

@@ -23,8 +23,8 @@ import (
 // because their results change over time. The cache lives as long as its
 // verifier, which is replaced when the trust anchors change.
 type verifiedChainCache struct {
-	mu     sync.Mutex
-	chains map[chainKey]validityPeriod
+	mu              sync.Mutex
+	validityByChain map[chainKey]validityPeriod
 }
 
 // maxCachedChains limits the number of entries in a verifiedChainCache. A full
@@ -58,7 +58,7 @@ func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k chainKey)
 // valid.
 type validityPeriod struct{ notBefore, notAfter time.Time }
 
-func commonValidity(path []*x509.Certificate) (v validityPeriod) {
+func intersectValidityPeriods(path []*x509.Certificate) (v validityPeriod) {
 	for i, c := range path {
 		if i == 0 || c.NotBefore.After(v.notBefore) {
 			v.notBefore = c.NotBefore
@@ -76,12 +76,12 @@ func commonValidity(path []*x509.Certificate) (v validityPeriod) {
 func (p *verifiedChainCache) isVerified(k chainKey, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	v, ok := p.chains[k]
+	v, ok := p.validityByChain[k]
 	if !ok {
 		return false
 	}
 	if now.After(v.notAfter) {
-		delete(p.chains, k)
+		delete(p.validityByChain, k)
 		return false
 	}
 	return !now.Before(v.notBefore)
@@ -90,16 +90,16 @@ func (p *verifiedChainCache) isVerified(k chainKey, now time.Time) bool {
 func (p *verifiedChainCache) add(k chainKey, v validityPeriod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.chains == nil {
-		p.chains = map[chainKey]validityPeriod{}
+	if p.validityByChain == nil {
+		p.validityByChain = map[chainKey]validityPeriod{}
 	}
-	if len(p.chains) >= maxCachedChains {
+	if len(p.validityByChain) >= maxCachedChains {
 		// Evict an arbitrary entry. That chain is verified again on its next
 		// use.
-		for old := range p.chains {
-			delete(p.chains, old)
+		for old := range p.validityByChain {
+			delete(p.validityByChain, old)
 			break
 		}
 	}
-	p.chains[k] = v
+	p.validityByChain[k] = v
 }

@@ -30,11 +30,11 @@ func TestVerifyCache(t *testing.T) {
 		}
 		return testutil.Must(newVerifier(".", "v", ctx))
 	}
-	remembered := func(v *peerVerifier) int { return len(v.chainCache.chains) }
+	remembered := func(v *peerVerifier) int { return len(v.chainCache.validityByChain) }
 	const client, server = x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth
 
 	chain := issue(leafSpec{
-		uris: []string{clientID}, usages: []x509.ExtKeyUsage{client}, notBefore: now.Add(-time.Minute),
+		uris: []string{clientID}, extKeyUsages: []x509.ExtKeyUsage{client}, notBefore: now.Add(-time.Minute),
 		notAfter: now.Add(time.Hour),
 	})
 	v := verifierFor(root, nil)
@@ -45,7 +45,7 @@ func TestVerifyCache(t *testing.T) {
 		t.Fatalf("%d chains are remembered", n)
 	}
 	// Remove the anchors, so that only the cache can accept the chain.
-	v.anchors = x509.NewCertPool()
+	v.trustedRootPool = x509.NewCertPool()
 	wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
 
 	for _, c := range []struct {
@@ -95,8 +95,8 @@ func TestVerifyCache(t *testing.T) {
 		for i := range maxCachedChains + 10 {
 			p.add(chainKey{byte(i), byte(i >> 8)}, validityPeriod{now, now})
 		}
-		if len(p.chains) != maxCachedChains {
-			t.Errorf("%d", len(p.chains))
+		if len(p.validityByChain) != maxCachedChains {
+			t.Errorf("%d", len(p.validityByChain))
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestCommonValidityOfPath(t *testing.T) {
 	long, short := &x509.Certificate{NotBefore: at(1), NotAfter: at(4)},
 		&x509.Certificate{NotBefore: at(2), NotAfter: at(3)}
 	for _, path := range [][]*x509.Certificate{{long, short}, {short, long}} {
-		if v := commonValidity(path); !v.notBefore.Equal(at(2)) || !v.notAfter.Equal(at(3)) {
+		if v := intersectValidityPeriods(path); !v.notBefore.Equal(at(2)) || !v.notAfter.Equal(at(3)) {
 			t.Errorf("from %d until %d, want from 2 until 3", v.notBefore.Unix(), v.notAfter.Unix())
 		}
 	}
@@ -136,7 +136,7 @@ func BenchmarkCheckChain(b *testing.B) {
 		b.Run(map[bool]string{false: "first", true: "again"}[again], func(b *testing.B) {
 			for b.Loop() {
 				if !again {
-					v.chainCache.chains = nil
+					v.chainCache.validityByChain = nil
 				}
 				if err := v.verifyPeer(chain, x509.ExtKeyUsageClientAuth, time.Now(), nil, nil); err != nil {
 					b.Fatal(err)

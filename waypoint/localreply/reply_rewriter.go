@@ -30,11 +30,11 @@ type Rewriter struct {
 // A responseMapper rewrites the local replies that match its access log filter.
 // Only the first matching mapper applies.
 type responseMapper struct {
-	matches func(*telemetry.Record) bool
-	status  int         // 0 keeps the status
-	body    *string     // nil keeps the body
-	format  *bodyFormat // nil selects the default format
-	headers route.HeaderOps
+	matches        func(*telemetry.Record) bool
+	statusOverride int         // 0 keeps the status
+	bodyOverride   *string     // nil keeps the body
+	format         *bodyFormat // nil selects the default format
+	headers        route.HeaderOps
 }
 
 // A bodyFormat renders the body of a local reply from the request's telemetry
@@ -59,7 +59,7 @@ func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, e
 	}
 	for i, m := range c.GetMappers() {
 		fieldPath := fmt.Sprintf("mappers[%d]", i)
-		compiledMapper := responseMapper{status: int(m.GetStatusCode().GetValue())}
+		compiledMapper := responseMapper{statusOverride: int(m.GetStatusCode().GetValue())}
 		var filterNotes []string
 		if compiledMapper.matches, filterNotes, err = accesslog.CompileFilter(m.GetFilter(), o.Format.CEL); err != nil {
 			return nil, nil, fmt.Errorf("%s.filter: %w", fieldPath, err)
@@ -69,7 +69,7 @@ func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, e
 			if err != nil {
 				return nil, nil, fmt.Errorf("%s.body: %w", fieldPath, err)
 			}
-			compiledMapper.body = new(string(text))
+			compiledMapper.bodyOverride = new(string(text))
 		}
 		if compiledMapper.format, err = compileBodyFormat(m.GetBodyFormatOverride(), o); err != nil {
 			return nil, nil, fmt.Errorf("%s.body_format_override: %w", fieldPath, err)
@@ -114,11 +114,11 @@ func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 	if i := slices.IndexFunc(p.mappers, func(m responseMapper) bool { return m.matches(rec) }); i >= 0 {
 		m := &p.mappers[i]
 		m.headers.Apply(h, rec) // the headers see the original status
-		if m.status != 0 {
-			h.Status, rec.ResponseCode = m.status, m.status
+		if m.statusOverride != 0 {
+			h.Status, rec.ResponseCode = m.statusOverride, m.statusOverride
 		}
-		if m.body != nil {
-			text = *m.body
+		if m.bodyOverride != nil {
+			text = *m.bodyOverride
 		}
 		use = cmp.Or(m.format, use)
 	}

@@ -21,17 +21,17 @@ type FairShare struct {
 	// creates a new map, which is never modified.
 	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
 
-	mu        sync.Mutex
-	countedAt time.Time
-	conns     map[netip.AddrPort]*connLoad
-	clients   map[string]*clientLoad
+	mu               sync.Mutex
+	tunnelsCountedAt time.Time
+	loadByConn       map[netip.AddrPort]*connLoad
+	loadByClient     map[string]*clientLoad
 }
 
 // A Connection is an HBONE connection that a client has opened.
 type Connection struct {
-	Client  string // the client's identity
-	Remote  netip.AddrPort
-	Tunnels interface {
+	ClientIdentity string // the client's identity
+	RemoteAddr     netip.AddrPort
+	Tunnels        interface {
 		// BusyStreams returns the number of tunnels with work in flight, and
 		// how many of them are stalled because the client is not reading.
 		BusyStreams() (all, stalled int)
@@ -67,18 +67,18 @@ const tunnelRecountInterval = 250 * time.Millisecond
 // recountTunnelsLocked counts the busy tunnels of all connections and clients,
 // and rebuilds s.connsOverFairShare. The caller must hold s.mu.
 func (s *FairShare) recountTunnelsLocked() {
-	s.conns, s.clients = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
+	s.loadByConn, s.loadByClient = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
 	for _, c := range s.listConnections() {
 		l := s.addConnLocked(c)
 		l.busyStreams, l.stalledStreams = c.Tunnels.BusyStreams()
 		l.client.busyStreams += l.busyStreams
 	}
-	s.countedAt = time.Now()
+	s.tunnelsCountedAt = time.Now()
 	overShare := map[netip.AddrPort]time.Time{}
 	if busiest, victim := s.busiestClientLocked(); busiest != nil && victim.stalledStreams == 0 {
-		for a := range s.conns {
+		for a := range s.loadByConn {
 			if !s.isBelowFairShareLocked(a, busiest, victim) {
-				overShare[a] = s.countedAt
+				overShare[a] = s.tunnelsCountedAt
 			}
 		}
 	}
@@ -87,24 +87,24 @@ func (s *FairShare) recountTunnelsLocked() {
 
 // addConnLocked starts tracking c under its client. The caller must hold s.mu.
 func (s *FairShare) addConnLocked(c Connection) *connLoad {
-	owner := s.clients[c.Client]
+	owner := s.loadByClient[c.ClientIdentity]
 	if owner == nil {
 		owner = &clientLoad{}
-		s.clients[c.Client] = owner
+		s.loadByClient[c.ClientIdentity] = owner
 	}
 	l := &connLoad{Connection: c, client: owner}
 	owner.conns = append(owner.conns, l)
-	s.conns[c.Remote] = l
+	s.loadByConn[c.RemoteAddr] = l
 	return l
 }
 
 // addStreamLocked counts one more busy tunnel on the connection from addr. The
 // caller must hold s.mu.
 func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
-	l := s.conns[addr]
+	l := s.loadByConn[addr]
 	if l == nil { // connected after the last count
 		for _, c := range s.listConnections() {
-			if c.Remote == addr {
+			if c.RemoteAddr == addr {
 				l = s.addConnLocked(c)
 			}
 		}
@@ -125,7 +125,7 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 // instead. The caller must hold s.mu.
 func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
 	mine, theirs := 0, victim.busyStreams
-	if l := s.conns[requester]; l != nil { // otherwise it has just connected
+	if l := s.loadByConn[requester]; l != nil { // otherwise it has just connected
 		if mine = l.busyStreams; l.client != busiest {
 			mine, theirs = l.client.busyStreams, busiest.busyStreams
 		}
@@ -155,7 +155,7 @@ func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 		s.mu.Lock()
 	}
 	defer s.mu.Unlock()
-	if time.Since(s.countedAt) > tunnelRecountInterval {
+	if time.Since(s.tunnelsCountedAt) > tunnelRecountInterval {
 		s.recountTunnelsLocked()
 	}
 	for {
@@ -175,7 +175,7 @@ func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 func (s *FairShare) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.countedAt) > tunnelRecountInterval {
+	if time.Since(s.tunnelsCountedAt) > tunnelRecountInterval {
 		s.recountTunnelsLocked()
 	}
 	for n > 0 {
@@ -194,7 +194,7 @@ func (s *FairShare) shedTunnels(n int64) {
 // most stalled tunnels. It returns nil if no tunnel is busy. The caller must
 // hold s.mu.
 func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad) {
-	for _, c := range s.clients {
+	for _, c := range s.loadByClient {
 		if busiest == nil || c.busyStreams > busiest.busyStreams {
 			busiest = c
 		}

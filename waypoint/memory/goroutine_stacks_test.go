@@ -17,9 +17,9 @@ func TestStacksCountBeforeTheNextCollection(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.GC()
 	var inFlight atomic.Int64
-	m := NewMonitor(Options{Limit: limit})
+	m := NewMonitor(Options{LimitBytes: limit})
 	// Keep the test's GC limit unchanged.
-	m.gcLimit.Store(int64(gcLimitFraction * float64(m.opts.Limit)))
+	m.gcLimit.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
 	k := m.AddWorkKind(cost, &inFlight)
 	before := k.maxInFlight.Load()
 

@@ -5,10 +5,10 @@ import "testing"
 // TestSheddingWithoutWorkKinds verifies that a Monitor handles an exceeded
 // memory limit even before [Monitor.AddWorkKind] has been called.
 func TestSheddingWithoutWorkKinds(t *testing.T) {
-	m := NewMonitor(Options{Limit: 1, FairShare: NewFairShare(func() []Connection { return nil })})
+	m := NewMonitor(Options{LimitBytes: 1, FairShare: NewFairShare(func() []Connection { return nil })})
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.shedLoadLocked(1<<20, 0); m.shedding {
+	if m.shedLoadLocked(1<<20, 0); m.isSheddingLoad {
 		t.Error("the monitor sheds load although no work is in flight")
 	}
 }

@@ -17,12 +17,12 @@ import (
 type Reclaimer struct {
 	Log *slog.Logger
 
-	mu                  sync.Mutex
-	parkedTunnels       int // parked or closed since the last release
-	lastReleaseAt       time.Time
-	lastReleaseDuration time.Duration
-	releaseScheduled    bool
-	configLoaded        bool // a configuration has been loaded before
+	mu                      sync.Mutex
+	idleOrClosedTunnelCount int // parked or closed since the last release
+	lastReleaseAt           time.Time
+	lastReleaseDuration     time.Duration
+	releaseScheduled        bool
+	configLoaded            bool // a configuration has been loaded before
 
 	largeConfigUpdates int  // excludes the first configuration
 	gcScheduled        bool // a collection after an update is pending
@@ -32,22 +32,22 @@ const (
 	// parkedTunnelThreshold is the number of parked tunnels that triggers a
 	// release. Their stacks add up to several megabytes, which justifies a
 	// collection of a few milliseconds on one core.
-	parkedTunnelThreshold = 500
+	idleTunnelsBeforeRelease = 500
 	// The time between two releases is releaseDelayFactor times the duration of
 	// the last one, but at most maxReleaseDelay. This limits the cost under a
 	// fluctuating load. With 10,000 tunnels, the delay is one or two seconds.
-	releaseDelayFactor = 20
-	maxReleaseDelay    = 10 * time.Second
+	releaseDelayToDurationRatio = 20
+	maxReleaseDelay             = 10 * time.Second
 	// minReleaseDelay leaves time for related events to follow the first one,
 	// such as more tunnels parking or the next part of a configuration.
 	minReleaseDelay = time.Second
 	// heavyCompileTime is the compile time from which a configuration update
 	// leaves enough garbage, tens of megabytes, to justify a collection.
-	heavyCompileTime = 100 * time.Millisecond
+	slowCompileThreshold = 100 * time.Millisecond
 	// heavyUpdateBytes is the size of received xDS resources that justifies a
 	// collection even if little had to be compiled, as when one service is
 	// added to thousands.
-	heavyUpdateBytes = 8 << 20
+	largeUpdateThresholdBytes = 8 << 20
 	// postUpdateGCDelay is the delay before the collection that follows a heavy
 	// update. It is shorter than the time between most pushes, and long enough
 	// for requests that were waiting for the push to proceed.
@@ -60,7 +60,7 @@ const (
 func (g *Reclaimer) RecordParkedTunnels(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.parkedTunnels += n; g.parkedTunnels >= parkedTunnelThreshold {
+	if g.idleOrClosedTunnelCount += n; g.idleOrClosedTunnelCount >= idleTunnelsBeforeRelease {
 		g.scheduleReleaseLocked()
 	}
 }
@@ -76,7 +76,7 @@ func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
 	if !g.configLoaded {
 		g.configLoaded = true
 		g.scheduleReleaseLocked()
-	} else if compileTime >= heavyCompileTime || bytes >= heavyUpdateBytes {
+	} else if compileTime >= slowCompileThreshold || bytes >= largeUpdateThresholdBytes {
 		g.scheduleGCLocked()
 	}
 }
@@ -114,11 +114,11 @@ func (g *Reclaimer) scheduleReleaseLocked() {
 		return
 	}
 	g.releaseScheduled = true
-	pause := min(releaseDelayFactor*g.lastReleaseDuration, maxReleaseDelay)
+	pause := min(releaseDelayToDurationRatio*g.lastReleaseDuration, maxReleaseDelay)
 	time.AfterFunc(max(minReleaseDelay, pause-time.Since(g.lastReleaseAt)), func() {
 		g.mu.Lock()
 		began := time.Now()
-		g.parkedTunnels, g.lastReleaseAt, g.releaseScheduled = 0, began, false
+		g.idleOrClosedTunnelCount, g.lastReleaseAt, g.releaseScheduled = 0, began, false
 		g.mu.Unlock()
 		debug.FreeOSMemory()
 		g.mu.Lock()

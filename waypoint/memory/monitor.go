@@ -33,12 +33,12 @@ type Options struct {
 	// Limit is the memory limit in bytes, or 0 for no limit. If it is set, the
 	// Monitor also sets the garbage collector's limit with
 	// debug.SetMemoryLimit.
-	Limit int64
+	LimitBytes int64
 	// OnWorkChange, if non-nil, is called with the total amount of in-flight
 	// work of all kinds. It need not be called again until the total exceeds
 	// upTo. If usual is true, it need not be called when the total falls
 	// either.
-	OnWorkChange func(work int64) (upTo int64, usual bool)
+	OnInFlightCountChange func(work int64) (upTo int64, usual bool)
 	// FairShare resets tunnels of the busiest clients when memory is exhausted.
 	// If it is nil, no tunnels are reset.
 	FairShare *FairShare
@@ -60,14 +60,14 @@ type Monitor struct {
 	opts         Options
 	maxLiveBytes int64 // maxLiveMemoryFraction of the limit
 
-	mu              sync.Mutex
-	workKinds       []*WorkKind
-	runtimeMetrics  []metrics.Sample
-	lastGCAt        time.Time
-	lastGCDuration  time.Duration // of the last forced collection
-	forcedGCRunning bool          // a forced collection is running
-	shedding        bool
-	notifyScheduled bool // OnWorkChange will be called again soon
+	mu                        sync.Mutex
+	workKinds                 []*WorkKind
+	runtimeMetrics            []metrics.Sample
+	lastGCAt                  time.Time
+	lastGCDuration            time.Duration // of the last forced collection
+	forcedGCRunning           bool          // a forced collection is running
+	isSheddingLoad            bool
+	inFlightCallbackScheduled bool // OnWorkChange will be called again soon
 
 	gcLimit   atomic.Int64 // the garbage collector's memory limit
 	gcLimitMu sync.Mutex   // held while gcLimit is applied
@@ -87,15 +87,15 @@ const (
 	// guaranteedWorkBytes determines the minimum concurrency. Up to Limit /
 	// guaranteedWorkBytes units of work are never rejected or shed, regardless
 	// of other memory use.
-	guaranteedWorkBytes = 96 << 10
+	guaranteedBytesPerInFlightUnit = 96 << 10
 )
 
 // A WorkKind controls the admission of one kind of work, such as HTTP requests
 // or TCP sessions. A nil *WorkKind admits everything.
 type WorkKind struct {
-	monitor      *Monitor
-	inFlight     *atomic.Int64
-	bytesPerUnit int64
+	monitor                  *Monitor
+	inFlight                 *atomic.Int64
+	bytesPerRequestOrSession int64
 	// olderInFlightSample and newerInFlightSample are values of inFlight taken
 	// at least memoryRampUpTime apart. sampledAt is the time of
 	// newerInFlightSample.
@@ -104,23 +104,23 @@ type WorkKind struct {
 	maxInFlight                              atomic.Int64 // the most that fits in memory
 	// remeasureThreshold is the in-flight count, halfway to maxInFlight, at
 	// which memory is measured again. It is guarded by the Monitor's lock.
-	remeasureThreshold int64
+	inFlightCountToRemeasure int64
 	// fastPathLimit is the in-flight count up to which work is admitted without
 	// measuring memory or calling Options.OnWorkChange.
-	fastPathLimit atomic.Int64
+	maxInFlightWithoutMeasuring atomic.Int64
 }
 
 // NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * maxLiveMemoryFraction),
+	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
 		runtimeMetrics: []metrics.Sample{
 			{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
 			{Name: "/memory/classes/os-stacks:bytes"},
 			{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
 			{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
 		}}
-	if m.opts.OnWorkChange == nil {
-		m.opts.OnWorkChange = func(int64) (int64, bool) { return math.MaxInt64, true }
+	if m.opts.OnInFlightCountChange == nil {
+		m.opts.OnInFlightCountChange = func(int64) (int64, bool) { return math.MaxInt64, true }
 	}
 	return m
 }
@@ -131,7 +131,7 @@ func NewMonitor(o Options) *Monitor {
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.opts.Limit, m.maxLiveBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
+	m.opts.LimitBytes, m.maxLiveBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
 	m.measureMemoryLocked()
 }
 
@@ -140,7 +140,9 @@ func (m *Monitor) SetLimit(limit int64) {
 // maximum memory use of one request or session, in bytes. The second is the
 // number currently in flight, which the caller maintains.
 func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
-	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureThreshold: math.MaxInt64}
+	k := &WorkKind{
+		monitor: m, inFlight: inFlight, bytesPerRequestOrSession: cost, inFlightCountToRemeasure: math.MaxInt64,
+	}
 	k.maxInFlight.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +174,7 @@ func (m *Monitor) Close() { m.closed.Store(true) }
 // requests or sessions of each [WorkKind] fit in memory. It starts resetting
 // tunnels if too much memory is in use. The caller must hold m.mu.
 func (m *Monitor) measureMemoryLocked() {
-	if m.opts.Limit > 0 {
+	if m.opts.LimitBytes > 0 {
 		metrics.Read(m.runtimeMetrics)
 		live, rampingUp, work := int64(0), int64(0), int64(0)
 		for _, s := range m.runtimeMetrics {
@@ -181,13 +183,13 @@ func (m *Monitor) measureMemoryLocked() {
 		for _, k := range m.workKinds {
 			inFlight := k.inFlight.Load()
 			work += inFlight
-			rampingUp += k.recentlyStartedCount(inFlight) * k.bytesPerUnit
+			rampingUp += k.recentlyStartedCount(inFlight) * k.bytesPerRequestOrSession
 		}
 		for _, k := range m.workKinds {
-			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerUnit
-			k.maxInFlight.Store(max(inFlight+more, m.opts.Limit/guaranteedWorkBytes))
-			if k.remeasureThreshold = math.MaxInt64; more >= minRemeasureHeadroom {
-				k.remeasureThreshold = inFlight + more/2
+			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerRequestOrSession
+			k.maxInFlight.Store(max(inFlight+more, m.opts.LimitBytes/guaranteedBytesPerInFlightUnit))
+			if k.inFlightCountToRemeasure = math.MaxInt64; more >= minRemeasureHeadroom {
+				k.inFlightCountToRemeasure = inFlight + more/2
 			}
 		}
 		m.updateGCLimit(live)
@@ -195,7 +197,7 @@ func (m *Monitor) measureMemoryLocked() {
 			m.shedLoadLocked(excessBytes, work)
 		}
 	}
-	m.notifyWorkLocked()
+	m.reportInFlightCountLocked()
 }
 
 // minRemeasureHeadroom controls memory measurements between garbage
@@ -223,9 +225,9 @@ func (k *WorkKind) recentlyStartedCount(inFlight int64) int64 {
 // updateGCLimit sets the garbage collector's memory limit based on the given
 // number of live bytes.
 func (m *Monitor) updateGCLimit(live int64) {
-	limit := int64(gcLimitFraction * float64(m.opts.Limit))
+	limit := int64(gcLimitFraction * float64(m.opts.LimitBytes))
 	if live > m.maxLiveBytes {
-		limit = m.opts.Limit
+		limit = m.opts.LimitBytes
 	}
 	if m.gcLimit.Swap(limit) != limit {
 		go func() { // SetMemoryLimit waits for a running GC
@@ -245,15 +247,16 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
-	n := min(excessBytes/m.workKinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes)
-	if n <= 0 || m.shedding || m.opts.FairShare == nil {
+	n := min(excessBytes/m.workKinds[0].bytesPerRequestOrSession+1, work/20,
+		work-m.opts.LimitBytes/guaranteedBytesPerInFlightUnit)
+	if n <= 0 || m.isSheddingLoad || m.opts.FairShare == nil {
 		return
 	}
-	m.shedding = true
+	m.isSheddingLoad = true
 	go func() {
 		m.opts.FairShare.shedTunnels(n)
 		m.mu.Lock()
-		m.shedding = false
+		m.isSheddingLoad = false
 		m.mu.Unlock()
 	}()
 }
@@ -261,27 +264,28 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 // workRecheckInterval is how often Options.OnWorkChange is called while that
 // callback is waiting for the number of in-flight requests and sessions to
 // fall.
-const workRecheckInterval = time.Second
+const inFlightRecheckInterval = time.Second
 
 // notifyWorkLocked passes the total number of in-flight requests and sessions
 // to Options.OnWorkChange. For each [WorkKind], it also updates the count up to
 // which work is admitted without measuring memory. The caller must hold m.mu.
-func (m *Monitor) notifyWorkLocked() {
+func (m *Monitor) reportInFlightCountLocked() {
 	work := int64(0)
 	for _, k := range m.workKinds {
 		work += k.inFlight.Load()
 	}
-	upTo, usual := m.opts.OnWorkChange(work)
+	upTo, usual := m.opts.OnInFlightCountChange(work)
 	for _, k := range m.workKinds {
-		k.fastPathLimit.Store(min(k.maxInFlight.Load(), k.remeasureThreshold, k.inFlight.Load()+upTo-work))
+		k.maxInFlightWithoutMeasuring.Store(min(k.maxInFlight.Load(), k.inFlightCountToRemeasure,
+			k.inFlight.Load()+upTo-work))
 	}
-	if !usual && !m.notifyScheduled {
-		m.notifyScheduled = true
-		time.AfterFunc(workRecheckInterval, func() {
+	if !usual && !m.inFlightCallbackScheduled {
+		m.inFlightCallbackScheduled = true
+		time.AfterFunc(inFlightRecheckInterval, func() {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.notifyScheduled = false
-			m.notifyWorkLocked()
+			m.inFlightCallbackScheduled = false
+			m.reportInFlightCountLocked()
 		})
 	}
 }
@@ -290,7 +294,7 @@ func (m *Monitor) notifyWorkLocked() {
 // has just started. n is the number of this kind in flight, including the new
 // one. The address is the remote address of the connection that it arrived on.
 func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.fastPathLimit.Load() || k.admitSlow(client)
+	return k == nil || n <= k.maxInFlightWithoutMeasuring.Load() || k.admitSlow(client)
 }
 
 // forcedGCDelayFactor sets the minimum time between forced garbage collections,
@@ -305,10 +309,10 @@ func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	m := k.monitor
 	if k.fitsInMemory() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlight.Load() > k.remeasureThreshold {
+			if k.inFlight.Load() > k.inFlightCountToRemeasure {
 				m.measureMemoryLocked()
 			} else {
-				m.notifyWorkLocked()
+				m.reportInFlightCountLocked()
 			}
 			m.mu.Unlock()
 		}

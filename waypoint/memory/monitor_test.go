@@ -29,8 +29,10 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const limit = 512 << 20
 	others := fakeTunnels(0)
-	r := NewMonitor(Options{Limit: limit, FairShare: NewFairShare(func() []Connection {
-		return []Connection{{Client: "another", Remote: netip.MustParseAddrPort("10.0.0.2:1234"), Tunnels: &others}}
+	r := NewMonitor(Options{LimitBytes: limit, FairShare: NewFairShare(func() []Connection {
+		return []Connection{
+			{ClientIdentity: "another", RemoteAddr: netip.MustParseAddrPort("10.0.0.2:1234"), Tunnels: &others},
+		}
 	})})
 	r.forcedGCRunning = true // disable forced collections
 	var inFlight atomic.Int64
@@ -55,16 +57,16 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	r.mu.Lock()
 	r.measureMemoryLocked()
 	r.mu.Unlock()
-	if n := begin(); n != limit/guaranteedWorkBytes {
-		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/guaranteedWorkBytes)
+	if n := begin(); n != limit/guaranteedBytesPerInFlightUnit {
+		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/guaranteedBytesPerInFlightUnit)
 	}
 	r.SetLimit(2 * limit) // simulate resizing the pod
 	inFlight.Store(0)
-	if n := begin(); n < 2*limit/guaranteedWorkBytes {
+	if n := begin(); n < 2*limit/guaranteedBytesPerInFlightUnit {
 		t.Errorf("%d may begin after there has come memory", n)
 	}
 	r.SetLimit(limit)
-	inFlight.Store(limit / guaranteedWorkBytes)
+	inFlight.Store(limit / guaranteedBytesPerInFlightUnit)
 	runtime.KeepAlive(held)
 	others = 10
 	time.Sleep(tunnelRecountInterval)
@@ -77,7 +79,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 // admitted, and that the total is still reported to OnWorkChange.
 func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var reported []int64
-	r := NewMonitor(Options{OnWorkChange: func(work int64) (int64, bool) {
+	r := NewMonitor(Options{OnInFlightCountChange: func(work int64) (int64, bool) {
 		reported = append(reported, work)
 		if work <= 10 {
 			return 10, true

@@ -13,8 +13,8 @@ type Chunk struct {
 	// Bytes is the data to send. Filters may replace it.
 	Bytes []byte
 
-	block Block
-	buf   *[]byte
+	zeroCopyBlock Block
+	pooledBuf     *[]byte
 }
 
 // The sizes of pooled buffers. A small buffer holds most response bodies. A
@@ -45,17 +45,17 @@ func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 		buf = new(make([]byte, chunkSizes[i]))
 	}
 	n, err := read(*buf)
-	return Chunk{Bytes: (*buf)[:n], buf: buf}, err
+	return Chunk{Bytes: (*buf)[:n], pooledBuf: buf}, err
 }
 
 // ReadBlockChunk waits for up to limit bytes from the given reader and returns
 // them as a Chunk, without copying. It returns false if the reader is nil,
 // cannot provide the bytes without copying, or fails. The caller must then use
 // Read, which also reports the error.
-func ReadBlockChunk(from BlockReader, limit int64) (Chunk, bool) {
+func ReadChunkZeroCopy(from BlockReader, limit int64) (Chunk, bool) {
 	if from != nil {
 		if b, err := from.ReadBlock(limit); err == nil && b != nil {
-			return Chunk{Bytes: b.Bytes(), block: b}, true
+			return Chunk{Bytes: b.Bytes(), zeroCopyBlock: b}, true
 		}
 	}
 	return Chunk{}, false
@@ -63,8 +63,8 @@ func ReadBlockChunk(from BlockReader, limit int64) (Chunk, bool) {
 
 // Send writes the bytes of p, if any, and frees p.
 func (p Chunk) Send(to io.Writer) (err error) {
-	if p.block != nil && SameSlice(p.Bytes, p.block.Bytes()) {
-		return WriteBlock(to, p.block)
+	if p.zeroCopyBlock != nil && SameSlice(p.Bytes, p.zeroCopyBlock.Bytes()) {
+		return WriteBlock(to, p.zeroCopyBlock)
 	}
 	if len(p.Bytes) > 0 {
 		_, err = to.Write(p.Bytes)
@@ -75,10 +75,10 @@ func (p Chunk) Send(to io.Writer) (err error) {
 
 // Free releases the memory of p.
 func (p Chunk) Free() {
-	if p.block != nil {
-		p.block.Free()
-	} else if p.buf != nil {
-		chunkPools[slices.Index(chunkSizes[:], len(*p.buf))].Put(p.buf)
+	if p.zeroCopyBlock != nil {
+		p.zeroCopyBlock.Free()
+	} else if p.pooledBuf != nil {
+		chunkPools[slices.Index(chunkSizes[:], len(*p.pooledBuf))].Put(p.pooledBuf)
 	}
 }
 

@@ -39,13 +39,13 @@ func TestChunkForwardsBlockWithoutCopy(t *testing.T) {
 		"":       func([]byte) []byte { return nil },
 	} {
 		from, to := &singleBlockReader{data: []byte("body")}, &recordingBlockWriter{}
-		p, ok := ReadBlockChunk(from, 10)
+		p, ok := ReadChunkZeroCopy(from, 10)
 		p.Bytes = filter(p.Bytes)
 		if err := p.Send(to); !ok || err != nil || to.String() != want || from.freeCount != 1 {
 			t.Errorf("%q, want %q; freed %d times; %v", to.String(), want, from.freeCount, err)
 		}
 	}
-	if _, ok := ReadBlockChunk(nil, 10); ok {
+	if _, ok := ReadChunkZeroCopy(nil, 10); ok {
 		t.Error("a block of nobody")
 	}
 }

@@ -49,7 +49,7 @@ type Head struct {
 
 	// Connection is the Connection header of an HTTP/1.1 upgrade request, so
 	// that filters and routes can match it. It is empty for all other messages.
-	Connection string
+	ConnectionHeader string
 
 	// Chunked reports that a response arrived with Transfer-Encoding: chunked.
 	// Extensions can see that, as in Envoy. It has no effect on how the
@@ -87,16 +87,16 @@ func (h *Head) CopyFrom(src *Head) {
 // An upgrade request also has "upgrade" and, over HTTP/1.1, "connection", so
 // that a policy or a route can recognize a WebSocket. Envoy keeps both headers
 // for such requests and drops them from all others.
-func (h *Head) Nth(name string, i int) (string, bool) {
+func (h *Head) NthHeaderValue(name string, i int) (string, bool) {
 	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != "" && i == 0
 	}
-	return h.Fields.Nth(name, i)
+	return h.Fields.NthValue(name, i)
 }
 
 // Joined returns all values of the named header joined by commas, or the value
 // of the named pseudo-header.
-func (h *Head) Joined(name string) (string, bool) {
+func (h *Head) JoinedHeaderValues(name string) (string, bool) {
 	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != ""
 	}
@@ -118,14 +118,14 @@ func (h *Head) pseudoHeader(name string) (v string, isPseudo bool) {
 	case ":protocol", "upgrade":
 		return h.Upgrade, true
 	case "connection":
-		return h.Connection, true
+		return h.ConnectionHeader, true
 	}
 	return "", false
 }
 
 // Get returns the first value of the named header or pseudo-header; see
 // [Head.Nth].
-func (h *Head) Get(name string) (string, bool) { return h.Nth(name, 0) }
+func (h *Head) Get(name string) (string, bool) { return h.NthHeaderValue(name, 0) }
 
 // IsInformational reports whether h is a 1xx response other than 101, which
 // means that more response headers follow.
@@ -215,7 +215,7 @@ type ResetError struct {
 	Code ResetCode
 	// Remote is true if the peer reset the stream with RST_STREAM. If neither
 	// Remote nor ConnLost is true, the stream was reset locally.
-	Remote bool
+	ResetByPeer bool
 	// ConnLost is true if the underlying connection was closed or failed.
 	ConnLost bool
 	// Cause is the transport's error, if any.
@@ -227,7 +227,7 @@ func (e *ResetError) Error() string {
 	switch {
 	case e.ConnLost:
 		origin = "connection lost"
-	case e.Remote:
+	case e.ResetByPeer:
 		origin = "reset by the peer"
 	}
 	if e.Cause != nil {
@@ -243,7 +243,7 @@ func (e *ResetError) Unwrap() error { return e.Cause }
 // stream ID. Such a request may be retried regardless of its method (RFC 9113,
 // 8.7).
 func (e *ResetError) IsRefusedStream() bool {
-	return e.Code == RefusedStream && (e.Remote || e.ConnLost)
+	return e.Code == RefusedStream && (e.ResetByPeer || e.ConnLost)
 }
 
 // A MalformedError describes a message that violates its protocol. Status is

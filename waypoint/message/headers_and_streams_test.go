@@ -18,7 +18,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 			t.Errorf("%s: %q %v", name, v, ok)
 		}
 	}
-	if v, _ := h.Nth("x-a", 1); v != "2" {
+	if v, _ := h.NthHeaderValue("x-a", 1); v != "2" {
 		t.Errorf("second line: %q", v)
 	}
 	for _, name := range []string{":status", ":protocol", "x-b"} {
@@ -26,13 +26,13 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 			t.Errorf("%s is not there", name)
 		}
 	}
-	if _, ok := h.Nth(":path", 1); ok {
+	if _, ok := h.NthHeaderValue(":path", 1); ok {
 		t.Error("there is one path")
 	}
 
 	var c Head
 	c.CopyFrom(h)
-	h.Fields.SetName("x-a", "3")
+	h.Fields.SetByName("x-a", "3")
 	h.Reset()
 	if v, _ := c.Get("x-a"); v != "1" || c.Path != "/a?b" || h.Method != "" || h.Fields.Len() != 0 {
 		t.Errorf("a copy is its own: %+v %+v", c, h)
@@ -43,8 +43,8 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 // process is reported as safe to retry.
 func TestIsRefusedStream(t *testing.T) {
 	for want, e := range map[bool][]*ResetError{
-		true:  {{Code: RefusedStream, Remote: true}, {Code: RefusedStream, ConnLost: true}},
-		false: {{Code: RefusedStream}, {Code: Cancel, Remote: true}, {ConnLost: true, Cause: io.EOF}},
+		true:  {{Code: RefusedStream, ResetByPeer: true}, {Code: RefusedStream, ConnLost: true}},
+		false: {{Code: RefusedStream}, {Code: Cancel, ResetByPeer: true}, {ConnLost: true, Cause: io.EOF}},
 	} {
 		for _, r := range e {
 			if r.IsRefusedStream() != want {

@@ -17,20 +17,20 @@ import (
 // not been renewed. The certificate is normally renewed at about half of its
 // lifetime.
 type CertificateMonitor struct {
-	Store   *identity.Store
-	Started time.Time // when the waypoint started
+	Store          *identity.Store
+	ProxyStartTime time.Time // when the waypoint started
 }
 
 // renewalWarningDivisor determines when a certificate that has not been renewed
 // is first reported as a problem. That happens when its remaining validity
 // falls to its lifetime divided by this number.
-const renewalWarningDivisor = 4
+const renewalWarningLifetimeDivisor = 4
 
 // unreadyBeforeExpiry is how long before its certificate expires a pod reports
 // that it is not ready. Kubernetes takes a minute to notice, because Istio's
 // waypoint template probes every 15 s and requires four failures. For a
 // short-lived certificate, a tenth of the lifetime is used instead.
-const unreadyBeforeExpiry = 75 * time.Second
+const notReadyLeadTimeBeforeExpiry = 75 * time.Second
 
 // maxCertBackdating is how far a CA may backdate a certificate to tolerate
 // clock skew. istiod backdates by two minutes.
@@ -43,8 +43,8 @@ func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notB
 
 // unreadyAt returns the time at which the pod stops being ready unless the
 // certificate is renewed.
-func (v *validityPeriod) unreadyAt() time.Time {
-	return v.notAfter.Add(-min(unreadyBeforeExpiry, v.lifetime()/10))
+func (v *validityPeriod) podNotReadyTime() time.Time {
+	return v.notAfter.Add(-min(notReadyLeadTimeBeforeExpiry, v.lifetime()/10))
 }
 
 // currentValidity returns the validity period of the workload certificate. If
@@ -52,7 +52,7 @@ func (v *validityPeriod) unreadyAt() time.Time {
 // newly issued certificate, the period starts when it was received. Otherwise,
 // backdating would make a 30-second certificate look old immediately.
 func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) {
-	secret := c.Store.Status(identity.WorkloadCertificate)
+	secret := c.Store.Status(identity.WorkloadCertSecretName)
 	if secret.Warming {
 		return nil, secret.Err
 	}
@@ -69,7 +69,7 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 // CheckExpiry returns an error if the workload certificate has expired or is
 // about to, so that clients will reject it.
 func (c *CertificateMonitor) CheckExpiry() error {
-	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.unreadyAt()) {
+	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.podNotReadyTime()) {
 		return fmt.Errorf("the workload certificate expires at %s and has not been renewed",
 			v.notAfter.Format(time.RFC3339))
 	}
@@ -79,30 +79,31 @@ func (c *CertificateMonitor) CheckExpiry() error {
 // Problems implements [Source].
 func (c *CertificateMonitor) Problems() []Problem {
 	p := Problem{
-		Kind: CertificateUnavailable, Serves: ServesAll,
+		Kind: CertificateUnavailable, ServingState: ServesAll,
 		Hint: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod.",
 	}
 	v, cause := c.currentValidity()
 	now := time.Now()
 	if v == nil {
-		p.ActiveAt = c.Started.Add(controlPlaneGrace)
-		p.Reason, p.Serves, p.Since = "no workload certificate has been issued, so clients cannot connect",
-			ServesNone, c.Started
+		p.BecomesProblemAt = c.ProxyStartTime.Add(istiodUnreachableGracePeriod)
+		p.Reason, p.ServingState, p.Since = "no workload certificate has been issued, so clients cannot connect",
+			ServesNone, c.ProxyStartTime
 		if cause != nil {
 			p.Error = cause.Error()
 		}
 		return []Problem{p}
 	}
 	expiry := v.notAfter.Format(time.RFC3339)
-	switch begin := v.notAfter.Add(-v.lifetime() / renewalWarningDivisor); {
+	switch begin := v.notAfter.Add(-v.lifetime() / renewalWarningLifetimeDivisor); {
 	case now.After(v.notAfter):
-		p.Reason, p.Serves, p.Since = "the workload certificate expired at "+expiry+
+		p.Reason, p.ServingState, p.Since = "the workload certificate expired at "+expiry+
 			" and has not been renewed; clients reject it", ServesNone, v.notAfter
-	case now.After(v.unreadyAt()):
-		p.Reason, p.Serves, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
-			"; the pod is no longer ready", ServesNone, v.unreadyAt()
+	case now.After(v.podNotReadyTime()):
+		p.Reason, p.ServingState, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
+			"; the pod is no longer ready", ServesNone, v.podNotReadyTime()
 	default:
-		p.Reason, p.Since, p.ActiveAt = "the workload certificate has not been renewed; clients will reject it "+
+		p.Reason, p.Since, p.BecomesProblemAt = "the workload certificate has not been renewed; clients "+
+			"will reject it "+
 			"after it expires at "+expiry, begin, begin
 	}
 	return []Problem{p}
@@ -118,9 +119,9 @@ const handshakeFailureTTL = 5 * time.Minute
 type HandshakeMonitor struct {
 	Notifier Notifier
 
-	mu                 sync.Mutex
-	clientCertRejected handshakeFailures // the waypoint rejected a client
-	ownCertRejected    handshakeFailures // a client rejected the waypoint
+	mu                   sync.Mutex
+	clientCertRejections handshakeFailures // the waypoint rejected a client
+	ownCertRejections    handshakeFailures // a client rejected the waypoint
 }
 
 // handshakeFailures summarizes a series of failed handshakes of one kind. The
@@ -140,12 +141,12 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	var chain *tls.CertificateVerificationError
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	r := &h.clientCertRejected
+	r := &h.clientCertRejections
 	switch {
 	case errors.As(err, &verify), errors.As(err, &chain):
 	case strings.Contains(err.Error(), "remote error: tls:") && strings.Contains(err.Error(), "certificate"):
 		// A TLS alert from the client.
-		r = &h.ownCertRejected
+		r = &h.ownCertRejections
 	default:
 		return
 	}
@@ -163,8 +164,8 @@ func (h *HandshakeMonitor) Problems() []Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return append(
-		h.clientCertRejected.toProblems("the waypoint rejects the certificates of clients, so they cannot connect"),
-		h.ownCertRejected.toProblems("clients reject the waypoint's certificate")...)
+		h.clientCertRejections.toProblems("the waypoint rejects the certificates of clients, so they cannot connect"),
+		h.ownCertRejections.toProblems("clients reject the waypoint's certificate")...)
 }
 
 func (r *handshakeFailures) toProblems(reason string) []Problem {
@@ -172,8 +173,8 @@ func (r *handshakeFailures) toProblems(reason string) []Problem {
 		return nil
 	}
 	return []Problem{{
-		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), Affects: "client " + r.lastClient,
-		Serves: ServesNone, Since: r.firstAt,
+		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), AffectedScope: "client " + r.lastClient,
+		ServingState: ServesNone, Since: r.firstAt,
 		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
 			"with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
 	}}

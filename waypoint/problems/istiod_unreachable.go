@@ -9,7 +9,7 @@ import (
 
 // controlPlaneGrace is how long the control plane may take to serve a new pod,
 // or to accept a reconnection, before a problem is reported.
-const controlPlaneGrace = 5 * time.Second
+const istiodUnreachableGracePeriod = 5 * time.Second
 
 // IstiodSource returns a [Source] that reports a problem while the given xDS
 // client cannot reach istiod. The time argument is the waypoint's start time.
@@ -23,12 +23,13 @@ func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bo
 		}
 		serves := ServesNone
 		if serving() {
-			serves = ServesLastGood
+			serves = ServesLastGoodConfig
 		}
 		return []Problem{{
 			Kind:   IstiodUnreachable,
 			Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied",
-			Error:  st.LastError, Serves: serves, Since: since, ActiveAt: since.Add(controlPlaneGrace),
+			Error:  st.LastError, ServingState: serves, Since: since,
+			BecomesProblemAt: since.Add(istiodUnreachableGracePeriod),
 			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also " +
 				"check istiod's logs for errors about this pod.",
 		}}

@@ -57,9 +57,9 @@ type ServingState string
 
 // The serving states.
 const (
-	ServesAll      ServingState = "everything"
-	ServesLastGood ServingState = "last_good" // with the last valid configuration
-	ServesNone     ServingState = "nobody"
+	ServesAll            ServingState = "everything"
+	ServesLastGoodConfig ServingState = "last_good" // with the last valid configuration
+	ServesNone           ServingState = "nobody"
 )
 
 // A Problem is an ongoing fault of the waypoint.
@@ -74,15 +74,15 @@ type Problem struct {
 	Error string `json:"error,omitempty"`
 	// Affects names the affected clients or part of the configuration. It is
 	// empty if the whole waypoint is affected.
-	Affects string       `json:"affects,omitempty"`
-	Serves  ServingState `json:"serves"`
+	AffectedScope string       `json:"affects,omitempty"`
+	ServingState  ServingState `json:"serves"`
 	// Since is the time at which the problem began. If a source leaves it zero,
 	// the [List] fills it in.
 	Since time.Time `json:"since"`
 	// ActiveAt is the time at which the condition becomes a problem if it
 	// persists. It is not reported before then. The zero value means
 	// immediately.
-	ActiveAt time.Time `json:"-"`
+	BecomesProblemAt time.Time `json:"-"`
 }
 
 // A Source is a function that checks one component of the waypoint and returns
@@ -107,8 +107,8 @@ type List struct {
 // A problemKey identifies a [Problem], so that it is recognized when a later
 // check reports it again.
 type problemKey struct {
-	kind            Kind
-	reason, affects string
+	kind                  Kind
+	reason, affectedScope string
 }
 
 // New returns a List that gets its problems from the given [Source] functions,
@@ -130,10 +130,10 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {
 		for _, p := range source() {
-			if !p.ActiveAt.After(time.Now()) {
+			if !p.BecomesProblemAt.After(time.Now()) {
 				all = append(all, p)
-			} else if due.IsZero() || p.ActiveAt.Before(due) {
-				due = p.ActiveAt
+			} else if due.IsZero() || p.BecomesProblemAt.Before(due) {
+				due = p.BecomesProblemAt
 			}
 		}
 	}
@@ -143,7 +143,7 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 	since := make(map[problemKey]time.Time, len(all))
 	for i := range all {
 		p := &all[i]
-		id := problemKey{p.Kind, p.Reason, p.Affects}
+		id := problemKey{p.Kind, p.Reason, p.AffectedScope}
 		// A new error does not restart the clock.
 		if p.Kind == ConfigStale || p.Kind == ConfigFailsClosed {
 			id.reason = ""
@@ -158,7 +158,7 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 	}
 	l.firstSeen = since
 	slices.SortStableFunc(all, func(a, b Problem) int {
-		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Affects, b.Affects))
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.AffectedScope, b.AffectedScope))
 	})
 	return all, due
 }
@@ -200,7 +200,7 @@ func (l *List) logChanges(all []Problem) {
 
 func (p *Problem) writeLog(log *slog.Logger, parts int) {
 	level := slog.LevelWarn
-	if p.Serves == ServesNone && p.Kind != ConfigFailsClosed {
+	if p.ServingState == ServesNone && p.Kind != ConfigFailsClosed {
 		level = slog.LevelError
 	}
 	attrs := []slog.Attr{slog.String("problem", string(p.Kind)), slog.String("why", p.Reason)}
@@ -210,12 +210,12 @@ func (p *Problem) writeLog(log *slog.Logger, parts int) {
 	if p.Error != "" {
 		attrs = append(attrs, slog.String("error", p.Error))
 	}
-	if p.Affects != "" {
-		attrs = append(attrs, slog.String("affects", p.Affects))
+	if p.AffectedScope != "" {
+		attrs = append(attrs, slog.String("affects", p.AffectedScope))
 	}
 	if parts > 1 {
 		attrs = append(attrs, slog.Int("parts", parts))
 	}
 	log.LogAttrs(context.Background(), level, logMessagesByKind[p.Kind],
-		append(attrs, slog.String("serves", string(p.Serves)))...)
+		append(attrs, slog.String("serves", string(p.ServingState)))...)
 }

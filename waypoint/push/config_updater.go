@@ -46,7 +46,7 @@ type Options struct {
 	// Activate makes p the active Config. clusters names the clusters that may
 	// differ from the previous Config. The returned error identifies a port
 	// that could not be bound.
-	Activate        func(p *compiled.Config, clusters iter.Seq[string]) error
+	ActivateConfig  func(p *compiled.Config, clusters iter.Seq[string]) error
 	MemoryReclaimer *memory.Reclaimer
 	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
 	Log             *slog.Logger
@@ -64,13 +64,13 @@ type Updater struct {
 
 	// CompileCount is the number of compilations. Like the next two fields, it
 	// is read by the admin endpoints and metrics.
-	CompileCount     atomic.Uint64
-	LastCompileNanos atomic.Int64 // duration of the last compilation
-	LastActivated    atomic.Int64 // Unix nanoseconds; 0 before the first
+	CompileCount           atomic.Uint64
+	LastCompileNanos       atomic.Int64 // duration of the last compilation
+	LastActivatedUnixNanos atomic.Int64 // Unix nanoseconds; 0 before the first
 
-	compiler *config.Compiler
-	checker  *config.Checker   // used only by Apply
-	wakeup   problems.Notifier // wakes Run when an update arrives
+	compiler        *config.Compiler
+	resourceChecker *config.ResourceValidator // used only by Apply
+	wakeup          problems.Notifier         // wakes Run when an update arrives
 
 	mu             sync.Mutex
 	resources      config.Resources
@@ -83,14 +83,14 @@ type Updater struct {
 
 	// activeReport holds the faults of the active Config, as of the last
 	// activeConfigReport call while that Config was the newest.
-	activeReport *config.Report
+	unsupportedConfigReport *config.Report
 
 	// pendingClusters holds the clusters that may differ from the active Config
 	// or have been removed. Only Run uses it.
-	pendingClusters  map[string]bool
-	emptyConfigGuard emptyConfigGuard
-	receivedBytes    atomic.Int64 // since the last activation
-	bindErr          atomic.Pointer[error]
+	changedSinceActivation map[string]bool
+	emptyConfigGuard       emptyConfigGuard
+	receivedBytes          atomic.Int64 // since the last activation
+	bindErr                atomic.Pointer[error]
 }
 
 // secretRetentionDelay is how long a secret is kept after the configuration
@@ -100,9 +100,10 @@ const secretRetentionDelay = 5 * time.Second
 // New returns an Updater that has no configuration yet.
 func New(o Options) *Updater {
 	return &Updater{
-		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(),
-		pendingChanges: config.ResourceChanges{}, wakeup: problems.NewNotifier(),
-		recompiledClusters: map[string]bool{}, pendingClusters: map[string]bool{},
+		Options: o, unsupportedConfigReport: &config.Report{}, compiler: config.New(o.Compiler),
+		resourceChecker: config.NewResourceValidator(),
+		pendingChanges:  config.ResourceChanges{}, wakeup: problems.NewNotifier(),
+		recompiledClusters: map[string]bool{}, changedSinceActivation: map[string]bool{},
 		emptyConfigGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
 	}
 }
@@ -120,7 +121,8 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	good := config.ResourceSet{}
 	for _, r := range up.Changed {
 		u.receivedBytes.Add(int64(r.Len()))
-		accepted, invalid := u.checker.Accept(up.TypeURL, r.Name, config.Resource{Raw: r.Value, RawFields: r.Fields},
+		accepted, invalid := u.resourceChecker.ValidateUpdate(up.TypeURL, r.Name,
+			config.Resource{Serialized: r.Value, SerializedFields: r.Fields},
 			u.acceptedResource(up.TypeURL, r.Name))
 		for _, p := range invalid {
 			rejected = append(rejected, r.Reject(p.Field, p.Reason))
@@ -180,7 +182,7 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 // FiltersChanged schedules a recompilation because something that a filter was
 // waiting for, such as a Wasm module, has changed. It may be called from any
 // goroutine.
-func (u *Updater) FiltersChanged() {
+func (u *Updater) RecompileForFilterChange() {
 	u.mu.Lock()
 	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
 	u.mu.Unlock()
@@ -210,7 +212,7 @@ func (u *Updater) Run(ctx context.Context) error {
 			emptyDelayOver = time.After(wait)
 			continue
 		}
-		if u.LastActivated.Load() != 0 || u.isInitialConfigComplete(p) {
+		if u.LastActivatedUnixNanos.Load() != 0 || u.isInitialConfigComplete(p) {
 			u.activateConfig(p)
 		}
 	}
@@ -223,7 +225,7 @@ func (u *Updater) compileLatest() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
-	maps.Copy(u.pendingClusters, u.recompiledClusters)
+	maps.Copy(u.changedSinceActivation, u.recompiledClusters)
 	u.recompiledClusters = map[string]bool{}
 	return p
 }
@@ -233,7 +235,7 @@ func (u *Updater) compileLatest() *compiled.Config {
 func (u *Updater) nextWarmingTimeout() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if next := u.compiler.NextWaitDeadline(); !next.IsZero() {
+	if next := u.compiler.NextResourceWaitDeadline(); !next.IsZero() {
 		return time.After(time.Until(next))
 	}
 	return nil
@@ -315,11 +317,11 @@ func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 }
 
 func (u *Updater) activateConfig(p *compiled.Config) {
-	err := u.Activate(p, maps.Keys(u.pendingClusters))
-	u.pendingClusters = map[string]bool{}
+	err := u.ActivateConfig(p, maps.Keys(u.changedSinceActivation))
+	u.changedSinceActivation = map[string]bool{}
 	u.bindErr.Store(&err)
 	// Readiness depends on this, so set it only after the ports are open.
-	u.LastActivated.Store(time.Now().UnixNano())
+	u.LastActivatedUnixNanos.Store(time.Now().UnixNano())
 	u.MemoryReclaimer.RecordConfigLoad(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
 	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
 }
@@ -350,7 +352,7 @@ func (u *Updater) BindError() error {
 
 // Report returns the unsupported-configuration report for the most recently
 // compiled configuration.
-func (u *Updater) Report() *config.Report {
+func (u *Updater) UnsupportedConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.compiler.Report()

@@ -27,13 +27,13 @@ import (
 )
 
 const (
-	cart         = "inbound-vip|80|http|cart"
-	listenerJSON = `{"name": "port", "address": {"socket_address": {"address": "127.0.0.1", "port_value": 15008}},
+	cartClusterName = "inbound-vip|80|http|cart"
+	listenerJSON    = `{"name": "port", "address": {"socket_address": {"address": "127.0.0.1", "port_value": 15008}},
  "filter_chains": [{"filters": [{"name": "http", "typed_config": {"@type":
  "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
  "stat_prefix": "port", "route_config": {}, "http_filters": [{"name": "router", "typed_config": {"@type":
  "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"}}]}}]}]}`
-	endpointsJSON = `{"cluster_name": "` + cart + `", "endpoints": [{"lb_endpoints": [{"endpoint":
+	endpointsJSON = `{"cluster_name": "` + cartClusterName + `", "endpoints": [{"lb_endpoints": [{"endpoint":
  {"address": {"socket_address": {"address": "192.0.2.1", "port_value": 80}}}}]}]}`
 )
 
@@ -61,7 +61,7 @@ func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 			Secrets: identity.NewStore(identity.StoreOptions{}), ActiveConfig: &atomic.Pointer[compiled.Config]{},
 			MemoryReclaimer: &memory.Reclaimer{}, ProblemNotifier: problems.NewNotifier(),
 			Log: slog.New(slog.DiscardHandler),
-			Activate: func(p *compiled.Config, clusters iter.Seq[string]) error {
+			ActivateConfig: func(p *compiled.Config, clusters iter.Seq[string]) error {
 				u.ActiveConfig.Store(p)
 				u.changedClusters = slices.Sorted(clusters)
 				return u.activateErr
@@ -81,7 +81,7 @@ func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 
 // push delivers one resource, waits until Run is idle and returns the
 // rejections.
-func (u *testUpdater) push(typeURL, name, text string) []xdsclient.Rejection {
+func (u *testUpdater) pushResource(typeURL, name, text string) []xdsclient.Rejection {
 	u.t.Helper()
 	m := config.NewMessage(typeURL)
 	testutil.NoError(u.t, protojson.Unmarshal([]byte(text), m))
@@ -93,12 +93,12 @@ func (u *testUpdater) push(typeURL, name, text string) []xdsclient.Rejection {
 
 func (u *testUpdater) mustPush(typeURL, name, text string) {
 	u.t.Helper()
-	if rejected := u.push(typeURL, name, text); len(rejected) > 0 {
+	if rejected := u.pushResource(typeURL, name, text); len(rejected) > 0 {
 		u.t.Fatalf("rejected: %v", rejected)
 	}
 }
 
-func (u *testUpdater) remove(typeURL, name string) {
+func (u *testUpdater) removeResource(typeURL, name string) {
 	u.Apply(&xdsclient.Update{TypeURL: typeURL, Removed: []string{name}})
 	synctest.Wait()
 }
@@ -109,11 +109,11 @@ func (u *testUpdater) pushFirstConfig() {
 	u.t.Helper()
 	for i, r := range [][3]string{
 		{xdsclient.TypeListener, "port", listenerJSON},
-		{xdsclient.TypeCluster, cart, edsClusterJSON(cart, "")},
-		{xdsclient.TypeEndpoint, cart, endpointsJSON},
+		{xdsclient.TypeCluster, cartClusterName, edsClusterJSON(cartClusterName, "")},
+		{xdsclient.TypeEndpoint, cartClusterName, endpointsJSON},
 	} {
 		u.mustPush(r[0], r[1], r[2])
-		if got, want := u.LastActivated.Load() != 0, i == 2; got != want {
+		if got, want := u.LastActivatedUnixNanos.Load() != 0, i == 2; got != want {
 			u.t.Fatalf("after %s: activated = %v, want %v", xdsclient.ShortType(r[0]), got, want)
 		}
 	}
@@ -135,12 +135,13 @@ func TestOnlyFirstConfigWaitsForEndpoints(t *testing.T) {
 func TestRejectedClusterKeepsLastVersion(t *testing.T) {
 	withUpdater(t, func(t *testing.T, u *testUpdater) {
 		u.pushFirstConfig()
-		before := u.ActiveConfig.Load().Clusters[cart]
-		rejected := u.push(xdsclient.TypeCluster, cart, edsClusterJSON(cart, `, "connect_timeout": "-1s"`))
-		if len(rejected) == 0 || rejected[0].Name != cart {
-			t.Errorf("rejections = %v, want %s rejected", rejected, cart)
+		before := u.ActiveConfig.Load().Clusters[cartClusterName]
+		rejected := u.pushResource(xdsclient.TypeCluster, cartClusterName,
+			edsClusterJSON(cartClusterName, `, "connect_timeout": "-1s"`))
+		if len(rejected) == 0 || rejected[0].Name != cartClusterName {
+			t.Errorf("rejections = %v, want %s rejected", rejected, cartClusterName)
 		}
-		if got := u.ActiveConfig.Load().Clusters[cart]; got != before || len(u.Problems()) > 0 {
+		if got := u.ActiveConfig.Load().Clusters[cartClusterName]; got != before || len(u.Problems()) > 0 {
 			t.Errorf("the active cluster is %+v with problems %v, want it unchanged", got, u.Problems())
 		}
 	})
@@ -153,9 +154,9 @@ func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
 	withUpdater(t, func(t *testing.T, u *testUpdater) {
 		u.pushFirstConfig()
 		u.mustPush(xdsclient.TypeCluster, "other", edsClusterJSON("other", ""))
-		u.remove(xdsclient.TypeCluster, cart)
-		u.mustPush(xdsclient.TypeCluster, cart, edsClusterJSON(cart, ""))
-		if c := u.ActiveConfig.Load().Clusters[cart]; c.Warm || len(c.Endpoints) > 0 {
+		u.removeResource(xdsclient.TypeCluster, cartClusterName)
+		u.mustPush(xdsclient.TypeCluster, cartClusterName, edsClusterJSON(cartClusterName, ""))
+		if c := u.ActiveConfig.Load().Clusters[cartClusterName]; c.Warm || len(c.Endpoints) > 0 {
 			t.Errorf("warm = %v with %d endpoints, want a cluster that waits", c.Warm, len(c.Endpoints))
 		}
 	})
@@ -166,7 +167,7 @@ func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
 func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 	withUpdater(t, func(t *testing.T, u *testUpdater) {
 		u.pushFirstConfig()
-		u.remove(xdsclient.TypeListener, "port")
+		u.removeResource(xdsclient.TypeListener, "port")
 		for _, step := range []struct {
 			wait time.Duration
 			want int
@@ -189,7 +190,7 @@ func TestUnsupportedUpdateIsReported(t *testing.T) {
 	withUpdater(t, func(t *testing.T, u *testUpdater) {
 		const field = "connection_pool_per_downstream_connection"
 		u.pushFirstConfig()
-		u.mustPush(xdsclient.TypeCluster, cart, edsClusterJSON(cart, `, "`+field+`": true`))
+		u.mustPush(xdsclient.TypeCluster, cartClusterName, edsClusterJSON(cartClusterName, `, "`+field+`": true`))
 		if got := u.Behind(xdsclient.TypeCluster); len(got) != 1 || !strings.Contains(got[0].Reason, field) {
 			t.Errorf("cluster NACKs = %v, want one that names %s", got, field)
 		}
@@ -199,7 +200,7 @@ func TestUnsupportedUpdateIsReported(t *testing.T) {
 		if got := u.Problems(); len(got) != 1 || !strings.Contains(got[0].Hint, "DestinationRule for cart ") {
 			t.Errorf("problems = %+v, want one that points to the DestinationRule", got)
 		}
-		u.mustPush(xdsclient.TypeCluster, cart, edsClusterJSON(cart, ""))
+		u.mustPush(xdsclient.TypeCluster, cartClusterName, edsClusterJSON(cartClusterName, ""))
 		if nacks, all := u.Behind(xdsclient.TypeCluster), u.Problems(); len(nacks)+len(all) > 0 {
 			t.Errorf("after the fix: NACKs %v and problems %+v, want none", nacks, all)
 		}

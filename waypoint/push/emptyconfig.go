@@ -27,11 +27,11 @@ type emptyConfigGuard struct {
 	log   *slog.Logger
 	delay time.Duration
 
-	mu              sync.Mutex
-	delayedConfig   config.UnappliedResource // zero if nothing is delayed
-	deadline        time.Time
-	xdsStreamNumber uint64 // the stream that delivered it
-	confirmed       bool   // repeated on another stream
+	mu                   sync.Mutex
+	delayedConfig        config.UnappliedResource // zero if nothing is delayed
+	deadline             time.Time
+	xdsStreamNumber      uint64 // the stream that delivered it
+	confirmedOnNewStream bool   // repeated on another stream
 }
 
 // detectEmptyConfig reports whether nextConfig removes every listener or every
@@ -64,10 +64,10 @@ func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Con
 		w.delayedConfig = config.UnappliedResource{}
 		return 0
 	case !began:
-		w.deadline, w.xdsStreamNumber, w.confirmed = time.Now().Add(w.delay), stream, false
-	case w.confirmed || !time.Now().Before(w.deadline):
+		w.deadline, w.xdsStreamNumber, w.confirmedOnNewStream = time.Now().Add(w.delay), stream, false
+	case w.confirmedOnNewStream || !time.Now().Before(w.deadline):
 		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
-			"confirmed", w.confirmed)
+			"confirmed", w.confirmedOnNewStream)
 		w.delayedConfig = config.UnappliedResource{}
 		return 0
 	}
@@ -85,13 +85,13 @@ func (w *emptyConfigGuard) confirmEmptyConfig(
 ) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedConfig.TypeURL != typeURL || w.delayedConfig.Resource == "" || w.confirmed ||
+	if w.delayedConfig.TypeURL != typeURL || w.delayedConfig.Resource == "" || w.confirmedOnNewStream ||
 		stream == w.xdsStreamNumber {
 		return false
 	}
 	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
-	w.confirmed = empty && removed.TypeURL == typeURL
-	return w.confirmed
+	w.confirmedOnNewStream = empty && removed.TypeURL == typeURL
+	return w.confirmedOnNewStream
 }
 
 // unappliedResources returns a description of the delayed empty configuration,

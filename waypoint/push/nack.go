@@ -12,7 +12,7 @@ import (
 
 // maxPartsPerRejection limits how many parts of the configuration a NACK lists
 // by name if they were rejected for the same reason.
-const maxPartsPerRejection = 5
+const maxConfigPartsListedInNACK = 5
 
 // Behind implements [xdsclient.PartialHandler]. It returns the errors to report
 // to istiod in a NACK for the resource type typeURL. They describe the parts of
@@ -50,13 +50,13 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 		case parts[key] == 1:
 			outIndex[key] = len(out)
 			out = append(out, xdsclient.Rejection{Name: x.Name, Field: x.Resource, Reason: details})
-		case parts[key] <= maxPartsPerRejection:
+		case parts[key] <= maxConfigPartsListedInNACK:
 			out[outIndex[key]].Field += "; " + x.Resource
 		}
 	}
 	for key, n := range parts {
-		if n > maxPartsPerRejection {
-			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxPartsPerRejection)
+		if n > maxConfigPartsListedInNACK {
+			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxConfigPartsListedInNACK)
 		}
 	}
 	return out
@@ -67,29 +67,32 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 func (u *Updater) latestUnappliedResources() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.compiler.FaultReport().UnappliedResources
+	return u.compiler.ProblemsOnlyReport().UnappliedResources
 }
 
 // Problems implements [problems.Source]. It returns the configuration that is
 // not applied or is applied only approximately, and any failure to bind a port.
 func (u *Updater) Problems() (all []problems.Problem) {
 	if err := u.BindError(); err != nil {
-		all = append(all, problems.Problem{Kind: problems.PortClosed, Reason: err.Error(), Serves: problems.ServesNone})
+		all = append(all, problems.Problem{
+			Kind: problems.PortClosed, Reason: err.Error(), ServingState: problems.ServesNone,
+		})
 	}
 	for _, b := range u.unappliedResources() {
 		p := problems.Problem{
-			Kind: problems.ConfigFailsClosed, Reason: b.Reason, Hint: troubleshootingHint(&b), Affects: b.Resource,
-			Serves: problems.ServesNone,
+			Kind: problems.ConfigFailsClosed, Reason: b.Reason, Hint: troubleshootingHint(&b),
+			AffectedScope: b.Resource,
+			ServingState:  problems.ServesNone,
 		}
 		if b.UsesLastGood {
-			p.Kind, p.Serves = problems.ConfigStale, problems.ServesLastGood
+			p.Kind, p.ServingState = problems.ConfigStale, problems.ServesLastGoodConfig
 		}
 		all = append(all, p)
 	}
 	report := u.activeConfigReport()
 	inexact := func(reason, part string) {
 		all = append(all, problems.Problem{
-			Kind: problems.ConfigPartlySupported, Reason: reason, Affects: part, Serves: problems.ServesAll,
+			Kind: problems.ConfigPartlySupported, Reason: reason, AffectedScope: part, ServingState: problems.ServesAll,
 		})
 	}
 	noted := map[string]bool{} // one note can apply to every Service
@@ -101,7 +104,7 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	}
 	for _, e := range report.UnsupportedFields {
 		// Fields that fail closed are already reported through their part.
-		if e.Class == xdsfields.Reported {
+		if e.Class == xdsfields.IgnoredAndReported {
 			inexact(fmt.Sprintf("field %s: %s", e.Path, e.Reason), e.Resource)
 		}
 	}
@@ -132,9 +135,9 @@ func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.latestConfig == u.ActiveConfig.Load() {
-		u.activeReport = u.compiler.FaultReport()
+		u.unsupportedConfigReport = u.compiler.ProblemsOnlyReport()
 	}
-	return u.activeReport
+	return u.unsupportedConfigReport
 }
 
 // unappliedResources returns all configuration from istiod that is not active:

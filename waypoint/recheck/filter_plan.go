@@ -14,50 +14,50 @@ type FilterConfigKey [16]byte
 // that determine whether a request or connection is allowed. It is immutable
 // once built. A nil FilterPlan has no such filters.
 type FilterPlan struct {
-	stages   []filterStage
-	policies []rbacPolicy
+	nonRBACFilters []nonRBACFilter
+	rbacFilters    []rbacPolicy
 }
 
 // A filterStage is a filter that can reject a request or change its attributes.
 // Unlike an RBAC filter, it cannot be run again on a request that is already in
 // flight.
-type filterStage struct {
-	key FilterConfigKey
+type nonRBACFilter struct {
+	configKey FilterConfigKey
 	// canReject is true if the filter can reject a request, or if its output
 	// reaches a filter that can.
 	canReject bool
 }
 
 type rbacPolicy struct {
-	key    FilterConfigKey
-	filter filter.Policy
+	configKey FilterConfigKey
+	filter    filter.Policy
 	// precedingStages is the number of stages that run before the policy.
-	precedingStages int
+	precedingFilterCount int
 }
 
 // AddRejectingFilter appends to the plan a filter that can reject a request.
 func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
 	p.AddMutatingFilter(key)
-	for i := range p.stages {
-		p.stages[i].canReject = true
+	for i := range p.nonRBACFilters {
+		p.nonRBACFilters[i].canReject = true
 	}
 }
 
 // AddMutatingFilter appends to the plan a filter that changes a request's
 // attributes but never rejects the request.
 func (p *FilterPlan) AddMutatingFilter(key FilterConfigKey) {
-	p.stages = append(p.stages, filterStage{key: key})
+	p.nonRBACFilters = append(p.nonRBACFilters, nonRBACFilter{configKey: key})
 }
 
 // AddPolicy appends an RBAC filter.
 func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
-	p.policies = append(p.policies, rbacPolicy{key, f, len(p.stages)})
+	p.rbacFilters = append(p.rbacFilters, rbacPolicy{key, f, len(p.nonRBACFilters)})
 }
 
 // SameNonPolicyFilters reports whether two plans have the same rejecting and
 // mutating filters in the same order. It ignores RBAC filters.
-func SameNonPolicyFilters(a, b *FilterPlan) bool {
-	return slices.Equal(a.orEmpty().stages, b.orEmpty().stages)
+func HaveSameNonRBACFilters(a, b *FilterPlan) bool {
+	return slices.Equal(a.orEmpty().nonRBACFilters, b.orEmpty().nonRBACFilters)
 }
 
 func (p *FilterPlan) orEmpty() *FilterPlan {
@@ -71,7 +71,7 @@ func (p *FilterPlan) orEmpty() *FilterPlan {
 // after a configuration push. It compares the network filters that originally
 // allowed the connection with the current ones.
 func CheckConnection(old, current *FilterPlan, c *filter.Conn) Result {
-	return comparePlans(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
+	return recheckAgainstNewFilters(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})
 }
@@ -86,17 +86,17 @@ type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filt
 // allowed is kept, drained or denied under the current filters. It matches each
 // non-RBAC filter of the current plan with one of the old plan, in order, and
 // uses the callback to evaluate RBAC filters.
-func comparePlans(old, current *FilterPlan, evaluate policyEvaluator) (result Result) {
+func recheckAgainstNewFilters(old, current *FilterPlan, evaluate policyEvaluator) (result Result) {
 	if old == current {
 		return result
 	}
 	old, current = old.orEmpty(), current.orEmpty()
 	// passed counts the old stages up to the last match.
 	passed, stale := 0, false
-	policies := current.policies
+	policies := current.rbacFilters
 	for position := 0; ; position++ {
-		for ; len(policies) > 0 && policies[0].precedingStages == position; policies = policies[1:] {
-			if !stale && old.hasPolicy(policies[0].key, position) {
+		for ; len(policies) > 0 && policies[0].precedingFilterCount == position; policies = policies[1:] {
+			if !stale && old.hasPolicy(policies[0].configKey, position) {
 				continue
 			}
 			switch denial, certain := evaluate(policies[0].filter, passed, stale); {
@@ -106,11 +106,13 @@ func comparePlans(old, current *FilterPlan, evaluate policyEvaluator) (result Re
 				return Result{Action: Deny, Denial: denial}
 			}
 		}
-		if position == len(current.stages) {
+		if position == len(current.nonRBACFilters) {
 			return result
 		}
-		next := current.stages[position]
-		skipped := slices.IndexFunc(old.stages[passed:], func(s filterStage) bool { return s.key == next.key })
+		next := current.nonRBACFilters[position]
+		skipped := slices.IndexFunc(old.nonRBACFilters[passed:], func(s nonRBACFilter) bool {
+			return s.configKey == next.configKey
+		})
 		passed += skipped + 1
 		stale = stale || skipped != 0
 		if skipped < 0 && next.canReject {
@@ -120,7 +122,7 @@ func comparePlans(old, current *FilterPlan, evaluate policyEvaluator) (result Re
 }
 
 func (p *FilterPlan) hasPolicy(key FilterConfigKey, position int) bool {
-	return slices.ContainsFunc(p.policies, func(q rbacPolicy) bool {
-		return q.key == key && q.precedingStages == position
+	return slices.ContainsFunc(p.rbacFilters, func(q rbacPolicy) bool {
+		return q.configKey == key && q.precedingFilterCount == position
 	})
 }

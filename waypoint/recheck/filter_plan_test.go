@@ -11,18 +11,18 @@ import (
 // pathPolicy denies one path. headerPolicy denies one value of the header
 // x-user, and so depends on the filters before it.
 type (
-	pathPolicy   string
-	headerPolicy string
+	denyPathPolicy       string
+	denyUserHeaderPolicy string
 )
 
-func (pathPolicy) MarksRequests() bool   { return false }
-func (headerPolicy) MarksRequests() bool { return false }
+func (denyPathPolicy) WritesRequestMetadata() bool       { return false }
+func (denyUserHeaderPolicy) WritesRequestMetadata() bool { return false }
 
-func (p pathPolicy) Reevaluate(x *filter.Exchange, _ bool) (*filter.Denial, bool) {
+func (p denyPathPolicy) Reevaluate(x *filter.Exchange, _ bool) (*filter.Denial, bool) {
 	return denyIf(x.Request.Path == string(p)), true
 }
 
-func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
+func (p denyUserHeaderPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
 	user, _ := x.Request.Get("x-user")
 	return denyIf(user == string(p)), !stale
 }
@@ -38,26 +38,26 @@ func denyIf(denied bool) *filter.Denial {
 // request for /a with "x-user: ann" through them. In the list, guard:NAME is a
 // filter that can reject requests, user:VALUE and path:VALUE modify the
 // request, and deny-user:VALUE and deny-path:VALUE are RBAC policies.
-func buildPlanAndAdmit(filters string) (*FilterPlan, *RequestSnapshots) {
+func buildPlanAndRunRequest(filters string) (*FilterPlan, *RequestSnapshots) {
 	plan, snapshots := new(FilterPlan), new(RequestSnapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
-	x.Request.Fields.SetName("x-user", "ann")
+	x.Request.Fields.SetByName("x-user", "ann")
 	snapshots.Save(x)
 	for spec := range strings.FieldsSeq(filters) {
 		var key FilterConfigKey
 		copy(key[:], spec)
 		switch kind, value, _ := strings.Cut(spec, ":"); kind {
 		case "deny-user":
-			plan.AddPolicy(key, headerPolicy(value))
+			plan.AddPolicy(key, denyUserHeaderPolicy(value))
 			continue
 		case "deny-path":
-			plan.AddPolicy(key, pathPolicy(value))
+			plan.AddPolicy(key, denyPathPolicy(value))
 			continue
 		case "guard":
 			plan.AddRejectingFilter(key)
 		case "user":
 			plan.AddMutatingFilter(key)
-			x.Request.Fields.SetName("x-user", value)
+			x.Request.Fields.SetByName("x-user", value)
 		case "path":
 			plan.AddMutatingFilter(key)
 			x.Request.Path = value
@@ -99,11 +99,11 @@ func TestRequestActionAfterPush(t *testing.T) {
 		// A policy after a rewrite does not see the path that the client sent.
 		{"path:/b deny-path:/a", "path:/c deny-path:/a", Drain},
 	} {
-		old, snapshots := buildPlanAndAdmit(c.old)
-		current, _ := buildPlanAndAdmit(c.current)
+		old, snapshots := buildPlanAndRunRequest(c.old)
+		current, _ := buildPlanAndRunRequest(c.current)
 		clone := snapshots.Clone()
 		for name, s := range map[string]*RequestSnapshots{"snapshots": snapshots, "clone": &clone} {
-			if got := CheckRequest(old, current, s, FixedAttributes{}); got.Action != c.want ||
+			if got := CheckRequest(old, current, s, ImmutableRequestAttributes{}); got.Action != c.want ||
 				(got.Denial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}
@@ -116,12 +116,12 @@ func TestRequestActionAfterPush(t *testing.T) {
 func TestResetClearsSnapshots(t *testing.T) {
 	x := &filter.Exchange{Request: &message.Head{Path: "/secret"}}
 	x.Metadata.SetString("jwt", "sub", "ann")
-	x.State.Set("key", "value", filter.NotShared)
+	x.State.Set("key", "value", filter.NotSharedWithUpstream)
 	var s RequestSnapshots
 	s.Save(x)
-	saved := &s.list[0]
+	saved := &s.snapshots[0]
 	s.Reset()
-	if _, ok := saved.state.Get("key"); ok || len(s.list) != 0 || saved.head.Path != "" ||
+	if _, ok := saved.filterState.Get("key"); ok || len(s.snapshots) != 0 || saved.head.Path != "" ||
 		saved.metadata.Get("jwt", "sub") != nil {
 		t.Errorf("after Reset, the snapshot is %+v", saved)
 	}

@@ -15,52 +15,52 @@ import (
 // first filter and after each non-RBAC filter of its [FilterPlan]. They are
 // needed to evaluate a policy that a later push inserts at any of these
 // positions. The zero value is empty. It is not safe for concurrent use.
-type RequestSnapshots struct{ list []requestSnapshot }
+type RequestSnapshots struct{ snapshots []requestSnapshot }
 
 type requestSnapshot struct {
-	head     *message.Head
-	metadata filter.Metadata
-	state    filter.State
+	head        *message.Head
+	metadata    filter.Metadata
+	filterState filter.State
 }
 
 // Save appends a copy of the current headers, metadata and filter state of the
 // request x. It reuses the memory of snapshots that [RequestSnapshots.Reset]
 // has cleared.
 func (s *RequestSnapshots) Save(x *filter.Exchange) {
-	s.list = slices.Grow(s.list, 1)[:len(s.list)+1]
-	last := &s.list[len(s.list)-1]
+	s.snapshots = slices.Grow(s.snapshots, 1)[:len(s.snapshots)+1]
+	last := &s.snapshots[len(s.snapshots)-1]
 	if last.head == nil {
 		last.head = new(message.Head)
 	}
 	last.head.CopyFrom(x.Request)
 	last.metadata.CopyFrom(&x.Metadata)
-	last.state.CopyFrom(&x.State)
+	last.filterState.CopyFrom(&x.State)
 }
 
 // Reset clears all snapshots and keeps their memory.
 func (s *RequestSnapshots) Reset() {
-	for i := range s.list {
-		s.list[i].head.Reset()
-		s.list[i].metadata.Reset()
-		s.list[i].state.Reset()
+	for i := range s.snapshots {
+		s.snapshots[i].head.Reset()
+		s.snapshots[i].metadata.Reset()
+		s.snapshots[i].filterState.Reset()
 	}
-	s.list = s.list[:0]
+	s.snapshots = s.snapshots[:0]
 }
 
 // Clone returns a compact copy for a tunnel, which outlives the pooled memory
 // of its CONNECT request. Save and Reset must not be called on the copy.
 func (s *RequestSnapshots) Clone() RequestSnapshots {
-	list := make([]requestSnapshot, len(s.list))
+	list := make([]requestSnapshot, len(s.snapshots))
 	for i := range list {
-		from, to := &s.list[i], &list[i]
-		if i > 0 && sameHead(from.head, s.list[i-1].head) {
+		from, to := &s.snapshots[i], &list[i]
+		if i > 0 && sameHead(from.head, s.snapshots[i-1].head) {
 			to.head = list[i-1].head
 		} else {
 			to.head = new(*from.head)
 			to.head.Fields = from.head.Fields.Clone()
 		}
 		to.metadata.CopyFrom(&from.metadata)
-		to.state.CopyFrom(&from.state)
+		to.filterState.CopyFrom(&from.filterState)
 	}
 	return RequestSnapshots{list}
 }
@@ -71,14 +71,14 @@ func (s *RequestSnapshots) Clone() RequestSnapshots {
 // latest [RequestSnapshots] of a few connections. The zero value is ready for
 // concurrent use.
 type SnapshotCache struct {
-	latest [64]atomic.Pointer[RequestSnapshots]
+	latestByConnSlot [64]atomic.Pointer[RequestSnapshots]
 }
 
 // Clone is like [RequestSnapshots.Clone], but may return an earlier copy that
 // is equal.
 func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *RequestSnapshots {
-	slot := &c.latest[connectionID%uint64(len(c.latest))]
-	if old := slot.Load(); old != nil && slices.EqualFunc(old.list, s.list, sameSnapshot) {
+	slot := &c.latestByConnSlot[connectionID%uint64(len(c.latestByConnSlot))]
+	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, sameSnapshot) {
 		return old
 	}
 	clone := new(s.Clone())
@@ -89,12 +89,13 @@ func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *Request
 // sameSnapshot reports whether a and b are equal. It treats snapshots with
 // metadata as different, because a CONNECT request rarely has any.
 func sameSnapshot(a, b requestSnapshot) bool {
-	return sameHead(a.head, b.head) && a.state.Equal(&b.state) && a.metadata.IsEmpty() && b.metadata.IsEmpty()
+	return sameHead(a.head, b.head) && a.filterState.Equal(&b.filterState) && a.metadata.IsEmpty() &&
+		b.metadata.IsEmpty()
 }
 
 // IsUpgrade reports whether the client requested a protocol switch, as a
 // WebSocket client does. There must be at least one snapshot.
-func (s *RequestSnapshots) IsUpgrade() bool { return s.list[0].head.Upgrade != "" }
+func (s *RequestSnapshots) IsUpgrade() bool { return s.snapshots[0].head.Upgrade != "" }
 
 func sameRequestTarget(a, b *message.Head) bool {
 	return a.Method == b.Method && a.Scheme == b.Scheme && a.Authority == b.Authority && a.Path == b.Path
@@ -105,7 +106,7 @@ func sameHead(a, b *message.Head) bool {
 }
 
 // FixedAttributes holds the attributes of a request that no filter changes.
-type FixedAttributes struct {
+type ImmutableRequestAttributes struct {
 	Conn *filter.Conn
 	// Remote and DirectRemote are the DownstreamRemote and
 	// DownstreamDirectRemote fields of the request's [telemetry.Record].
@@ -120,16 +121,16 @@ type FixedAttributes struct {
 // after a configuration push. It compares the HTTP filters that originally
 // allowed the request with the current ones. s must hold the attributes that
 // were saved while the request passed the old filters.
-func CheckRequest(old, current *FilterPlan, s *RequestSnapshots, fixed FixedAttributes) Result {
-	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
-		if stale && !sameRequestTarget(s.list[0].head, s.list[len(s.list)-1].head) {
+func CheckRequest(old, current *FilterPlan, s *RequestSnapshots, fixed ImmutableRequestAttributes) Result {
+	return recheckAgainstNewFilters(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
+		if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
 			// An old filter rewrote the target, and the new filters might do so
 			// too.
 			return nil, false
 		}
-		at := &s.list[stages]
+		at := &s.snapshots[stages]
 		return p.Reevaluate(&filter.Exchange{
-			Conn: fixed.Conn, Request: at.head, Metadata: at.metadata, State: at.state,
+			Conn: fixed.Conn, Request: at.head, Metadata: at.metadata, State: at.filterState,
 			UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
 			Record: &telemetry.Record{
 				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,

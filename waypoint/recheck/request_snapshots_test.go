@@ -21,7 +21,7 @@ func TestSnapshotCacheSharesOnlyEqualSnapshots(t *testing.T) {
 	for name, edit := range map[string]func(*filter.Exchange){
 		"authority": func(x *filter.Exchange) { x.Request.Authority = "10.96.0.2:80" },
 		"header":    func(x *filter.Exchange) { x.Request.Fields.Append("baggage", "a=b") },
-		"state":     func(x *filter.Exchange) { x.State.Set("key", "value", filter.NotShared) },
+		"state":     func(x *filter.Exchange) { x.State.Set("key", "value", filter.NotSharedWithUpstream) },
 		"metadata":  func(x *filter.Exchange) { x.Metadata.SetString("namespace", "key", "value") },
 	} {
 		var cache recheck.SnapshotCache

@@ -18,7 +18,7 @@ import (
 
 // compileRouteWithNotes compiles a single route like [compileOneRoute], but
 // does not fail the test on warnings about unsupported fields.
-func compileRouteWithNotes(t testing.TB, action string) *Route {
+func compileRouteAllowingWarnings(t testing.TB, action string) *Route {
 	t.Helper()
 	cfg, _, err := compileYAML(t,
 		`{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
@@ -53,7 +53,8 @@ func TestClustersAndWeights(t *testing.T) {
 // set.
 func TestMaxStreamDurationOverridesMaxGRPCTimeout(t *testing.T) {
 	for setting, want := range map[string]time.Duration{`{}`: 0, `{grpc_timeout_header_max: 2s}`: 2 * time.Second} {
-		r := compileRouteWithNotes(t, `route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
+		r := compileRouteAllowingWarnings(t,
+			`route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
 		if f := r.Forward; f.MaxGRPCTimeout != want || f.UseGRPCTimeout != (want != 0) {
 			t.Errorf("%s: %t, up to %v", setting, f.UseGRPCTimeout, f.MaxGRPCTimeout)
 		}
@@ -169,7 +170,7 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 			t.Errorf("%s: %x, %t", policy, got, ok)
 		}
 	}
-	r := compileRouteWithNotes(t,
+	r := compileRouteAllowingWarnings(t,
 		`route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
 	if got := r.Forward.HashPolicies; len(got) != 0 {
 		t.Errorf("policies that name nothing: %+v", got)

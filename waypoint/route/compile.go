@@ -49,41 +49,43 @@ func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, erro
 	c.config = rc
 	cfg, err := c.compile(rc)
 	if err != nil {
-		return nil, c.ignoredFieldNotes, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
+		return nil, c.ignoredFieldWarnings, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
 	}
-	return cfg, c.ignoredFieldNotes, nil
+	return cfg, c.ignoredFieldWarnings, nil
 }
 
 // compiler holds the state of one [Compile] call.
 type compiler struct {
-	changesResponses  bool // some level modifies response headers
-	opt               Options
-	config            *routev3.RouteConfiguration
-	ignoredFieldNotes []string
-	seenNotes         map[string]bool
+	modifiesResponseHeaders bool // some level modifies response headers
+	opt                     Options
+	config                  *routev3.RouteConfiguration
+	ignoredFieldWarnings    []string
+	seenWarnings            map[string]bool
 	// routeErr is the reason why the current route fails closed. It accumulates
 	// the errors found so far in the route, its virtual host and the route
 	// configuration.
-	routeErr error
+	routeFailClosedErr error
 }
 
 func newCompiler(o Options) *compiler {
 	// As in Envoy, an operator without a value does not write "-" to a header.
 	o.Format.OmitEmpty = true
-	return &compiler{opt: o, seenNotes: map[string]bool{}}
+	return &compiler{opt: o, seenWarnings: map[string]bool{}}
 }
 
 // failRouteClosed makes the route being compiled fail closed with err. At the
 // level of a virtual host or route configuration, it affects all routes in it.
 // The rest of the configuration is still compiled.
-func (c *compiler) failRouteClosed(err error) { c.routeErr = errors.Join(c.routeErr, err) }
+func (c *compiler) failRouteClosed(err error) {
+	c.routeFailClosedErr = errors.Join(c.routeFailClosedErr, err)
+}
 
 // addIgnoredFieldNote records a warning that the given field is ignored, unless
 // the same warning has already been recorded.
-func (c *compiler) addIgnoredFieldNote(field, reason string) {
-	if n := field + ": " + reason; !c.seenNotes[n] {
-		c.seenNotes[n] = true
-		c.ignoredFieldNotes = append(c.ignoredFieldNotes, n)
+func (c *compiler) warnIgnoredField(field, reason string) {
+	if n := field + ": " + reason; !c.seenWarnings[n] {
+		c.seenWarnings[n] = true
+		c.ignoredFieldWarnings = append(c.ignoredFieldWarnings, n)
 	}
 }
 
@@ -97,7 +99,7 @@ func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err
 	}
-	c.addIgnoredFieldNote(path, err.Error()+"; matching requests are rejected")
+	c.warnIgnoredField(path, err.Error()+"; matching requests are rejected")
 	c.failRouteClosed(wrapFieldError(path, err))
 	return nil
 }
@@ -144,14 +146,14 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		MostSpecificHeaderMutationsWins: rc.GetMostSpecificHeaderMutationsWins(),
 		AddOriginalHeaders:              !c.opt.SuppressEnvoyHeaders,
 		IgnorePathParameters:            rc.GetIgnorePathParametersInPathMatching(),
-		hosts:                           virtualHostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
+		virtualHostsByDomain:            virtualHostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
 	}
 	for _, name := range rc.GetInternalOnlyHeaders() {
 		cfg.InternalOnlyHeaders = append(cfg.InternalOnlyHeaders, strings.ToLower(name))
 	}
-	cfg.hosts.vhostHeader = strings.ToLower(rc.GetVhostHeader())
+	cfg.virtualHostsByDomain.vhostHeader = strings.ToLower(rc.GetVhostHeader())
 	c.checkUnsupportedFields(rc.ProtoReflect(), "")
-	err := c.compileScope(&cfg.Scope, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
+	err := c.compileHeadersAndFilterConfigs(&cfg.Scope, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
 		rc.GetResponseHeadersToAdd(), rc.GetResponseHeadersToRemove(), rc.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
@@ -163,12 +165,12 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		}
 		cfg.VirtualHosts = append(cfg.VirtualHosts, host)
 	}
-	cfg.ChangesResponses = c.changesResponses
+	cfg.ChangesResponses = c.modifiesResponseHeaders
 	return cfg, nil
 }
 
 func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
-	defer func(outer error) { c.routeErr = outer }(c.routeErr)
+	defer func(outer error) { c.routeFailClosedErr = outer }(c.routeFailClosedErr)
 	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
 		AttemptCountInRequest:  v.GetIncludeRequestAttemptCount(),
 		AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(),
@@ -177,12 +179,13 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 		return nil, errors.New("domains: must not be empty")
 	}
 	for _, d := range v.GetDomains() {
-		if err := cfg.hosts.add(d, host); err != nil {
+		if err := cfg.virtualHostsByDomain.add(d, host); err != nil {
 			return nil, err
 		}
 	}
 	c.checkUnsupportedFields(v.ProtoReflect(), path)
-	err := c.compileScope(&host.Scope, path, v.GetRequestHeadersToAdd(), v.GetRequestHeadersToRemove(),
+	err := c.compileHeadersAndFilterConfigs(&host.Scope, path, v.GetRequestHeadersToAdd(),
+		v.GetRequestHeadersToRemove(),
 		v.GetResponseHeadersToAdd(), v.GetResponseHeadersToRemove(), v.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
@@ -194,7 +197,7 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 	if v.GetMatcher() != nil {
 		// Routes defined through a matcher are not supported, so all requests
 		// to the virtual host fail closed.
-		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeErr}}
+		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeFailClosedErr}}
 		return host, nil
 	}
 	for i, r := range v.GetRoutes() {
@@ -204,10 +207,10 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 		}
 		host.Routes = append(host.Routes, compiled)
 	}
-	if len(host.Routes) == 0 && c.routeErr != nil {
-		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeErr}}
+	if len(host.Routes) == 0 && c.routeFailClosedErr != nil {
+		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeFailClosedErr}}
 	}
-	host.index = newRouteIndex(host.Routes)
+	host.routeIndex = newRouteIndex(host.Routes)
 	host.requireTLS(v.GetRequireTls())
 	return host, nil
 }
@@ -218,14 +221,14 @@ func (v *VirtualHost) requireTLS(want routev3.VirtualHost_TlsRequirementType) {
 	if want == routev3.VirtualHost_NONE {
 		return
 	}
-	v.tlsExternalOnly = want == routev3.VirtualHost_EXTERNAL_ONLY
+	v.requireTLSExternalOnly = want == routev3.VirtualHost_EXTERNAL_ONLY
 	v.tlsRedirect = &Route{VirtualHost: v, Redirect: &Redirect{Status: 301, HTTPS: true}}
 }
 
 func (c *compiler) compileRoute(
 	r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost,
 ) (*Route, error) {
-	defer func(outer error) { c.routeErr = outer }(c.routeErr)
+	defer func(outer error) { c.routeFailClosedErr = outer }(c.routeFailClosedErr)
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -238,14 +241,14 @@ func (c *compiler) compileRoute(
 	if err := c.compileMatch(&out.Match, r.GetMatch(), path+".match"); err != nil {
 		return nil, wrapFieldError("match", err)
 	}
-	err := c.compileScope(&out.Scope, path, r.GetRequestHeadersToAdd(), r.GetRequestHeadersToRemove(),
+	err := c.compileHeadersAndFilterConfigs(&out.Scope, path, r.GetRequestHeadersToAdd(), r.GetRequestHeadersToRemove(),
 		r.GetResponseHeadersToAdd(), r.GetResponseHeadersToRemove(), r.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
 	switch action := r.GetAction().(type) {
 	case *routev3.Route_Route:
-		out.Forward, err = c.compileForward(action.Route, path+".route", &out.Match, v)
+		out.Forward, err = c.compileRouteAction(action.Route, path+".route", &out.Match, v)
 		err = wrapFieldError("route", err)
 	case *routev3.Route_Redirect:
 		out.Redirect, err = c.compileRedirect(action.Redirect, path+".redirect", &out.Match)
@@ -254,9 +257,9 @@ func (c *compiler) compileRoute(
 		out.Direct, err = compileDirectResponse(action.DirectResponse)
 		err = wrapFieldError("direct_response", err)
 	default: // usually already reported by checkUnsupportedFields
-		c.routeErr = cmp.Or(c.routeErr, errors.New(path+": the route has no supported action"))
+		c.routeFailClosedErr = cmp.Or(c.routeFailClosedErr, errors.New(path+": the route has no supported action"))
 	}
-	out.ConfigErr = c.routeErr
+	out.ConfigErr = c.routeFailClosedErr
 	return out, err
 }
 
@@ -264,7 +267,7 @@ func (c *compiler) compileRoute(
 // Envoy's runtime is not supported, so a runtime key only produces a note.
 func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path string) *Fraction {
 	if key := f.GetRuntimeKey(); key != "" {
-		c.addIgnoredFieldNote(path+".runtime_key",
+		c.warnIgnoredField(path+".runtime_key",
 			fmt.Sprintf("Envoy runtime keys are not supported; using the default value of %q", key))
 	}
 	n, denominator := xdsvalue.Fraction(f.GetDefaultValue())
@@ -284,12 +287,12 @@ func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 		}
 		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleForField(f)
 		switch {
-		case rule.Class == xdsfields.FailClosed && rule.EnforcedElsewhere:
+		case rule.Class == xdsfields.FailClosed && rule.FailsClosedInCompiler:
 			// Other such fields fail the whole chain.
-			c.addIgnoredFieldNote(fieldPath, "is not supported; matching requests are rejected")
+			c.warnIgnoredField(fieldPath, "is not supported; matching requests are rejected")
 			c.failRouteClosed(errors.New(fieldPath + " is not supported"))
-		case rule.Class == xdsfields.Reported:
-			c.addIgnoredFieldNote(fieldPath, "is not supported and is ignored")
+		case rule.Class == xdsfields.IgnoredAndReported:
+			c.warnIgnoredField(fieldPath, "is not supported and is ignored")
 		case rule.Class != xdsfields.Supported || rule.CoversSubfields, f.Name() == "virtual_hosts",
 			f.Name() == "routes", f.IsMap(), !isRouteMessage(f.Message()):
 		case f.IsList():

@@ -23,7 +23,7 @@ const defaultTimeout = 15 * time.Second
 
 // compileForward compiles the RouteAction of a route, given the route's match m
 // and its virtual host v.
-func (c *compiler) compileForward(
+func (c *compiler) compileRouteAction(
 	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
 ) (f *Forward, err error) {
 	f = &Forward{
@@ -87,7 +87,7 @@ func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluste
 			Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral(),
 		}
 		sum += uint64(out.Weight)
-		err := c.compileScope(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(),
+		err := c.compileHeadersAndFilterConfigs(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(),
 			wc.GetRequestHeadersToRemove(),
 			wc.GetResponseHeadersToAdd(), wc.GetResponseHeadersToRemove(), wc.GetTypedPerFilterConfig())
 		if err != nil {
@@ -155,7 +155,7 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	s, ok := ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
 		// Envoy accepts this configuration, and RE2 then replaces nothing.
-		c.addIgnoredFieldNote(path+".substitution",
+		c.warnIgnoredField(path+".substitution",
 			fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped",
 				m.GetSubstitution()))
 		s = "${0}"
@@ -202,7 +202,7 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
 		f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
-		c.addIgnoredFieldNote(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
+		c.warnIgnoredField(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
 	}
 }
 
@@ -256,7 +256,7 @@ func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Ma
 		r.Status = 308
 	}
 	if r.StripQuery && strings.Contains(r.Path, "?") {
-		c.addIgnoredFieldNote(path+".strip_query", "does not remove the query string in path_redirect")
+		c.warnIgnoredField(path+".strip_query", "does not remove the query string in path_redirect")
 	}
 	var err error
 	r.RegexRewrite, err = c.compileRegexRewrite(path+".regex_rewrite", a.GetRegexRewrite())

@@ -46,17 +46,18 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 		out.Fraction = c.compileFraction(m.GetRuntimeFraction(), path+".runtime_fraction")
 	}
 	var errs [4]error
-	out.Headers, errs[0] = compileConditions(c, path, "headers", m.GetHeaders(), compileHeaderMatch)
-	out.Query, errs[1] = compileConditions(c, path, "query_parameters", m.GetQueryParameters(), compileQueryMatch)
-	out.Cookies, errs[2] = compileConditions(c, path, "cookies", m.GetCookies(), compileCookieMatch)
-	out.Metadata, errs[3] = compileConditions(c, path, "dynamic_metadata", m.GetDynamicMetadata(), CompileMetadataMatch)
+	out.Headers, errs[0] = compileMatchConditions(c, path, "headers", m.GetHeaders(), compileHeaderMatch)
+	out.Query, errs[1] = compileMatchConditions(c, path, "query_parameters", m.GetQueryParameters(), compileQueryMatch)
+	out.Cookies, errs[2] = compileMatchConditions(c, path, "cookies", m.GetCookies(), compileCookieMatch)
+	out.Metadata, errs[3] = compileMatchConditions(c, path, "dynamic_metadata", m.GetDynamicMetadata(),
+		CompileMetadataMatch)
 	return errors.Join(errs[:]...)
 }
 
 // compileConditions compiles a repeated field of a RouteMatch. An unsupported
 // condition is omitted and makes the route fail closed. Other errors are
 // returned.
-func compileConditions[M, C any](
+func compileMatchConditions[M, C any](
 	c *compiler, path, field string, list []M, compile func(M) (C, error),
 ) (out []C, fatal error) {
 	for i, m := range list {
@@ -89,23 +90,23 @@ func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 	case *routev3.HeaderMatcher_RangeMatch:
 		h.intRange = s.RangeMatch
 	case *routev3.HeaderMatcher_ExactMatch:
-		h.value = exactMatcher(s.ExactMatch)
+		h.valueMatcher = exactMatcher(s.ExactMatch)
 		// In this deprecated field, unlike in string_match, "" matches any
 		// value.
 		if s.ExactMatch == "" {
-			h.value = prefixMatcher("")
+			h.valueMatcher = prefixMatcher("")
 		}
 	case *routev3.HeaderMatcher_PrefixMatch:
-		h.value = prefixMatcher(s.PrefixMatch)
+		h.valueMatcher = prefixMatcher(s.PrefixMatch)
 	case *routev3.HeaderMatcher_SuffixMatch:
-		h.value.Pattern = authz.Suffix(s.SuffixMatch)
+		h.valueMatcher.Pattern = authz.Suffix(s.SuffixMatch)
 	case *routev3.HeaderMatcher_ContainsMatch:
-		h.value.Pattern = authz.Contains(s.ContainsMatch)
+		h.valueMatcher.Pattern = authz.Contains(s.ContainsMatch)
 	case *routev3.HeaderMatcher_SafeRegexMatch:
-		h.value, err = compileRegexMatcher(s.SafeRegexMatch.GetRegex())
+		h.valueMatcher, err = compileRegexMatcher(s.SafeRegexMatch.GetRegex())
 		err = wrapFieldError("safe_regex_match", err)
 	case *routev3.HeaderMatcher_StringMatch:
-		h.value, err = compileStringMatcher(s.StringMatch)
+		h.valueMatcher, err = compileStringMatcher(s.StringMatch)
 		err = wrapFieldError("string_match", err)
 	default:
 		err = wrapFieldError("header_match_specifier", errUnsupported)
@@ -140,15 +141,16 @@ func compileStringMatcher(m *matcherv3.StringMatcher) (t stringMatcher, err erro
 func compileQueryMatch(m *routev3.QueryParameterMatcher) (q QueryMatch, err error) {
 	q.Name = m.GetName()
 	if s := m.GetStringMatch(); s != nil {
-		q.value = new(stringMatcher)
-		*q.value, err = compileStringMatcher(s)
+		q.valueMatcher = new(stringMatcher)
+		*q.valueMatcher, err = compileStringMatcher(s)
 	}
 	return q, wrapFieldError("string_match", err)
 }
 
 func compileCookieMatch(m *routev3.CookieMatcher) (CookieMatch, error) {
 	t, err := compileStringMatcher(m.GetStringMatch())
-	return CookieMatch{Name: m.GetName(), Invert: m.GetInvertMatch(), value: t}, wrapFieldError("string_match", err)
+	return CookieMatch{Name: m.GetName(), Invert: m.GetInvertMatch(), valueMatcher: t},
+		wrapFieldError("string_match", err)
 }
 
 // CompileMetadataMatch compiles a MetadataMatcher from a route or a filter
@@ -159,7 +161,7 @@ func CompileMetadataMatch(m *matcherv3.MetadataMatcher) (*MetadataMatch, error) 
 		mm.Path = append(mm.Path, segment.GetKey())
 	}
 	var err error
-	mm.value, err = compileValueMatcher(m.GetValue())
+	mm.valueMatcher, err = compileValueMatcher(m.GetValue())
 	return mm, wrapFieldError("value", err)
 }
 

@@ -42,7 +42,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 			return nil, nil, wrapFieldError(fieldPath+".hits_addend", err)
 		}
 	}
-	return limits, c.ignoredFieldNotes, nil
+	return limits, c.ignoredFieldWarnings, nil
 }
 
 // CompileHeaders compiles the list of headers that a filter is configured to
@@ -54,7 +54,7 @@ func CompileHeaders(
 ) (ops HeaderOps, notes []string, err error) {
 	c := newCompiler(o)
 	ops, err = c.compileHeaderOps("", field, add, nil)
-	return ops, c.ignoredFieldNotes, err
+	return ops, c.ignoredFieldWarnings, err
 }
 
 // compileRateLimits compiles the rate_limits of the message at path. If the
@@ -72,7 +72,7 @@ func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]
 			return nil, wrapFieldError(fieldPath, err)
 		}
 		if l.GetHitsAddend() != nil && path != "" {
-			c.addIgnoredFieldNote(joinFieldPath(path, fieldPath)+".hits_addend",
+			c.warnIgnoredField(joinFieldPath(path, fieldPath)+".hits_addend",
 				"is ignored outside a filter's rate_limits, as in Envoy")
 		}
 		out = append(out, r)
@@ -275,7 +275,7 @@ func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*hitsAdde
 	if (h.GetNumber() != nil) == (h.GetFormat() != "") {
 		return nil, errors.New("either number or format must be set")
 	}
-	out := &hitsAddend{fixed: h.GetNumber().GetValue(), negative: h.GetIsNegativeHits()}
+	out := &hitsAddend{fixedHits: h.GetNumber().GetValue(), negative: h.GetIsNegativeHits()}
 	if h.GetFormat() != "" {
 		o := c.opt.Format
 		// Treat an unsupported operator as an error, because a missing count

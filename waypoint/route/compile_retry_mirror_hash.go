@@ -33,8 +33,8 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		BackoffBase: defaultBackoff,
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
-		if t = strings.TrimSpace(t); t != "" && retryTokens[t] == 0 {
-			c.addIgnoredFieldNote(path+".retry_on",
+		if t = strings.TrimSpace(t); t != "" && retryConditionsByName[t] == 0 {
+			c.warnIgnoredField(path+".retry_on",
 				fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
 		}
 	}
@@ -48,7 +48,7 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		if h.GetTypedConfig().MessageIs(&previoushostsv3.PreviousHostsPredicate{}) {
 			r.SkipPreviousHosts = true
 		} else {
-			c.addIgnoredFieldNote(repeatedFieldPath(path+".retry_host_predicate", i),
+			c.warnIgnoredField(repeatedFieldPath(path+".retry_host_predicate", i),
 				fmt.Sprintf("%q is not supported", h.GetName()))
 		}
 	}
@@ -60,7 +60,7 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 			}
 			r.PriorityUpdateFrequency = int(previous.GetUpdateFrequency())
 		} else {
-			c.addIgnoredFieldNote(path+".retry_priority", fmt.Sprintf("%q is not supported", rp.GetName()))
+			c.warnIgnoredField(path+".retry_priority", fmt.Sprintf("%q is not supported", rp.GetName()))
 		}
 	}
 	if b := p.GetRetryBackOff(); b != nil {
@@ -77,7 +77,7 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.addIgnoredFieldNote(repeatedFieldPath(path+".retriable_headers", i), err.Error())
+			c.warnIgnoredField(repeatedFieldPath(path+".retriable_headers", i), err.Error())
 		case err != nil:
 			return nil, wrapFieldError(repeatedFieldPath("retriable_headers", i), err)
 		default:
@@ -187,12 +187,12 @@ func ParseRetryOn(tokens string) RetryOn {
 	for tokens != "" {
 		var t string
 		t, tokens, _ = strings.Cut(tokens, ",")
-		on |= retryTokens[strings.TrimSpace(t)]
+		on |= retryConditionsByName[strings.TrimSpace(t)]
 	}
 	return on
 }
 
-var retryTokens = map[string]RetryOn{
+var retryConditionsByName = map[string]RetryOn{
 	"5xx":                        Retry5xx,
 	"gateway-error":              RetryGatewayError,
 	"reset":                      RetryReset,

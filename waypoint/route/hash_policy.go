@@ -48,7 +48,7 @@ func (p *HashPolicy) hash(h *message.Head, source netip.Addr, newCookie func(*Ha
 	case p.Header != "":
 		return p.hashHeader(h)
 	case p.Query != "":
-		v, _, ok := h.QueryParam(p.Query, message.NoDecode)
+		v, _, ok := h.QueryParam(p.Query, message.IdentityDecode)
 		return xxhash.Sum64String(v), ok
 	case p.SourceIP:
 		if !source.IsValid() {
@@ -70,7 +70,7 @@ func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
 	var buf [4]string
 	values := buf[:0]
 	for i := 0; ; i++ {
-		v, ok := h.Nth(p.Header, i)
+		v, ok := h.NthHeaderValue(p.Header, i)
 		if !ok {
 			break
 		}

@@ -84,7 +84,7 @@ func (m *Match) matches(r *Request, path string) bool {
 		}
 	}
 	for i := range m.Query {
-		if !m.Query[i].match(h, message.NoDecode) {
+		if !m.Query[i].match(h, message.IdentityDecode) {
 			return false
 		}
 	}
@@ -188,7 +188,7 @@ type Request struct {
 // authority. It returns nil if there is none, which results in a 404. It
 // allocates only to join header values and to strip path parameters.
 func (c *Config) Match(r *Request) *Route {
-	v := c.hosts.find(r.Head)
+	v := c.virtualHostsByDomain.find(r.Head)
 	if v == nil {
 		return nil
 	}
@@ -199,8 +199,8 @@ func (c *Config) Match(r *Request) *Route {
 	if c.IgnorePathParameters {
 		path = pathnorm.StripParameters(path)
 	}
-	if v.index != nil {
-		return v.index.find(r, path)
+	if v.routeIndex != nil {
+		return v.routeIndex.find(r, path)
 	}
 	for _, candidate := range v.Routes {
 		if candidate.Match.matches(r, path) {
@@ -216,7 +216,7 @@ func (v *VirtualHost) shouldRedirectToTLS(h *message.Head) bool {
 	if proto, _ := h.Get("x-forwarded-proto"); proto == "https" {
 		return false
 	}
-	if v.tlsExternalOnly {
+	if v.requireTLSExternalOnly {
 		internal, _ := h.Get("x-envoy-internal")
 		return internal != "true"
 	}
@@ -250,7 +250,7 @@ func (f *Forward) PickCluster(random uint64) *WeightedCluster {
 
 // FindVirtualHost returns the virtual host that [Config.Match] searches for the
 // request h, or nil if no domain matches.
-func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.hosts.find(h) }
+func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.virtualHostsByDomain.find(h) }
 
 // FindRouteByPath returns the first route whose path condition matches the
 // request h, ignoring all other conditions. It returns nil if there is none.

@@ -17,17 +17,17 @@ type HeaderMatch struct {
 	Invert              bool
 	TreatMissingAsEmpty bool
 
-	joinsValues bool               // see [authz.OneLine]
-	wantPresent *bool              // non-nil for a presence match
-	intRange    *typev3.Int64Range // non-nil for a range match
-	value       stringMatcher
+	matchesJoinedValues bool               // see [authz.OneLine]
+	wantPresent         *bool              // non-nil for a presence match
+	intRange            *typev3.Int64Range // non-nil for a range match
+	valueMatcher        stringMatcher
 }
 
 // newHeaderMatch returns a HeaderMatch for the named header, without a match
 // condition. The caller can add a condition, or use the result only to read the
 // header's values.
 func newHeaderMatch(name string) HeaderMatch {
-	return HeaderMatch{Name: name, joinsValues: authz.OneLine(name)}
+	return HeaderMatch{Name: name, matchesJoinedValues: authz.OneLine(name)}
 }
 
 // Match reports whether any value of the header matches in h or, if Invert is
@@ -43,7 +43,7 @@ func (m *HeaderMatch) Match(h *message.Head) bool {
 	if !ok {
 		return m.TreatMissingAsEmpty && m.matchesValue("") != m.Invert
 	}
-	if m.joinsValues {
+	if m.matchesJoinedValues {
 		if _, more := m.nthValue(h, 1); more {
 			v = m.joinedValues(h)
 		}
@@ -62,7 +62,7 @@ func (m *HeaderMatch) nthValue(h *message.Head, i int) (string, bool) {
 	if m.Name == ":status" {
 		return strconv.Itoa(h.Status), i == 0 && h.Status != 0
 	}
-	return h.Nth(m.Name, i)
+	return h.NthHeaderValue(m.Name, i)
 }
 
 // joinedValues returns the header's non-empty values joined with commas, as
@@ -95,7 +95,7 @@ func (m *HeaderMatch) matchesValue(v string) bool {
 		n, err := strconv.ParseInt(v, 10, 64)
 		return err == nil && m.intRange.GetStart() <= n && n < m.intRange.GetEnd()
 	}
-	return m.value.match(v)
+	return m.valueMatcher.match(v)
 }
 
 // A QueryMatch is a compiled QueryParameterMatcher. Routes compare names and
@@ -104,12 +104,12 @@ type QueryMatch struct {
 	Name string
 	// value is nil if the parameter only has to be present. As in Envoy,
 	// present_match: false also requires it to be present.
-	value *stringMatcher
+	valueMatcher *stringMatcher
 }
 
 func (m *QueryMatch) match(h *message.Head, read func(string) string) bool {
 	v, _, ok := h.QueryParam(m.Name, read)
-	return ok && (m.value == nil || m.value.match(v))
+	return ok && (m.valueMatcher == nil || m.valueMatcher.match(v))
 }
 
 // matchDecoded is like match, but percent-decodes the query, as rate limit
@@ -119,22 +119,22 @@ func (m *QueryMatch) matchDecoded(h *message.Head) bool { return m.match(h, mess
 // A CookieMatch is a compiled CookieMatcher. A missing cookie matches only if
 // Invert is set.
 type CookieMatch struct {
-	Name   string
-	Invert bool
-	value  stringMatcher
+	Name         string
+	Invert       bool
+	valueMatcher stringMatcher
 }
 
 func (m *CookieMatch) match(h *message.Head) bool {
 	v, _, ok := h.Cookie(m.Name)
-	return (ok && m.value.match(v)) != m.Invert
+	return (ok && m.valueMatcher.match(v)) != m.Invert
 }
 
 // A MetadataMatch is a compiled MetadataMatcher for dynamic metadata.
 type MetadataMatch struct {
-	Namespace string
-	Path      []string
-	Invert    bool
-	value     valuePredicate
+	Namespace    string
+	Path         []string
+	Invert       bool
+	valueMatcher valuePredicate
 }
 
 // A valuePredicate is a compiled ValueMatcher. It is called with nil for a
@@ -149,5 +149,5 @@ func (m *MetadataMatch) Match(lookup func(namespace string, path ...string) *str
 	if lookup != nil {
 		v = lookup(m.Namespace, m.Path...)
 	}
-	return m.value(v) != m.Invert
+	return m.valueMatcher(v) != m.Invert
 }

@@ -134,7 +134,7 @@ func TestRandomValueIsGeneratedOnce(t *testing.T) {
 // none in a request.
 func TestStatusHeaderMatch(t *testing.T) {
 	m := newHeaderMatch(":status")
-	m.value = exactMatcher("503")
+	m.valueMatcher = exactMatcher("503")
 	for status, want := range map[int]bool{503: true, 502: false, 0: false} {
 		if got := m.Match(&message.Head{Status: status}); got != want {
 			t.Errorf("%d: %t", status, got)
@@ -147,7 +147,7 @@ func TestStatusHeaderMatch(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	var configs []*Config
 	for _, name := range []string{"hosts", "paths", "conditions", "rewrites", "headers", "redirects"} {
-		for _, b := range readBlocks(f, "testdata/"+name+".txt") {
+		for _, b := range readFixtureBlocks(f, "testdata/"+name+".txt") {
 			if b.kind != "config" {
 				continue
 			}

@@ -125,9 +125,9 @@ type rateLimitAction func(x *filter.Exchange) (DescriptorEntry, bool)
 
 // hitsAddend is a compiled hits_addend, which sets the cost of a request.
 type hitsAddend struct {
-	fixed    uint64
-	format   *format.Format // if nil, fixed is used
-	negative bool
+	fixedHits uint64
+	format    *format.Format // if nil, fixed is used
+	negative  bool
 }
 
 // maxHitsAddend is the maximum cost of one request, as in Envoy.
@@ -135,7 +135,7 @@ const maxHitsAddend = 1_000_000_000
 
 func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
 	if h.format == nil {
-		return h.fixed, true
+		return h.fixedHits, true
 	}
 	v, _ := h.format.Value(x.Record)
 	n, err := strconv.ParseFloat(v, 64)

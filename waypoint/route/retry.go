@@ -65,7 +65,7 @@ func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, p
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.addIgnoredFieldNote(repeatedFieldPath(path+".retriable_request_headers", i), err.Error())
+			c.warnIgnoredField(repeatedFieldPath(path+".retriable_request_headers", i), err.Error())
 		case err != nil:
 			return wrapFieldError(repeatedFieldPath("retriable_request_headers", i), err)
 		default:

@@ -25,8 +25,8 @@ type Scope struct {
 // A Config is a compiled RouteConfiguration. Create one with [Compile].
 type Config struct {
 	Scope
-	Name  string
-	hosts virtualHostTable
+	Name                 string
+	virtualHostsByDomain virtualHostTable
 	// VirtualHosts lists the virtual hosts in configuration order, for
 	// diagnostics. [Config.Match] uses a lookup table instead.
 	VirtualHosts []*VirtualHost
@@ -66,12 +66,12 @@ type VirtualHost struct {
 	// states whether the previous attempt timed out.
 	SendTimeoutRetryHeader bool
 
-	index *routeIndex // nil if there are few routes
+	routeIndex *routeIndex // nil if there are few routes
 	// tlsRedirect is the route for requests that did not arrive over TLS
 	// (require_tls). It is nil if TLS is not required.
 	tlsRedirect *Route
 	// tlsExternalOnly restricts tlsRedirect to external requests.
-	tlsExternalOnly bool
+	requireTLSExternalOnly bool
 }
 
 // A Route is a match condition and its action. Exactly one of Forward, Redirect

@@ -17,15 +17,15 @@ import (
 // as the value or prefix of its path, a header or a query parameter. If there
 // are several, the string that the fewest routes share is used.
 type routeIndex struct {
-	routes          []*Route
-	attributes      []attributeIndex
-	unindexedRoutes []int32 // routes that are always tried
+	routes           []*Route
+	attributeIndexes []attributeIndex
+	unindexedRoutes  []int32 // routes that are always tried
 }
 
 const (
 	// minIndexedRoutes is the number of routes from which an index is faster
 	// than a linear search.
-	minIndexedRoutes = 16
+	minRoutesForIndexing = 16
 	// maxIndexedAttributes limits the number of attributes looked up for each
 	// request. Routes that would need a further attribute are left unindexed.
 	maxIndexedAttributes = 16
@@ -44,10 +44,10 @@ const (
 // An indexKey is a fixed string that a request's path, header or query
 // parameter must equal or start with for a route to match.
 type indexKey struct {
-	kind    attributeKind
-	name    string // header or query parameter name
-	exact   bool   // false if literal is only a prefix
-	literal string
+	kind              attributeKind
+	headerOrQueryName string // header or query parameter name
+	isExactMatch      bool   // false if literal is only a prefix
+	literal           string
 }
 
 // An attributeIndex holds the routes that require a literal in one request
@@ -55,23 +55,23 @@ type indexKey struct {
 // case-insensitive hash of the literal, so a collision only causes an extra
 // route to be tried.
 type attributeIndex struct {
-	kind         attributeKind
-	headerReader HeaderMatch // reads the header's values
-	name         string
+	kind              attributeKind
+	headerReader      HeaderMatch // reads the header's values
+	headerOrQueryName string
 
-	exact, prefix literalTable
+	routesByExactValue, routesByPrefix literalTable
 }
 
 // A literalTable finds routes by a fixed string that they match on. It maps the
 // hash of each string to positions in the route list, and records which string
 // lengths occur.
 type literalTable struct {
-	lengths      []int // ascending
-	routesByHash map[uint64][]int32
+	sortedLiteralLengths []int // ascending
+	routesByHash         map[uint64][]int32
 }
 
 func newRouteIndex(routes []*Route) *routeIndex {
-	if len(routes) < minIndexedRoutes {
+	if len(routes) < minRoutesForIndexing {
 		return nil
 	}
 	count := map[indexKey]int{}
@@ -92,51 +92,53 @@ func newRouteIndex(routes []*Route) *routeIndex {
 		})
 		if p := x.attributeFor(rarest); p == nil {
 			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
-		} else if rarest.exact {
-			p.exact.add(rarest.literal, int32(i))
+		} else if rarest.isExactMatch {
+			p.routesByExactValue.add(rarest.literal, int32(i))
 		} else {
-			p.prefix.add(rarest.literal, int32(i))
+			p.routesByPrefix.add(rarest.literal, int32(i))
 		}
 	}
 	return x
 }
 
 func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
-	for i := range x.attributes {
-		if p := &x.attributes[i]; p.kind == k.kind && p.name == k.name {
+	for i := range x.attributeIndexes {
+		if p := &x.attributeIndexes[i]; p.kind == k.kind && p.headerOrQueryName == k.headerOrQueryName {
 			return p
 		}
 	}
-	if len(x.attributes) == maxIndexedAttributes {
+	if len(x.attributeIndexes) == maxIndexedAttributes {
 		return nil
 	}
-	x.attributes = append(x.attributes,
-		attributeIndex{kind: k.kind, name: k.name, headerReader: newHeaderMatch(k.name)})
-	return &x.attributes[len(x.attributes)-1]
+	x.attributeIndexes = append(x.attributeIndexes,
+		attributeIndex{
+			kind: k.kind, headerOrQueryName: k.headerOrQueryName, headerReader: newHeaderMatch(k.headerOrQueryName),
+		})
+	return &x.attributeIndexes[len(x.attributeIndexes)-1]
 }
 
 // indexKeys returns the fixed strings that a request's path, headers or query
 // parameters must equal or start with to satisfy m.
 func (m *Match) indexKeys() (all []indexKey) {
 	add := func(kind attributeKind, name string, t *stringMatcher) {
-		if t.prefix != "" {
-			all = append(all, indexKey{kind, name, t.exact, t.prefix})
+		if t.requiredPrefix != "" {
+			all = append(all, indexKey{kind, name, t.isExactMatch, t.requiredPrefix})
 		}
 	}
 	switch m.Kind {
 	case PathPrefix, PathSeparatedPrefix, PathExact:
-		add(attrPath, "", &stringMatcher{prefix: m.Path, exact: m.Kind == PathExact})
+		add(attrPath, "", &stringMatcher{requiredPrefix: m.Path, isExactMatch: m.Kind == PathExact})
 	case PathRegex:
 		add(attrPath, "", &m.regex)
 	}
 	for i := range m.Headers {
 		if h := &m.Headers[i]; h.wantPresent == nil && h.intRange == nil && !h.Invert {
-			add(attrHeader, h.Name, &h.value)
+			add(attrHeader, h.Name, &h.valueMatcher)
 		}
 	}
 	for i := range m.Query {
-		if q := &m.Query[i]; q.value != nil {
-			add(attrQuery, q.Name, q.value)
+		if q := &m.Query[i]; q.valueMatcher != nil {
+			add(attrQuery, q.Name, q.valueMatcher)
 		}
 	}
 	return all
@@ -152,8 +154,8 @@ const (
 func hashByte(hash uint64, c byte) uint64 { return (hash ^ uint64(lowerASCII(c))) * fnvPrime }
 
 func (t *literalTable) add(text string, route int32) {
-	if i, found := slices.BinarySearch(t.lengths, len(text)); !found {
-		t.lengths = slices.Insert(t.lengths, i, len(text))
+	if i, found := slices.BinarySearch(t.sortedLiteralLengths, len(text)); !found {
+		t.sortedLiteralLengths = slices.Insert(t.sortedLiteralLengths, i, len(text))
 	}
 	if t.routesByHash == nil {
 		t.routesByHash = map[uint64][]int32{}
@@ -170,8 +172,8 @@ func (t *literalTable) add(text string, route int32) {
 func (x *routeIndex) find(r *Request, path string) *Route {
 	var memory [16][]int32
 	lists := append(memory[:0], x.unindexedRoutes)
-	for i := range x.attributes {
-		lists = x.attributes[i].appendCandidates(r.Head, path, lists)
+	for i := range x.attributeIndexes {
+		lists = x.attributeIndexes[i].appendCandidates(r.Head, path, lists)
 	}
 	for {
 		next := -1
@@ -199,7 +201,7 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 	case attrPath:
 		return p.appendCandidatesForValue(path, lists)
 	case attrQuery:
-		v, _, _ := h.QueryParam(p.name, message.NoDecode)
+		v, _, _ := h.QueryParam(p.headerOrQueryName, message.IdentityDecode)
 		return p.appendCandidatesForValue(v, lists)
 	}
 	v, ok := p.headerReader.nthValue(h, 0)
@@ -207,7 +209,7 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 		return lists
 	}
 	next, more := p.headerReader.nthValue(h, 1)
-	if more && p.headerReader.joinsValues {
+	if more && p.headerReader.matchesJoinedValues {
 		return p.appendCandidatesForValue(p.headerReader.joinedValues(h), lists)
 	}
 	lists = p.appendCandidatesForValue(v, lists)
@@ -223,8 +225,8 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 // argument and returns the result. It reads no more of v than the length of the
 // longest indexed string.
 func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][]int32 {
-	_, known := slices.BinarySearch(p.exact.lengths, len(v))
-	lengths := p.prefix.lengths
+	_, known := slices.BinarySearch(p.routesByExactValue.sortedLiteralLengths, len(v))
+	lengths := p.routesByPrefix.sortedLiteralLengths
 	if !known && len(lengths) == 0 {
 		return lists
 	}
@@ -233,7 +235,7 @@ func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][
 		hash = hashByte(hash, v[i])
 		if len(lengths) > 0 && lengths[0] == i+1 {
 			lengths = lengths[1:]
-			if l := p.prefix.routesByHash[hash]; l != nil {
+			if l := p.routesByPrefix.routesByHash[hash]; l != nil {
 				lists = append(lists, l)
 			}
 			if len(lengths) == 0 && !known {
@@ -241,7 +243,7 @@ func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][
 			}
 		}
 	}
-	if l := p.exact.routesByHash[hash]; known && l != nil {
+	if l := p.routesByExactValue.routesByHash[hash]; known && l != nil {
 		lists = append(lists, l)
 	}
 	return lists

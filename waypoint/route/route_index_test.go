@@ -78,18 +78,18 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 		`prefix: /, query_parameters: [{name: q, string_match: {exact: v%d}}]`: newRequest("h", "/?q=v12"),
 	} {
 		var b strings.Builder
-		for i := range minIndexedRoutes {
+		for i := range minRoutesForIndexing {
 			fmt.Fprintf(&b, `{match: {%s}, route: {cluster: c}},`, fmt.Sprintf(match, i))
 		}
 		cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [`+b.String()+`]}]}`)
 		if err != nil {
 			t.Fatal(err)
 		}
-		f := cfg.VirtualHosts[0].index
-		if f == nil || len(f.unindexedRoutes) > 0 || len(f.attributes) != 1 {
+		f := cfg.VirtualHosts[0].routeIndex
+		if f == nil || len(f.unindexedRoutes) > 0 || len(f.attributeIndexes) != 1 {
 			t.Fatalf("%s: finder %+v", match, f)
 		}
-		if got := fmt.Sprint(f.attributes[0].appendCandidates(h, trimQuery(h.Path), nil)); got != "[[12]]" {
+		if got := fmt.Sprint(f.attributeIndexes[0].appendCandidates(h, trimQuery(h.Path), nil)); got != "[[12]]" {
 			t.Errorf("%s: routes %s are tried", match, got)
 		}
 	}
@@ -107,7 +107,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f := cfg.VirtualHosts[0].index; f == nil || len(f.attributes) != maxIndexedAttributes ||
+	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.attributeIndexes) != maxIndexedAttributes ||
 		len(f.unindexedRoutes) != maxIndexedAttributes {
 		t.Fatalf("finder %+v", f)
 	}
@@ -154,7 +154,7 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 	names := []string{"x-a", "x-b", "accept", ":method", ":authority"}
 	for range 300 {
 		var routes []*Route
-		for i := range minIndexedRoutes + random.IntN(20) {
+		for i := range minRoutesForIndexing + random.IntN(20) {
 			re, err := compileRegexMatcher(pick("/a.*", "/(a|b)", "/ab", ".*b"))
 			if err != nil {
 				t.Fatal(err)
@@ -165,26 +165,26 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			}
 			for range random.IntN(3) {
 				h := newHeaderMatch(pick(names...))
-				h.value, h.Invert, h.TreatMissingAsEmpty = someText(), random.IntN(4) == 0, random.IntN(4) == 0
+				h.valueMatcher, h.Invert, h.TreatMissingAsEmpty = someText(), random.IntN(4) == 0, random.IntN(4) == 0
 				m.Headers = append(m.Headers, h)
 			}
 			if random.IntN(4) == 0 {
 				v := someText()
-				m.Query = append(m.Query, QueryMatch{Name: pick("p", "q"), value: &v})
+				m.Query = append(m.Query, QueryMatch{Name: pick("p", "q"), valueMatcher: &v})
 			}
 			routes = append(routes, &Route{Name: fmt.Sprint(i), Match: m})
 		}
 		host := &VirtualHost{Routes: routes}
-		cfg := &Config{hosts: virtualHostTable{catchAll: host}}
+		cfg := &Config{virtualHostsByDomain: virtualHostTable{catchAll: host}}
 		for range 100 {
 			h := newRequest(pick(texts...), "/"+pick(texts...)+pick("", "", "?p=a", "?q=ab&p=b", "#a"))
 			h.Method = pick("GET", "a", "ab")
 			for range random.IntN(4) {
 				h.Fields.Append(pick("x-a", "x-b", "accept"), pick(texts...))
 			}
-			host.index = nil
+			host.routeIndex = nil
 			want := cfg.Match(&Request{Head: h})
-			host.index = newRouteIndex(routes)
+			host.routeIndex = newRouteIndex(routes)
 			if got := cfg.Match(&Request{Head: h}); got != want {
 				t.Fatalf("%s %s%s %v: by the finder %v, one by one %v", h.Method, h.Authority, h.Path,
 					h.Fields, got, want)

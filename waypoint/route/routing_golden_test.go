@@ -57,7 +57,7 @@ type fixtureBlock struct {
 
 func (b fixtureBlock) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
 
-func readBlocks(t testing.TB, name string) []fixtureBlock {
+func readFixtureBlocks(t testing.TB, name string) []fixtureBlock {
 	f, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func runFixture(t *testing.T, name string) {
 	var fail error
 	var request fixtureBlock
 	var out strings.Builder
-	for _, b := range readBlocks(t, name) {
+	for _, b := range readFixtureBlocks(t, name) {
 		got := b.body()
 		switch b.kind {
 		case "config":

@@ -12,8 +12,8 @@ import (
 // speed up matching. Either is empty if the pattern guarantees none.
 type stringMatcher struct {
 	authz.Pattern
-	prefix string // common to all matches, ignoring case
-	exact  bool   // prefix is the entire value
+	requiredPrefix string // common to all matches, ignoring case
+	isExactMatch   bool   // prefix is the entire value
 	// requiredLiteral is a substring of every value that matches a regular
 	// expression. Hundreds of routes may test the same long header, and a
 	// substring search is about 100 times faster than a regular expression.
@@ -21,9 +21,11 @@ type stringMatcher struct {
 }
 
 func exactMatcher(v string) stringMatcher {
-	return stringMatcher{Pattern: authz.Exact(v), prefix: v, exact: true}
+	return stringMatcher{Pattern: authz.Exact(v), requiredPrefix: v, isExactMatch: true}
 }
-func prefixMatcher(v string) stringMatcher { return stringMatcher{Pattern: authz.Prefix(v), prefix: v} }
+func prefixMatcher(v string) stringMatcher {
+	return stringMatcher{Pattern: authz.Prefix(v), requiredPrefix: v}
+}
 
 // compileRegexMatcher compiles the RE2 expression expr. As in Envoy, it must
 // match the entire value.
@@ -51,7 +53,7 @@ func compileRegexMatcher(expr string) (stringMatcher, error) {
 			continue
 		}
 		if i == 0 {
-			t.prefix = literal
+			t.requiredPrefix = literal
 		}
 		if len(literal) > len(t.requiredLiteral) {
 			t.requiredLiteral = literal

@@ -33,8 +33,8 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 		for range 10 {
 			v := randomString(texts, 6)
 			want := e.Match(v)
-			if got := e.match(v); got != want || want && !strings.HasPrefix(v, e.prefix) {
-				t.Fatalf("%q and %q: %v, want %v; it begins with %q", expr, v, got, want, e.prefix)
+			if got := e.match(v); got != want || want && !strings.HasPrefix(v, e.requiredPrefix) {
+				t.Fatalf("%q and %q: %v, want %v; it begins with %q", expr, v, got, want, e.requiredPrefix)
 			}
 			if want {
 				matched++
@@ -52,8 +52,8 @@ func TestRegexLiteralExtraction(t *testing.T) {
 	for expr, want := range map[string][2]string{
 		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
 	} {
-		if e, err := compileRegexMatcher(expr); err != nil || [2]string{e.prefix, e.requiredLiteral} != want {
-			t.Errorf("%s: begins with %q, has %q; %v", expr, e.prefix, e.requiredLiteral, err)
+		if e, err := compileRegexMatcher(expr); err != nil || [2]string{e.requiredPrefix, e.requiredLiteral} != want {
+			t.Errorf("%s: begins with %q, has %q; %v", expr, e.requiredPrefix, e.requiredLiteral, err)
 		}
 	}
 }

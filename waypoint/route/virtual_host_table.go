@@ -13,7 +13,7 @@ import (
 // domain, then the longest suffix wildcard ("*.a"), then the longest prefix
 // wildcard ("a.*"), and finally "*". A wildcard matches at least one character.
 type virtualHostTable struct {
-	exact           map[string]*VirtualHost
+	byExactDomain   map[string]*VirtualHost
 	suffixWildcards []wildcardGroup // by length, longest first
 	prefixWildcards []wildcardGroup
 	catchAll        *VirtualHost
@@ -28,8 +28,8 @@ type virtualHostTable struct {
 // A wildcardGroup holds the wildcard domains whose fixed part has a given
 // length.
 type wildcardGroup struct {
-	fixedPartLength int
-	hosts           map[string]*VirtualHost
+	fixedPartLength  int
+	hostsByFixedPart map[string]*VirtualHost
 }
 
 // add maps domain to the virtual host v. It returns an error if the domain is
@@ -48,11 +48,11 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 	case strings.HasSuffix(d, "*"):
 		t.prefixWildcards, ok = addWildcard(t.prefixWildcards, d[:len(d)-1], v)
 	default:
-		if t.exact == nil {
-			t.exact = map[string]*VirtualHost{}
+		if t.byExactDomain == nil {
+			t.byExactDomain = map[string]*VirtualHost{}
 		}
-		if ok = t.exact[d] == nil; ok {
-			t.exact[d] = v
+		if ok = t.byExactDomain[d] == nil; ok {
+			t.byExactDomain[d] = v
 		}
 	}
 	if !ok {
@@ -67,16 +67,16 @@ func addWildcard(list []wildcardGroup, fixed string, v *VirtualHost) ([]wildcard
 	if !ok {
 		list = slices.Insert(list, i, wildcardGroup{len(fixed), map[string]*VirtualHost{}})
 	}
-	if list[i].hosts[fixed] != nil {
+	if list[i].hostsByFixedPart[fixed] != nil {
 		return list, false
 	}
-	list[i].hosts[fixed] = v
+	list[i].hostsByFixedPart[fixed] = v
 	return list, true
 }
 
 // find returns the virtual host for the request h, or nil if no domain matches.
 func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
-	if len(t.exact) == 0 && len(t.suffixWildcards) == 0 && len(t.prefixWildcards) == 0 {
+	if len(t.byExactDomain) == 0 && len(t.suffixWildcards) == 0 && len(t.prefixWildcards) == 0 {
 		return t.catchAll // always the case for istiod's waypoint routes
 	}
 	name := h.Authority
@@ -96,19 +96,19 @@ func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
 	for i := 0; i < len(name); i++ {
 		host = append(host, lowerASCII(name[i]))
 	}
-	if v := t.exact[string(host)]; v != nil {
+	if v := t.byExactDomain[string(host)]; v != nil {
 		return v
 	}
 	for _, w := range t.suffixWildcards {
 		if w.fixedPartLength < len(host) {
-			if v := w.hosts[string(host[len(host)-w.fixedPartLength:])]; v != nil {
+			if v := w.hostsByFixedPart[string(host[len(host)-w.fixedPartLength:])]; v != nil {
 				return v
 			}
 		}
 	}
 	for _, w := range t.prefixWildcards {
 		if w.fixedPartLength < len(host) {
-			if v := w.hosts[string(host[:w.fixedPartLength])]; v != nil {
+			if v := w.hostsByFixedPart[string(host[:w.fixedPartLength])]; v != nil {
 				return v
 			}
 		}

@@ -16,7 +16,7 @@ import (
 // newDirectService compiles a google_grpc service. As in Envoy, such a service
 // is dialed directly by its address like an ordinary gRPC client would. The
 // call bypasses the mesh and does not use the waypoint's identity.
-func newDirectService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
+func newGoogleGRPCService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	switch {
 	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:
 		return nil, errors.New("channel_credentials: not supported; use envoy_grpc with a cluster that has TLS")
@@ -27,12 +27,12 @@ func newDirectService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	if !ok {
 		return nil, fmt.Errorf("target_uri %q: must contain host:port, as in dns:///opa:9191", g.GetTargetUri())
 	}
-	return &Service{Cluster: authority, Authority: authority, Direct: &to}, nil
+	return &Service{Cluster: authority, Authority: authority, DirectTarget: &to}, nil
 }
 
 // parseTarget parses a gRPC target URI. It accepts the forms in gRPC's naming
 // specification that denote a single host.
-func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool) {
+func parseTarget(uri string) (authority string, to cluster.GoogleGRPCTarget, ok bool) {
 	authority = uri
 	for _, scheme := range []string{"dns:///", "dns:", "ipv4:", "ipv6:"} {
 		rest, found := strings.CutPrefix(uri, scheme)
@@ -50,14 +50,14 @@ func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool
 	isName := host != "" && host != "unix" &&
 		strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 	n, badPort := strconv.ParseUint(port, 10, 16)
-	return authority, cluster.DirectTarget{Host: host, Port: uint16(n)},
+	return authority, cluster.GoogleGRPCTarget{Host: host, Port: uint16(n)},
 		(err == nil || isName) && badPort == nil && n > 0
 }
 
 // resolveCluster returns the cluster that carries the calls to s.
 func (s *Service) resolveCluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
-	if s.Direct != nil {
-		return clusters.DirectCluster(s.Cluster, *s.Direct), nil
+	if s.DirectTarget != nil {
+		return clusters.GoogleGRPCCluster(s.Cluster, *s.DirectTarget), nil
 	}
 	return findCluster(clusters, s.Cluster)
 }

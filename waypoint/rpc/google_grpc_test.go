@@ -45,7 +45,7 @@ func TestGoogleGRPCTargetURIs(t *testing.T) {
 	} {
 		got := ""
 		if s, err := compileGoogleGRPC(t, uri, ""); err == nil {
-			got = fmt.Sprint(s.Authority, " ", *s.Direct)
+			got = fmt.Sprint(s.Authority, " ", *s.DirectTarget)
 		} else if !strings.Contains(err.Error(), "google_grpc.target_uri") {
 			t.Errorf("%q: %v", uri, err)
 		}

@@ -39,7 +39,7 @@ type Service struct {
 	Cluster   string // only a name for logs if Direct is set
 	Authority string
 	// Direct is set if the service is configured by address (google_grpc).
-	Direct *cluster.DirectTarget
+	DirectTarget *cluster.GoogleGRPCTarget
 	// Metadata holds the headers that are sent with each call, as alternating
 	// names and values.
 	Metadata []string
@@ -51,7 +51,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 	s := &Service{Cluster: e.GetClusterName(), Authority: e.GetAuthority()}
 	if e == nil {
 		var err error
-		if s, err = newDirectService(g.GetGoogleGrpc()); err != nil {
+		if s, err = newGoogleGRPCService(g.GetGoogleGrpc()); err != nil {
 			return nil, fmt.Errorf("google_grpc.%w", err)
 		}
 	}
@@ -73,7 +73,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 // alternating names and values. A new entry replaces existing entries with the
 // same name.
 func (s *Service) WithMetadata(metadata []string) *Service {
-	out := &Service{Cluster: s.Cluster, Authority: s.Authority, Direct: s.Direct}
+	out := &Service{Cluster: s.Cluster, Authority: s.Authority, DirectTarget: s.DirectTarget}
 	for i := 0; i+1 < len(s.Metadata); i += 2 {
 		replaced := false
 		for k := 0; k < len(metadata); k += 2 {
@@ -171,9 +171,9 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 // cluster's connection pool. If the call's context is canceled before the
 // stream is returned, the stream is reset.
 type leasedStream struct {
-	ctx              context.Context //nolint:containedctx // the call's context
-	lease            cluster.StreamLease
-	stopContextWatch func() bool
+	ctx                     context.Context //nolint:containedctx // the call's context
+	lease                   cluster.StreamLease
+	stopCancelOnContextDone func() bool
 
 	mu       sync.Mutex // held while cancel resets the stream
 	released bool       // another call may be using the stream
@@ -182,13 +182,13 @@ type leasedStream struct {
 // leaseStream picks an endpoint of the cluster c and borrows a stream from its
 // connection pool for the request req.
 func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
-	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v,
-		c.BindingForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
+	lease, err := c.AcquireUpstreamStream(ctx, &cluster.PickContext{DynamicDNSHost: req.Authority}, v,
+		c.ReuseConstraintForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}
 	l := &leasedStream{ctx: ctx, lease: lease}
-	l.stopContextWatch = context.AfterFunc(ctx, l.cancel)
+	l.stopCancelOnContextDone = context.AfterFunc(ctx, l.cancel)
 	return l, nil
 }
 
@@ -203,7 +203,7 @@ func (l *leasedStream) cancel() {
 // release returns the stream to its pool, and records the call's result err in
 // the endpoint's statistics and outlier detection.
 func (l *leasedStream) release(err error) {
-	l.stopContextWatch()
+	l.stopCancelOnContextDone()
 	l.mu.Lock() // cancel may already be running
 	l.released = true
 	l.mu.Unlock()
@@ -213,14 +213,14 @@ func (l *leasedStream) release(err error) {
 	switch _, hasStatus := errors.AsType[*StatusError](err); {
 	case err == nil, hasStatus:
 		host.MarkAlive()
-		host.ReportOutcome(cluster.Succeeded)
+		host.ReportOutcome(cluster.OutcomeSucceeded)
 		host.Stats.RequestsSuccess.Add(1)
 	case errors.Is(context.Cause(l.ctx), context.DeadlineExceeded):
-		host.ReportOutcome(cluster.TimedOut)
+		host.ReportOutcome(cluster.OutcomeTimedOut)
 		host.Stats.RequestsTimeout.Add(1)
 	case l.ctx.Err() == nil:
 		host.MarkAlive()
-		host.ReportOutcome(cluster.ConnectFailed)
+		host.ReportOutcome(cluster.OutcomeConnectFailed)
 		host.Stats.RequestsError.Add(1)
 	}
 	if err != nil {
@@ -252,7 +252,7 @@ func (s *Service) sendHeadersAndFirstMessage(up message.Stream, h *message.Head,
 	if up.Version() != message.HTTP2 {
 		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
 	}
-	h.Fields.AppendID(header.ContentType, "application/grpc")
+	h.Fields.AppendByID(header.ContentType, "application/grpc")
 	h.Fields.Append("te", "trailers")
 	for i := 0; i < len(s.Metadata); i += 2 {
 		h.Fields.Append(s.Metadata[i], s.Metadata[i+1])

@@ -152,7 +152,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 			m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &deadNodeDialer{}}, silent)
 			c := m.Get("service")
 			for end := time.Now().Add(
-				20 * time.Second); !c.Hosts()[0].IsAvoidedByLB(); time.Sleep(5 * time.Millisecond) {
+				20 * time.Second); !c.Hosts()[0].IsSkippedByLB(); time.Sleep(5 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatal("calls still go to it")
 				}
@@ -161,7 +161,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 				cancel()
 			}
 			for range 100 {
-				if h, err := c.Pick(&cluster.PickContext{}); err != nil || h != c.Hosts()[1] {
+				if h, err := c.PickHost(&cluster.PickContext{}); err != nil || h != c.Hosts()[1] {
 					t.Fatalf("%v, %v", h, err)
 				}
 			}

@@ -24,7 +24,7 @@ type Stream struct {
 	// applies.
 	MessageLimit BodyLimit
 
-	leased           *leasedStream
+	pooledStream     *leasedStream
 	cluster          string
 	responseHeaders  *message.Head // nil until they have arrived
 	sendBuf, recvBuf []byte
@@ -61,7 +61,7 @@ func (s *Service) Open(
 		l.release(err)
 		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
-	return &Stream{leased: l, cluster: s.Cluster}, nil
+	return &Stream{pooledStream: l, cluster: s.Cluster}, nil
 }
 
 // Send sends the message m to the service.
@@ -69,15 +69,15 @@ func (s *Stream) Send(m proto.Message) (err error) {
 	if s.sendBuf, err = encodeMessage(s.sendBuf, m); err != nil {
 		return err
 	}
-	err = writeAndFlush(s.leased.lease.Stream, s.sendBuf)
+	err = writeAndFlush(s.pooledStream.lease.Stream, s.sendBuf)
 	if cap(s.sendBuf) > maxRetainedBuffer {
 		s.sendBuf = nil
 	}
-	return wrapCallError(s.leased.ctx, s.cluster, err)
+	return wrapCallError(s.pooledStream.ctx, s.cluster, err)
 }
 
 // CloseSend signals to the service that no more messages will be sent.
-func (s *Stream) CloseSend() error { return s.leased.lease.Stream.CloseWrite(nil) }
+func (s *Stream) CloseSend() error { return s.pooledStream.lease.Stream.CloseWrite(nil) }
 
 // maxRetainedBuffer is the size of the largest message buffer that is reused
 // for the next message.
@@ -94,17 +94,17 @@ func (s *Stream) Receive(m proto.Message) error {
 	if err == io.EOF {
 		return err
 	}
-	return wrapCallError(s.leased.ctx, s.cluster, err)
+	return wrapCallError(s.pooledStream.ctx, s.cluster, err)
 }
 
 // Head waits for the response headers and returns them. It fails in the same
 // cases as [Stream.Receive], which also waits for the headers.
-func (s *Stream) Head() (*message.Head, error) {
+func (s *Stream) WaitForResponseHeaders() (*message.Head, error) {
 	if s.responseHeaders != nil {
 		return s.responseHeaders, nil
 	}
 	h := &message.Head{}
-	switch end, err := readFinalHeaders(s.leased.lease.Stream, h); {
+	switch end, err := readFinalHeaders(s.pooledStream.lease.Stream, h); {
 	case err != nil:
 		s.endErr = err
 	case h.Status != http.StatusOK:
@@ -119,11 +119,11 @@ func (s *Stream) Head() (*message.Head, error) {
 
 // Trailer returns the trailers of a finished response, or nil if there are
 // none.
-func (s *Stream) Trailer() *header.Fields { return s.leased.lease.Stream.Trailer() }
+func (s *Stream) Trailer() *header.Fields { return s.pooledStream.lease.Stream.Trailer() }
 
 func (s *Stream) receive(m proto.Message) error {
-	up := s.leased.lease.Stream
-	if _, err := s.Head(); err != nil {
+	up := s.pooledStream.lease.Stream
+	if _, err := s.WaitForResponseHeaders(); err != nil {
 		return err
 	}
 	var head [messagePrefixLen]byte
@@ -139,7 +139,7 @@ func (s *Stream) receive(m proto.Message) error {
 		return errors.New("received a compressed message although compression was not negotiated")
 	case int64(n) > int64(limit):
 		return fmt.Errorf("%w: the message has %d bytes, but the limit is %d", ErrResponseTooLarge, n, limit)
-	case s.MessageLimit.Reserve != nil && !s.MessageLimit.Reserve(int(n)):
+	case s.MessageLimit.ReserveMemory != nil && !s.MessageLimit.ReserveMemory(int(n)):
 		return ErrNoMemory
 	}
 	if cap(s.recvBuf) < int(n) {
@@ -161,10 +161,10 @@ func (s *Stream) Close() {
 	err := s.endErr
 	// Closing a stream that is still open is not a failure of the endpoint.
 	if err == nil {
-		s.leased.lease.Stream.Reset(message.Cancel)
+		s.pooledStream.lease.Stream.Reset(message.Cancel)
 	}
 	if err == io.EOF {
 		err = nil
 	}
-	s.leased.release(err)
+	s.pooledStream.release(err)
 }

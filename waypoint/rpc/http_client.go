@@ -32,7 +32,7 @@ type BodyLimit struct {
 	MaxBytes int
 	// Reserve, if not nil, is called before the buffer grows by n bytes. If it
 	// returns false, the call fails with ErrNoMemory.
-	Reserve func(n int) bool
+	ReserveMemory func(n int) bool
 }
 
 // readAll reads r to its end, subject to the limit l.
@@ -41,7 +41,7 @@ func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
 	for {
 		if len(body) == cap(body) {
 			size := min(max(2*cap(body), 512), l.MaxBytes+1)
-			if l.Reserve != nil && !l.Reserve(size-cap(body)) {
+			if l.ReserveMemory != nil && !l.ReserveMemory(size-cap(body)) {
 				return nil, ErrNoMemory
 			}
 			body = append(make([]byte, 0, size), body...)

@@ -23,7 +23,7 @@ const (
 // Hello is the result of inspecting a client's TLS ClientHello (RFC 8446,
 // 4.1.2).
 type Hello struct {
-	Kind TLSDetectionResult
+	DetectionResult TLSDetectionResult
 	// ServerName is the SNI, in lower case as in Envoy, or "" if there is none.
 	// With Encrypted Client Hello it is the outer name.
 	ServerName string
@@ -40,14 +40,14 @@ const maxHelloSize = 16 << 10
 // ClientHello is [UnreadableHello].
 func (o *Inspector) ReadClientHello() (Hello, error) {
 	for {
-		if h, done := o.parser.parse(o.buf); done {
+		if h, done := o.helloParser.parse(o.buf); done {
 			return h, nil
 		}
 		if err := o.readMore(); err != nil {
 			if len(o.buf) == 0 {
 				return Hello{}, err
 			}
-			return Hello{Kind: UnreadableHello}, nil
+			return Hello{DetectionResult: UnreadableHello}, nil
 		}
 	}
 }
@@ -55,9 +55,9 @@ func (o *Inspector) ReadClientHello() (Hello, error) {
 // A helloParser reassembles a ClientHello that may be split across any number
 // of reads and TLS records.
 type helloParser struct {
-	offset          int    // first byte that has not been parsed
-	recordRemaining int    // bytes left in the current record
-	message         []byte // so far, without record headers
+	offset               int    // first byte that has not been parsed
+	recordBytesRemaining int    // bytes left in the current record
+	handshakeMessage     []byte // so far, without record headers
 }
 
 const (
@@ -83,9 +83,9 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 	if b[0] < minRecordType || b[0] > maxRecordType {
 		return Hello{}, true
 	}
-	bad := Hello{Kind: UnreadableHello}
+	bad := Hello{DetectionResult: UnreadableHello}
 	for {
-		if h.recordRemaining == 0 {
+		if h.recordBytesRemaining == 0 {
 			if h.offset < len(b) && b[h.offset] != recordTypeHandshake {
 				return bad, true
 			}
@@ -93,27 +93,27 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 				return bad, len(b) >= maxHelloSize
 			}
 			head := b[h.offset:]
-			h.recordRemaining = int(binary.BigEndian.Uint16(head[3:]))
-			if head[1] != 3 || h.recordRemaining > maxRecordSize {
+			h.recordBytesRemaining = int(binary.BigEndian.Uint16(head[3:]))
+			if head[1] != 3 || h.recordBytesRemaining > maxRecordSize {
 				return bad, true
 			}
 			h.offset += recordHeaderLen
 			continue // an empty record is allowed
 		}
-		n := min(h.recordRemaining, len(b)-h.offset)
-		h.message = append(h.message, b[h.offset:h.offset+n]...)
+		n := min(h.recordBytesRemaining, len(b)-h.offset)
+		h.handshakeMessage = append(h.handshakeMessage, b[h.offset:h.offset+n]...)
 		h.offset += n
-		h.recordRemaining -= n
-		if len(h.message) >= messageHeaderLen {
-			length := messageHeaderLen + int(binary.BigEndian.Uint32(h.message)&0xffffff)
+		h.recordBytesRemaining -= n
+		if len(h.handshakeMessage) >= messageHeaderLen {
+			length := messageHeaderLen + int(binary.BigEndian.Uint32(h.handshakeMessage)&0xffffff)
 			switch {
-			case h.message[0] != typeClientHello, length > maxHelloSize, len(h.message) > length,
-				len(h.message) == length && h.recordRemaining > 0:
+			case h.handshakeMessage[0] != typeClientHello, length > maxHelloSize, len(h.handshakeMessage) > length,
+				len(h.handshakeMessage) == length && h.recordBytesRemaining > 0:
 				// The ClientHello must end together with its record.
 				return bad, true
-			case len(h.message) == length && h.offset <= maxHelloSize:
-				name, ok := parseServerName(h.message[messageHeaderLen:])
-				h.message = nil
+			case len(h.handshakeMessage) == length && h.offset <= maxHelloSize:
+				name, ok := parseServerName(h.handshakeMessage[messageHeaderLen:])
+				h.handshakeMessage = nil
 				if !ok {
 					return bad, true
 				}
@@ -133,9 +133,9 @@ func parseServerName(message []byte) (name string, ok bool) {
 	b := tlsCursor(message)
 	version := b.take(2)
 	b.take(32) // random
-	session := b.takeVector(1)
-	ciphers := b.takeVector(2)
-	compressions := b.takeVector(1)
+	session := b.takeLengthPrefixed(1)
+	ciphers := b.takeLengthPrefixed(2)
+	compressions := b.takeLengthPrefixed(1)
 	if b == nil || version[0] != 3 || version[1] < 1 || version[1] > 4 || len(session) > 32 || len(ciphers) == 0 ||
 		len(ciphers)%2 != 0 || len(compressions) == 0 {
 		return "", false
@@ -143,14 +143,14 @@ func parseServerName(message []byte) (name string, ok bool) {
 	if len(b) == 0 {
 		return "", true // extensions are optional
 	}
-	extensions := b.takeVector(2)
+	extensions := b.takeLengthPrefixed(2)
 	if b == nil || len(b) > 0 {
 		return "", false
 	}
 	var seen []uint16
 	for len(extensions) > 0 {
 		number := extensions.take(2)
-		data := extensions.takeVector(2)
+		data := extensions.takeLengthPrefixed(2)
 		if extensions == nil {
 			return "", false
 		}
@@ -173,9 +173,9 @@ func parseServerName(message []byte) (name string, ok bool) {
 // parseSNIExtension parses the server_name extension (RFC 6066, 3), which must
 // be a list of exactly one host name.
 func parseSNIExtension(b tlsCursor) (string, bool) {
-	list := b.takeVector(2)
+	list := b.takeLengthPrefixed(2)
 	kind := list.take(1)
-	name := list.takeVector(2)
+	name := list.takeLengthPrefixed(2)
 	if b == nil || list == nil || len(b)+len(list) > 0 || kind[0] != 0 || len(name) == 0 || len(name) > 255 ||
 		slices.Contains(name, 0) {
 		return "", false
@@ -214,7 +214,7 @@ func (f *tlsCursor) take(n int) tlsCursor {
 
 // takeVector consumes a vector whose length is given by a prefix of size bytes,
 // and returns its contents.
-func (f *tlsCursor) takeVector(size int) tlsCursor {
+func (f *tlsCursor) takeLengthPrefixed(size int) tlsCursor {
 	n := 0
 	for _, c := range f.take(size) {
 		n = n<<8 | int(c)

@@ -15,12 +15,12 @@ import (
 // A helloBuilder builds a ClientHello. It is well formed unless a test modifies
 // it.
 type helloBuilder struct {
-	version                        uint16
-	session, ciphers, compressions []byte
-	extensions                     []byte // if nil, the extension block is omitted
-	trailingBytes                  []byte
-	recordSize                     int // 0 for the maximum record size
-	recordVersion                  uint16
+	version                          uint16
+	sessionID, ciphers, compressions []byte
+	extensions                       []byte // if nil, the extension block is omitted
+	trailingBytes                    []byte
+	recordSize                       int // 0 for the maximum record size
+	recordVersion                    uint16
 }
 
 func newValidHello(extensions ...[]byte) helloBuilder {
@@ -51,10 +51,10 @@ func sniExtension(names ...string) []byte {
 	return encodeExtension(extensionServerName, withLengthPrefix(2, list))
 }
 
-func (h *helloBuilder) message() []byte {
+func (h *helloBuilder) handshakeMessage() []byte {
 	b := binary.BigEndian.AppendUint16(nil, h.version)
 	b = append(b, make([]byte, 32)...)
-	b = append(append(append(b, withLengthPrefix(1, h.session)...), withLengthPrefix(2, h.ciphers)...),
+	b = append(append(append(b, withLengthPrefix(1, h.sessionID)...), withLengthPrefix(2, h.ciphers)...),
 		withLengthPrefix(1, h.compressions)...)
 	if h.extensions != nil {
 		b = append(b, withLengthPrefix(2, h.extensions)...)
@@ -62,8 +62,8 @@ func (h *helloBuilder) message() []byte {
 	return append([]byte{typeClientHello}, withLengthPrefix(3, append(b, h.trailingBytes...))...)
 }
 
-func (h helloBuilder) bytes() []byte {
-	return encodeRecords(h.message(), h.recordSize, h.recordVersion)
+func (h helloBuilder) tlsRecordBytes() []byte {
+	return encodeRecords(h.handshakeMessage(), h.recordSize, h.recordVersion)
 }
 
 func encodeRecords(message []byte, size int, version uint16) (out []byte) {
@@ -93,7 +93,7 @@ func TestHelloMatchesEnvoy(t *testing.T) {
 	edit := func(f func(*helloBuilder), extensions ...[]byte) []byte {
 		h := newValidHello(extensions...)
 		f(&h)
-		return h.bytes()
+		return h.tlsRecordBytes()
 	}
 	as := func(f func(*helloBuilder)) []byte { return edit(f, sniExtension("app.example")) }
 	padding := func(n int) []byte { return encodeExtension(21, make([]byte, n)) }
@@ -104,99 +104,125 @@ func TestHelloMatchesEnvoy(t *testing.T) {
 		in    []byte
 		want  Hello
 	}{
-		{"a name", app.bytes(), Hello{TLS, "app.example"}},
-		{"capitals", newValidHello(sniExtension("APP.Example")).bytes(), Hello{TLS, "app.example"}},
-		{"a dot at the end", newValidHello(sniExtension("app.example.")).bytes(), Hello{TLS, "app.example."}},
-		{"an address", newValidHello(sniExtension("10.0.0.1")).bytes(), Hello{TLS, "10.0.0.1"}},
-		{"no name", newValidHello().bytes(), Hello{TLS, ""}},
+		{"a name", app.tlsRecordBytes(), Hello{TLS, "app.example"}},
+		{"capitals", newValidHello(sniExtension("APP.Example")).tlsRecordBytes(), Hello{TLS, "app.example"}},
+		{"a dot at the end", newValidHello(sniExtension("app.example.")).tlsRecordBytes(), Hello{TLS, "app.example."}},
+		{"an address", newValidHello(sniExtension("10.0.0.1")).tlsRecordBytes(), Hello{TLS, "10.0.0.1"}},
+		{"no name", newValidHello().tlsRecordBytes(), Hello{TLS, ""}},
 		{"no extensions", as(func(h *helloBuilder) { h.extensions = nil }), Hello{TLS, ""}},
 		{"a record for each byte", as(func(h *helloBuilder) { h.recordSize = 1 }), Hello{TLS, "app.example"}},
-		{"an empty record", append(empty, app.bytes()...), Hello{TLS, "app.example"}},
+		{"an empty record", append(empty, app.tlsRecordBytes()...), Hello{TLS, "app.example"}},
 		{
 			"records of another version", as(func(h *helloBuilder) { h.recordVersion = 0x0300 }),
 			Hello{TLS, "app.example"},
 		},
-		{"early data behind it", append(app.bytes(), 23, 3, 3, 0, 1, 0), Hello{TLS, "app.example"}},
+		{"early data behind it", append(app.tlsRecordBytes(), 23, 3, 3, 0, 1, 0), Hello{TLS, "app.example"}},
 		{
 			"Encrypted Client Hello: the outer name", newValidHello(sniExtension("outer.example"),
-				encodeExtension(0xfe0d, make([]byte, 200))).bytes(), Hello{TLS, "outer.example"},
+				encodeExtension(0xfe0d, make([]byte, 200))).tlsRecordBytes(), Hello{TLS, "outer.example"},
 		},
 		{
 			"a post-quantum key share", newValidHello(encodeExtension(51, make([]byte, 1260)),
-				sniExtension("app.example"), padding(400)).bytes(), Hello{TLS, "app.example"},
+				sniExtension("app.example"), padding(400)).tlsRecordBytes(), Hello{TLS, "app.example"},
 		},
 		{
 			"16 KiB", newValidHello(sniExtension("app.example"),
-				padding(maxHelloSize-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(),
+				padding(maxHelloSize-len(newValidHello(sniExtension("app.example"),
+					padding(0)).tlsRecordBytes()))).tlsRecordBytes(),
 			Hello{TLS, "app.example"},
 		},
 		{
 			"a byte more", newValidHello(sniExtension("app.example"),
-				padding(maxHelloSize+1-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(),
-			Hello{Kind: UnreadableHello},
+				padding(maxHelloSize+
+					1-len(newValidHello(sniExtension("app.example"), padding(0)).tlsRecordBytes()))).tlsRecordBytes(),
+			Hello{DetectionResult: UnreadableHello},
 		},
 		{
 			"17 KiB in small records", edit(func(h *helloBuilder) { h.recordSize = 100 }, sniExtension("app.example"),
-				padding(17000)), Hello{Kind: UnreadableHello},
+				padding(17000)), Hello{DetectionResult: UnreadableHello},
 		},
 		{
 			"15 KiB, with headers longer than 16", edit(func(h *helloBuilder) { h.recordSize = 10 },
-				sniExtension("app.example"), padding(14000)), Hello{Kind: UnreadableHello},
+				sniExtension("app.example"), padding(14000)), Hello{DetectionResult: UnreadableHello},
 		},
-		{"two names", newValidHello(sniExtension("app.example", "b.example")).bytes(), Hello{Kind: UnreadableHello}},
+		{
+			"two names", newValidHello(sniExtension("app.example", "b.example")).tlsRecordBytes(),
+			Hello{DetectionResult: UnreadableHello},
+		},
 		{
 			"an extension with a name twice",
-			newValidHello(sniExtension("app.example"), sniExtension("b.example")).bytes(), Hello{Kind: UnreadableHello},
+			newValidHello(sniExtension("app.example"), sniExtension("b.example")).tlsRecordBytes(),
+			Hello{DetectionResult: UnreadableHello},
 		},
 		{
 			"another extension twice", newValidHello(sniExtension("app.example"), encodeExtension(999, nil),
-				encodeExtension(999, nil)).bytes(), Hello{Kind: UnreadableHello},
+				encodeExtension(999, nil)).tlsRecordBytes(), Hello{DetectionResult: UnreadableHello},
 		},
-		{"an empty name", newValidHello(sniExtension("")).bytes(), Hello{Kind: UnreadableHello}},
-		{"an empty list", newValidHello(sniExtension()).bytes(), Hello{Kind: UnreadableHello}},
-		{"no list", newValidHello(encodeExtension(0, nil)).bytes(), Hello{Kind: UnreadableHello}},
+		{"an empty name", newValidHello(sniExtension("")).tlsRecordBytes(), Hello{DetectionResult: UnreadableHello}},
+		{"an empty list", newValidHello(sniExtension()).tlsRecordBytes(), Hello{DetectionResult: UnreadableHello}},
+		{"no list", newValidHello(encodeExtension(0, nil)).tlsRecordBytes(), Hello{DetectionResult: UnreadableHello}},
 		{
 			"a name that is no host's", newValidHello(encodeExtension(0,
-				append([]byte{0, 4, 1}, withLengthPrefix(2, []byte("a"))...))).bytes(), Hello{Kind: UnreadableHello},
+				append([]byte{0, 4, 1}, withLengthPrefix(2, []byte("a"))...))).tlsRecordBytes(),
+			Hello{DetectionResult: UnreadableHello},
 		},
-		{"a NUL", newValidHello(sniExtension("app.example\x00.b")).bytes(), Hello{Kind: UnreadableHello}},
 		{
-			"255 bytes", newValidHello(sniExtension(strings.Repeat("a", 255))).bytes(),
+			"a NUL", newValidHello(sniExtension("app.example\x00.b")).tlsRecordBytes(),
+			Hello{DetectionResult: UnreadableHello},
+		},
+		{
+			"255 bytes", newValidHello(sniExtension(strings.Repeat("a", 255))).tlsRecordBytes(),
 			Hello{TLS, strings.Repeat("a", 255)},
 		},
-		{"256 bytes", newValidHello(sniExtension(strings.Repeat("a", 256))).bytes(), Hello{Kind: UnreadableHello}},
-		{"SSL 3.0", as(func(h *helloBuilder) { h.version = 0x0300 }), Hello{Kind: UnreadableHello}},
-		{"TLS 1.4", as(func(h *helloBuilder) { h.version = 0x0305 }), Hello{Kind: UnreadableHello}},
-		{"no ciphers", as(func(h *helloBuilder) { h.ciphers = nil }), Hello{Kind: UnreadableHello}},
-		{"half a cipher", as(func(h *helloBuilder) { h.ciphers = []byte{1, 2, 3} }), Hello{Kind: UnreadableHello}},
-		{"no compressions", as(func(h *helloBuilder) { h.compressions = nil }), Hello{Kind: UnreadableHello}},
-		{"a long session id", as(func(h *helloBuilder) { h.session = make([]byte, 33) }), Hello{Kind: UnreadableHello}},
+		{
+			"256 bytes", newValidHello(sniExtension(strings.Repeat("a", 256))).tlsRecordBytes(),
+			Hello{DetectionResult: UnreadableHello},
+		},
+		{"SSL 3.0", as(func(h *helloBuilder) { h.version = 0x0300 }), Hello{DetectionResult: UnreadableHello}},
+		{"TLS 1.4", as(func(h *helloBuilder) { h.version = 0x0305 }), Hello{DetectionResult: UnreadableHello}},
+		{"no ciphers", as(func(h *helloBuilder) { h.ciphers = nil }), Hello{DetectionResult: UnreadableHello}},
+		{
+			"half a cipher", as(func(h *helloBuilder) { h.ciphers = []byte{1, 2, 3} }),
+			Hello{DetectionResult: UnreadableHello},
+		},
+		{
+			"no compressions", as(func(h *helloBuilder) { h.compressions = nil }),
+			Hello{DetectionResult: UnreadableHello},
+		},
+		{
+			"a long session id", as(func(h *helloBuilder) { h.sessionID = make([]byte, 33) }),
+			Hello{DetectionResult: UnreadableHello},
+		},
 		{
 			"bytes behind the extensions", as(func(h *helloBuilder) { h.trailingBytes = []byte{0} }),
-			Hello{Kind: UnreadableHello},
+			Hello{DetectionResult: UnreadableHello},
 		},
 		{
 			"extensions that are cut off", as(func(h *helloBuilder) { h.extensions = h.extensions[:9] }),
-			Hello{Kind: UnreadableHello},
+			Hello{DetectionResult: UnreadableHello},
 		},
 		{
-			"another message in its record", encodeRecords(append(app.message(), 0, 0, 0, 0), 0, 0x0301),
-			Hello{Kind: UnreadableHello},
+			"another message in its record", encodeRecords(append(app.handshakeMessage(), 0, 0, 0, 0), 0, 0x0301),
+			Hello{DetectionResult: UnreadableHello},
 		},
 		{
-			"another message before it", encodeRecords(append([]byte{0, 0, 0, 0}, app.message()...), 0, 0x0301),
-			Hello{Kind: UnreadableHello},
+			"another message before it",
+			encodeRecords(append([]byte{0, 0, 0, 0}, app.handshakeMessage()...), 0, 0x0301),
+			Hello{DetectionResult: UnreadableHello},
 		},
-		{"a warning before it, which servers skip", append(warning, app.bytes()...), Hello{Kind: UnreadableHello}},
+		{
+			"a warning before it, which servers skip", append(warning, app.tlsRecordBytes()...),
+			Hello{DetectionResult: UnreadableHello},
+		},
 		{
 			"a record of version 4, which Go's server takes", as(func(h *helloBuilder) { h.recordVersion = 0x0401 }),
-			Hello{Kind: UnreadableHello},
+			Hello{DetectionResult: UnreadableHello},
 		},
-		{"half a hello", app.bytes()[:70], Hello{Kind: UnreadableHello}},
-		{"one byte", []byte{recordTypeHandshake}, Hello{Kind: UnreadableHello}},
+		{"half a hello", app.tlsRecordBytes()[:70], Hello{DetectionResult: UnreadableHello}},
+		{"one byte", []byte{recordTypeHandshake}, Hello{DetectionResult: UnreadableHello}},
 		{"HTTP", []byte("GET / HTTP/1.1\r\n\r\n"), Hello{}},
 		{"SSL 2.0, which has no names", []byte{0x80, 46, 1, 3, 1}, Hello{}},
-		{"PROXY before it", append([]byte("PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n"), app.bytes()...), Hello{}},
+		{"PROXY before it", append([]byte("PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n"), app.tlsRecordBytes()...), Hello{}},
 	} {
 		for _, readSize := range []int{1, 7, 1000, 1 << 20} {
 			got, read, err := inspectHello(c.in, readSize)
@@ -251,9 +277,9 @@ func (s *replayConn) Read(p []byte) (int, error) { return s.r.Read(p) }
 // depend on how the input is split into reads.
 func FuzzHello(f *testing.F) {
 	f.Add(goClientHello("app.example"))
-	f.Add(newValidHello(sniExtension("app.example")).bytes())
-	f.Add(newValidHello(sniExtension("a.example", "b.example")).bytes())
-	f.Add(append([]byte{21, 3, 1, 0, 2, 1, 0}, newValidHello(sniExtension("app.example")).bytes()...))
+	f.Add(newValidHello(sniExtension("app.example")).tlsRecordBytes())
+	f.Add(newValidHello(sniExtension("a.example", "b.example")).tlsRecordBytes())
+	f.Add(append([]byte{21, 3, 1, 0, 2, 1, 0}, newValidHello(sniExtension("app.example")).tlsRecordBytes()...))
 	f.Add([]byte("GET / HTTP/1.1\r\n"))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		whole, read, err := inspectHello(in, len(in)+1)
@@ -265,14 +291,14 @@ func FuzzHello(f *testing.F) {
 				t.Errorf("at once it is %+v, in pieces of %d %+v", whole, readSize, h)
 			}
 		}
-		if whole.Kind == UnreadableHello {
+		if whole.DetectionResult == UnreadableHello {
 			return
 		}
 		understood := errors.New("understood")
 		err = tls.Server(&replayConn{r: bytes.NewReader(in)},
 			&tls.Config{MinVersion: tls.VersionTLS12,
 				GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
-					if name := LowerServerName(i.ServerName); whole.Kind != TLS || whole.ServerName != name {
+					if name := LowerServerName(i.ServerName); whole.DetectionResult != TLS || whole.ServerName != name {
 						t.Errorf("Go's server is asked for %q, we saw %+v", name, whole)
 					}
 					return nil, understood

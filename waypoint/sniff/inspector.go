@@ -14,10 +14,10 @@ var ErrTimeout = errors.New("timed out waiting for enough client data to detect 
 // An Inspector reads and retains the first bytes of a connection, to detect its
 // protocol and TLS server name. It is not safe for concurrent use.
 type Inspector struct {
-	conn     message.Conn
-	deadline time.Time // zero for no limit
-	buf      []byte
-	parser   helloParser
+	conn        message.Conn
+	deadline    time.Time // zero for no limit
+	buf         []byte
+	helloParser helloParser
 }
 
 // NewInspector returns an Inspector for conn. timeout limits the total time

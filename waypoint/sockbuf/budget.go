@@ -17,11 +17,11 @@ const (
 	// bytesBeforeFirstCheck is the number of bytes that a socket transfers
 	// before its buffer counts against the budget. Sockets that carry only
 	// small messages never cost a system call.
-	bytesBeforeFirstCheck = 16 << 10
+	bytesBeforeFirstSizeCheck = 16 << 10
 	// maxBytesBetweenChecks is the maximum number of bytes transferred between
 	// two checks of a buffer. The kernel at most doubles a buffer per round
 	// trip, so it cannot grow far in that time.
-	maxBytesBetweenChecks = 256 << 10
+	maxBytesBetweenSizeChecks = 256 << 10
 	// minBufferSize is the smallest size to which a buffer is shrunk. It holds
 	// about ten Ethernet segments.
 	minBufferSize = 16 << 10
@@ -40,15 +40,15 @@ const (
 type Budget struct {
 	limit func() int64
 
-	mu          sync.Mutex
-	busyBuffers map[*Buffer]int64 // size of each counted buffer
-	totalBytes  int64
-	lastSweep   time.Time
+	mu                sync.Mutex
+	activeBufferSizes map[*Buffer]int64 // size of each counted buffer
+	totalBytes        int64
+	lastIdleSweep     time.Time
 }
 
 // NewBudget returns a budget of limit() bytes. The limit may change over time.
 func NewBudget(limit func() int64) *Budget {
-	return &Budget{limit: limit, busyBuffers: map[*Buffer]int64{}}
+	return &Budget{limit: limit, activeBufferSizes: map[*Buffer]int64{}}
 }
 
 // TotalBytes returns the total size, in bytes, of the buffers that count
@@ -75,12 +75,12 @@ type Buffer struct {
 	kernel kernelBuffer
 
 	// Only the goroutine that calls RecordTransfer uses these fields.
-	bytesUntilCheck int
-	autotuneOff     bool
+	bytesUntilSizeCheck int
+	autotuneOff         bool
 
 	// These fields are guarded by budget.mu.
-	lastCheck time.Time
-	closed    bool
+	lastSizeCheck time.Time
+	closed        bool
 }
 
 // kernelBuffer reads and changes the settings of a socket buffer in the kernel.
@@ -104,7 +104,7 @@ func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 	if b == nil || kernel == nil {
 		return nil
 	}
-	return &Buffer{budget: b, kernel: kernel, bytesUntilCheck: bytesBeforeFirstCheck}
+	return &Buffer{budget: b, kernel: kernel, bytesUntilSizeCheck: bytesBeforeFirstSizeCheck}
 }
 
 // RecordTransfer records that n bytes were read from or written to the socket,
@@ -114,7 +114,7 @@ func (f *Buffer) RecordTransfer(n int) {
 	if f == nil {
 		return
 	}
-	if f.bytesUntilCheck -= n; f.bytesUntilCheck <= 0 {
+	if f.bytesUntilSizeCheck -= n; f.bytesUntilSizeCheck <= 0 {
 		f.resizeIfNeeded()
 	}
 }
@@ -134,7 +134,7 @@ func (f *Buffer) resizeIfNeeded() {
 		}
 	}
 	// A small buffer is checked often, so that it recovers when memory is free.
-	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstCheck), maxBytesBetweenChecks))
+	f.bytesUntilSizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck), maxBytesBetweenSizeChecks))
 }
 
 // accountBufferSize counts the socket buffer f, with its current size, against
@@ -148,20 +148,20 @@ func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64,
 		return size, false
 	}
 	now, limit := time.Now(), b.limit()
-	f.lastCheck = now
+	f.lastSizeCheck = now
 	// A buffer can double before its next check, so there must be room for
 	// that.
-	if b.totalBytes-b.busyBuffers[f]+2*size > limit {
+	if b.totalBytes-b.activeBufferSizes[f]+2*size > limit {
 		b.sweepIdleBuffersLocked(now)
 	}
-	others := b.totalBytes - b.busyBuffers[f]
-	b.busyBuffers[f] = size
+	others := b.totalBytes - b.activeBufferSizes[f]
+	b.activeBufferSizes[f] = size
 	allowed, scarce = limit-others, others+2*size > limit
 	if scarce {
-		allowed = max(min(allowed, limit/int64(len(b.busyBuffers)))&^(minBufferSize-1), floor)
-		b.busyBuffers[f] = allowed
+		allowed = max(min(allowed, limit/int64(len(b.activeBufferSizes)))&^(minBufferSize-1), floor)
+		b.activeBufferSizes[f] = allowed
 	}
-	b.totalBytes = others + b.busyBuffers[f]
+	b.totalBytes = others + b.activeBufferSizes[f]
 	return allowed, scarce
 }
 
@@ -169,14 +169,14 @@ func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64,
 // as those of pooled connections. They count again when data moves. The caller
 // must hold b.mu.
 func (b *Budget) sweepIdleBuffersLocked(now time.Time) {
-	if now.Sub(b.lastSweep) < idleSweepInterval {
+	if now.Sub(b.lastIdleSweep) < idleSweepInterval {
 		return
 	}
-	b.lastSweep = now
-	for f, size := range b.busyBuffers {
-		if now.Sub(f.lastCheck) >= idleSweepInterval && f.kernel.isEmpty() {
+	b.lastIdleSweep = now
+	for f, size := range b.activeBufferSizes {
+		if now.Sub(f.lastSizeCheck) >= idleSweepInterval && f.kernel.isEmpty() {
 			b.totalBytes -= size
-			delete(b.busyBuffers, f)
+			delete(b.activeBufferSizes, f)
 		}
 	}
 }
@@ -191,6 +191,6 @@ func (f *Buffer) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f.closed = true
-	b.totalBytes -= b.busyBuffers[f]
-	delete(b.busyBuffers, f)
+	b.totalBytes -= b.activeBufferSizes[f]
+	delete(b.activeBufferSizes, f)
 }

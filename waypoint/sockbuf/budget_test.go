@@ -9,27 +9,27 @@ import (
 // A fakeBuffer simulates a kernel buffer that doubles on each transfer up to 4
 // MiB, as automatic tuning does.
 type fakeBuffer struct {
-	bytes        int64
-	fixed, empty bool
+	sizeBytes                 int64
+	autotuningDisabled, empty bool
 }
 
-func (k *fakeBuffer) size() int64            { return k.bytes }
+func (k *fakeBuffer) size() int64            { return k.sizeBytes }
 func (k *fakeBuffer) segmentSize() int64     { return 1448 }
 func (k *fakeBuffer) isEmpty() bool          { return k.empty }
-func (k *fakeBuffer) setSize(bytes int64)    { k.bytes, k.fixed = bytes, true }
-func (k *fakeBuffer) enableAutotuning() bool { k.fixed = false; return true }
+func (k *fakeBuffer) setSize(bytes int64)    { k.sizeBytes, k.autotuningDisabled = bytes, true }
+func (k *fakeBuffer) enableAutotuning() bool { k.autotuningDisabled = false; return true }
 
 func (k *fakeBuffer) transfer(f *Buffer) {
 	for range 10 {
-		if f.RecordTransfer(maxBytesBetweenChecks); !k.fixed {
-			k.bytes = min(2*k.bytes, 4<<20)
+		if f.RecordTransfer(maxBytesBetweenSizeChecks); !k.autotuningDisabled {
+			k.sizeBytes = min(2*k.sizeBytes, 4<<20)
 		}
 	}
 }
 
-func newDownload(b *Budget) (*Buffer, *fakeBuffer) {
-	k := &fakeBuffer{bytes: 128 << 10}
-	f := &Buffer{budget: b, kernel: k, bytesUntilCheck: bytesBeforeFirstCheck}
+func newTrackedFakeBuffer(b *Budget) (*Buffer, *fakeBuffer) {
+	k := &fakeBuffer{sizeBytes: 128 << 10}
+	f := &Buffer{budget: b, kernel: k, bytesUntilSizeCheck: bytesBeforeFirstSizeCheck}
 	k.transfer(f)
 	return f, k
 }
@@ -41,7 +41,7 @@ func newTestBudget() *Budget { return NewBudget(func() int64 { return testLimit 
 func TestFewSocketsKeepAutomaticTuning(t *testing.T) {
 	b := newTestBudget()
 	for i := range 3 {
-		if _, k := newDownload(b); k.fixed || k.bytes != 4<<20 {
+		if _, k := newTrackedFakeBuffer(b); k.autotuningDisabled || k.sizeBytes != 4<<20 {
 			t.Errorf("download %d has the buffer %+v, want 4 MiB with automatic tuning", i, k)
 		}
 	}
@@ -53,21 +53,21 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 	var buffers []*Buffer
 	var total int64
 	for range downloads {
-		f, k := newDownload(b)
-		buffers, total = append(buffers, f), total+k.bytes
+		f, k := newTrackedFakeBuffer(b)
+		buffers, total = append(buffers, f), total+k.sizeBytes
 	}
 	if most := int64(testLimit + downloads*minBufferSize); total > most {
 		t.Errorf("the buffers have %d bytes, want at most %d", total, most)
 	}
-	last, k := newDownload(b)
+	last, k := newTrackedFakeBuffer(b)
 	for _, f := range buffers {
 		f.Close()
 	}
-	if k.transfer(last); k.fixed || k.bytes != 4<<20 {
+	if k.transfer(last); k.autotuningDisabled || k.sizeBytes != 4<<20 {
 		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
 	}
 	last.Close()
-	if last.RecordTransfer(maxBytesBetweenChecks); b.TotalBytes() != 0 {
+	if last.RecordTransfer(maxBytesBetweenSizeChecks); b.TotalBytes() != 0 {
 		t.Errorf("%d bytes are counted after all sockets were closed", b.TotalBytes())
 	}
 }
@@ -79,11 +79,11 @@ func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBudget()
 		for range 100 {
-			_, k := newDownload(b)
+			_, k := newTrackedFakeBuffer(b)
 			k.empty = true
 		}
 		time.Sleep(idleSweepInterval)
-		if _, k := newDownload(b); k.fixed {
+		if _, k := newTrackedFakeBuffer(b); k.autotuningDisabled {
 			t.Errorf("the new download has the buffer %+v, want automatic tuning", k)
 		}
 	})

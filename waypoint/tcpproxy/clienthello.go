@@ -16,7 +16,7 @@ func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = unlimitedHelloTimeout
 	}
-	s.helloTimeout = timeout
+	s.clientHelloTimeout = timeout
 }
 
 // unlimitedHelloTimeout is used if listener_filters_timeout is 0.
@@ -31,21 +31,22 @@ const unlimitedHelloTimeout = 24 * time.Hour
 // initial inspection. The network filters then run again, and may end the
 // session.
 func (s *Session) inspectClientHello(o *sniff.Inspector) {
-	if s.helloTimeout == 0 {
+	if s.clientHelloTimeout == 0 {
 		return
 	}
 	o.SetTimeout(0)
 	if o.WaitForData() != nil {
 		return // the next read returns the same error
 	}
-	o.SetTimeout(s.helloTimeout)
+	o.SetTimeout(s.clientHelloTimeout)
 	h, err := o.ReadClientHello()
-	if err != nil || h.Kind == sniff.NotTLS {
+	if err != nil || h.DetectionResult == sniff.NotTLS {
 		return
 	}
 	s.serverName.Store(&h.ServerName)
 	s.recheckMu.Lock()
-	s.connInfo.RequestedServerName, s.connInfo.UnreadableClientHello = h.ServerName, h.Kind == sniff.UnreadableHello
+	s.connInfo.RequestedServerName, s.connInfo.UnreadableClientHello = h.ServerName,
+		h.DetectionResult == sniff.UnreadableHello
 	s.recheckMu.Unlock()
 	chain, _ := s.chainResolver.Current()
 	if validateTCPChain(chain) != nil || !chain.ReadsServerName {
@@ -58,7 +59,7 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	if d := s.runFilters(chain); d != nil {
 		ended := *d
 		s.recheckMu.Lock()
-		ended.Authz = s.connInfo.Authz
+		ended.Authz = s.connInfo.LastAuthzDecision
 		s.recheckMu.Unlock()
 		s.abort(&ended)
 	}
@@ -68,11 +69,11 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 // that was denied before the name was known. It waits at most one second,
 // because a TLS client sends its ClientHello immediately.
 func (s *Session) recordDeniedServerName(o *sniff.Inspector, chain *compiled.Chain) {
-	if s.helloTimeout == 0 || chain.TCP == nil || len(chain.TCP.AccessLogs) == 0 {
+	if s.clientHelloTimeout == 0 || chain.TCP == nil || len(chain.TCP.AccessLogs) == 0 {
 		return
 	}
 	o.SetTimeout(time.Second)
 	if h, err := o.ReadClientHello(); err == nil {
-		s.rec.RequestedServerName = h.ServerName
+		s.telemetryRecord.RequestedServerName = h.ServerName
 	}
 }

@@ -29,7 +29,7 @@ func (s *Session) Recheck() {
 		return
 	}
 	chain, tunnel := s.chainResolver.Current()
-	result, reason := s.compareChainLocked(chain)
+	result, reason := s.recheckAgainstChainLocked(chain)
 	switch result = result.MoreSevere(tunnel); {
 	case result.Action == recheck.Deny:
 		s.abort(result.Denial)
@@ -46,15 +46,15 @@ func (s *Session) Recheck() {
 // under the given filter chain, by comparing that chain with the one that
 // originally allowed the session. It also returns the reason to log if the
 // session is still open after the drain time.
-func (s *Session) compareChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
+func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
 	if d := validateTCPChain(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d
 	}
 	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
 		return recheck.Result{Action: recheck.Deny, Denial: &reasonUnreadableHello}, nil
 	}
-	if chain != s.checkedChain {
-		s.checkedChain, s.recheckResult = chain,
+	if chain != s.lastRecheckedChain {
+		s.lastRecheckedChain, s.recheckResult = chain,
 			recheck.CheckConnection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
 	return s.recheckResult, &reasonDrainTimeExpired

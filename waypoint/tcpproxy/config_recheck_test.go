@@ -22,11 +22,11 @@ func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return 
 // fixedPolicy is an RBAC filter with a constant decision.
 type fixedPolicy struct{ telemetry.Verdict }
 
-func (p *fixedPolicy) Name() string        { return p.Policy }
-func (p *fixedPolicy) MarksRequests() bool { return false }
+func (p *fixedPolicy) Name() string                { return p.Policy }
+func (p *fixedPolicy) WritesRequestMetadata() bool { return false }
 
 func (p *fixedPolicy) Connect(c *filter.Conn) *filter.Denial {
-	c.Authz = telemetry.Authz{Verdict: &p.Verdict}
+	c.LastAuthzDecision = telemetry.Authz{Verdict: &p.Verdict}
 	denial, _ := p.Reevaluate(nil, false)
 	return denial
 }
@@ -35,7 +35,9 @@ func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) 
 	if p.Allowed {
 		return nil, true
 	}
-	return &filter.Denial{Details: "denied", CodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict}}, true
+	return &filter.Denial{
+		TerminationDetails: "denied", ResponseCodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict},
+	}, true
 }
 
 // recheckPlanFor returns the [recheck.FilterPlan] for the given network
@@ -70,18 +72,19 @@ func TestNewGuardDrainsSession(t *testing.T) {
 	for name, run := range map[string]func(m *testMesh){
 		"later pushes do not extend the drain": func(m *testMesh) {
 			push(m, newGuard(m))
-			m.checkState("", "", "")
+			m.checkTranscriptsAndAccessLog("", "", "")
 			push(m, newGuard(m))
-			m.checkState(resetMarker, resetMarker, "after 45s - configuration_changed, duration_limit drainDuration")
+			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
+				"after 45s - configuration_changed, duration_limit drainDuration")
 		},
 		"reverting the change cancels the drain": func(m *testMesh) {
 			push(m, newGuard(m))
 			push(m)
-			m.checkState("", "", "")
+			m.checkTranscriptsAndAccessLog("", "", "")
 		},
 		"a denial does not wait for the drain": func(m *testMesh) {
 			push(m, newGuard(m), newFixedPolicy("new", false))
-			m.checkState(resetMarker, resetMarker, "after 0s - denied")
+			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker, "after 0s - denied")
 		},
 	} {
 		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); run(m) }) })

@@ -42,7 +42,7 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 	for range 3 {
 		local, remote := net.Pipe()
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, nil)
-		s.rec.Start = time.Now()
+		s.telemetryRecord.Start = time.Now()
 		_, _, _, err := s.connect(&compiled.TCPProxy{ConnectAttempts: 2}, c)
 		if err == nil || errors.Is(err, cluster.ErrCircuitBreakerOverflow) {
 			t.Errorf("not refused, but %v", err)

@@ -14,29 +14,29 @@ func TestForwardProxy(t *testing.T) {
 	for name, do := range map[string]func(m *testMesh){
 		"it accepts, and half-close works": func(m *testMesh) {
 			m.server.send("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\ngreeting")
-			m.checkState("greeting", connect+"early", "")
+			m.checkTranscriptsAndAccessLog("greeting", connect+"early", "")
 			_ = m.client.CloseWrite()
-			m.checkState("greeting", connect+"early<end>", "")
+			m.checkTranscriptsAndAccessLog("greeting", connect+"early<end>", "")
 			m.server.send(", bye")
 			_ = m.server.CloseWrite()
-			m.checkState("greeting, bye<end>", connect+"early<end>", "after 0s -")
+			m.checkTranscriptsAndAccessLog("greeting, bye<end>", connect+"early<end>", "after 0s -")
 		},
 		"it denies the tunnel": func(m *testMesh) {
 			m.server.send("HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\nno")
-			m.checkState(resetMarker, connect+"<CANCEL>",
+			m.checkTranscriptsAndAccessLog(resetMarker, connect+"<CANCEL>",
 				"after 0s UF,URX, endpoint_unreachable the forward proxy responded with status 403")
 		},
 		"it does not respond": func(m *testMesh) {
 			time.Sleep(time.Minute)
-			m.checkState(resetMarker, connect+"<CANCEL>", "after 5s UF,URX, endpoint_unreachable")
+			m.checkTranscriptsAndAccessLog(resetMarker, connect+"<CANCEL>", "after 5s UF,URX, endpoint_unreachable")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTestMesh(t, func(m *testMesh) {
-				m.tcp.Tunnel = &compiled.ConnectRequest{Authority: "partner.example:443"}
+				m.tcpProxyConfig.Tunnel = &compiled.ConnectRequest{Authority: "partner.example:443"}
 				m.startSession()
 				m.client.send("early")
-				m.checkState("", connect, "")
+				m.checkTranscriptsAndAccessLog("", connect, "")
 				do(m)
 			})
 		})

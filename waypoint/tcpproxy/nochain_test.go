@@ -25,7 +25,8 @@ func TestChainRemovedBeforeServe(t *testing.T) {
 	env := &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	down := &resetRecorder{}
 	env.NewSession(down, &filter.Conn{}, chainResolverFunc(func() *compiled.Chain { return nil })).Serve(nil)
-	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.Active.Load() != 0 {
-		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(), env.Stats.Active.Load())
+	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.ActiveSessions.Load() != 0 {
+		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(),
+			env.Stats.ActiveSessions.Load())
 	}
 }

@@ -32,10 +32,11 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 			m.startSession()
 			m.setFilters(newFixedPolicy("new", false))
 			m.session.Recheck()
-			m.checkState(resetMarker, map[bool]string{false: noConnMarker, true: resetMarker}[later],
+			m.checkTranscriptsAndAccessLog(resetMarker, map[bool]string{false: noConnMarker, true: resetMarker}[later],
 				"after 0s - denied")
 			want := map[bool]string{false: "old", true: "new"}[later]
-			if r := m.records[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want || r.UpstreamCluster != "c" {
+			if r := m.accessLogRecords[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want ||
+				r.UpstreamCluster != "c" {
 				m.t.Errorf("%+v", r)
 			}
 		})
@@ -47,9 +48,9 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 func TestFiltersRunOnce(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		calls := 0
-		m.tcp.LogDetails = telemetry.WantReasons
+		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			if calls++; c.Admitted || c.NeededLogDetails != telemetry.WantReasons {
+			if calls++; c.PassedNetworkFilters || c.NeededLogDetails != telemetry.WantReasons {
 				m.t.Errorf("the filter sees %+v", c)
 			}
 			return nil
@@ -60,7 +61,7 @@ func TestFiltersRunOnce(t *testing.T) {
 		m.session.Recheck()
 		time.Sleep(time.Minute)
 		_, _ = m.client.CloseWrite(), m.server.CloseWrite()
-		m.checkState("<end>", "<end>", "after 1m0s -")
+		m.checkTranscriptsAndAccessLog("<end>", "<end>", "after 1m0s -")
 		if m.session.Recheck(); calls != 1 {
 			m.t.Errorf("the filter ran %d times, want 1", calls)
 		}
@@ -72,12 +73,12 @@ func TestFiltersRunOnce(t *testing.T) {
 func TestDenialDelaysReset(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(*filter.Conn) *filter.Denial {
-			return &filter.Denial{Details: "limited", Delay: time.Second}
+			return &filter.Denial{TerminationDetails: "limited", CloseDelay: time.Second}
 		}))
 		m.startSession()
-		m.checkState("", noConnMarker, "")
+		m.checkTranscriptsAndAccessLog("", noConnMarker, "")
 		time.Sleep(time.Second)
-		m.checkState(resetMarker, noConnMarker, "after 1s - limited")
+		m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 1s - limited")
 	})
 }
 
@@ -87,17 +88,17 @@ func TestDenialDelaysReset(t *testing.T) {
 func TestPushDuringDeferredCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
+			c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
 				Key: "service", Run: func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
 			})
 			return nil
 		}))
 		m.startSession()
 		m.session.Recheck()
-		m.checkState("", noConnMarker, "")
+		m.checkTranscriptsAndAccessLog("", noConnMarker, "")
 		m.setFilters(newFixedPolicy("new", false))
 		time.Sleep(time.Second)
-		m.checkState(resetMarker, noConnMarker, "after 1s - denied")
+		m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 1s - denied")
 	})
 }
 
@@ -139,12 +140,12 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTestMesh(t, func(m *testMesh) {
-				m.helloTimeout = &c.within
+				m.clientHelloTimeout = &c.within
 				m.startSession()
 				m.server.send("first")
 				m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 					if c.RequestedServerName != "good.example" {
-						return &filter.Denial{Details: "denied"}
+						return &filter.Denial{TerminationDetails: "denied"}
 					}
 					return nil
 				})).ReadsServerName = c.reads
@@ -153,15 +154,15 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 				time.Sleep(c.pause)
 				m.client.send(c.input[10:])
 				if c.log != "" {
-					m.checkState("first"+resetMarker, resetMarker, c.log)
+					m.checkTranscriptsAndAccessLog("first"+resetMarker, resetMarker, c.log)
 				} else {
-					m.checkState("first", c.input, "")
+					m.checkTranscriptsAndAccessLog("first", c.input, "")
 					m.client.Reset(message.Cancel)
 				}
-				if synctest.Wait(); m.records[0].RequestedServerName != c.named ||
-					c.log == "" && m.records[0].BytesReceived != uint64(len(c.input)) {
-					m.t.Errorf("the record has %q, and %d bytes", m.records[0].RequestedServerName,
-						m.records[0].BytesReceived)
+				if synctest.Wait(); m.accessLogRecords[0].RequestedServerName != c.named ||
+					c.log == "" && m.accessLogRecords[0].BytesReceived != uint64(len(c.input)) {
+					m.t.Errorf("the record has %q, and %d bytes", m.accessLogRecords[0].RequestedServerName,
+						m.accessLogRecords[0].BytesReceived)
 				}
 			})
 		})
@@ -174,8 +175,8 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 	hello := clientHelloFor("db.example")
 	denied := func(logs bool, do func(m *testMesh)) {
 		withTestMesh(t, func(m *testMesh) {
-			if m.helloTimeout = new(time.Duration); !logs {
-				m.tcp.AccessLogs = nil
+			if m.clientHelloTimeout = new(time.Duration); !logs {
+				m.tcpProxyConfig.AccessLogs = nil
 			}
 			m.setFilters(newFixedPolicy("none", false))
 			m.startSession()
@@ -185,16 +186,16 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 	denied(true, func(m *testMesh) {
 		time.Sleep(time.Second / 2)
 		m.client.send(hello)
-		if m.checkState(resetMarker, noConnMarker,
-			"after 500ms - denied"); m.records[0].RequestedServerName != "db.example" {
-			m.t.Errorf("the record has %q", m.records[0].RequestedServerName)
+		if m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+			"after 500ms - denied"); m.accessLogRecords[0].RequestedServerName != "db.example" {
+			m.t.Errorf("the record has %q", m.accessLogRecords[0].RequestedServerName)
 		}
 	})
 	denied(true, func(m *testMesh) {
 		time.Sleep(time.Minute)
-		m.checkState(resetMarker, noConnMarker, "after 1s - denied")
+		m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 1s - denied")
 	})
-	denied(false, func(m *testMesh) { m.checkState(resetMarker, noConnMarker, "") })
+	denied(false, func(m *testMesh) { m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "") })
 }
 
 // TestSessionRejectedWithoutMemory verifies that a session is rejected if
@@ -202,20 +203,20 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
-			m.env.MemoryAdmission = exhaustedMemoryAdmission(&m.env.Stats.Active)
+			m.env.MemoryAdmission = newOutOfMemoryAdmission(&m.env.Stats.ActiveSessions)
 			m.setFilters(newFixedPolicy("all", allowed))
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker, log)
+			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, log)
 		})
 	}
 }
 
 // exhaustedMemoryAdmission returns a [memory.WorkKind] that rejects every
 // session for lack of memory, as long as the simulated clock does not advance.
-func exhaustedMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
+func newOutOfMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
-	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})
+	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})
 	var other atomic.Int64
 	first := m.AddWorkKind(1, &other)
 	// This call triggers the garbage collection, so that the next call does

@@ -60,7 +60,7 @@ type Env struct {
 	// be nil.
 	RouteMetrics *metrics.Routes
 	// History records the traffic of each Service. It may be nil.
-	History *history.Recorder
+	TrafficHistory *history.Recorder
 	// FailureLog receives the sessions that fail. It may be nil.
 	FailureLog *diagnosis.Log
 	// Tap streams finished sessions to live watchers. It may be nil.
@@ -72,10 +72,10 @@ type Env struct {
 
 // Stats holds session counters. Active is a gauge.
 type Stats struct {
-	Sessions atomic.Uint64
-	Active   atomic.Int64
-	Denied   atomic.Uint64
-	Failed   atomic.Uint64
+	TotalSessions  atomic.Uint64
+	ActiveSessions atomic.Int64
+	Denied         atomic.Uint64
+	Failed         atomic.Uint64
 }
 
 // A Session is one proxied TCP connection.
@@ -85,7 +85,7 @@ type Session struct {
 	connInfo      *filter.Conn
 	chainResolver ChainResolver
 
-	rec telemetry.Record
+	telemetryRecord telemetry.Record
 
 	metadata   logMetadata
 	connectErr error         // why no upstream was reached
@@ -96,20 +96,20 @@ type Session struct {
 	recheckMu sync.Mutex
 	// admittedChain is the chain whose filters allowed the session. It is nil
 	// until they have.
-	admittedChain *compiled.Chain
-	checkedChain  *compiled.Chain // the chain that result applies to
-	recheckResult recheck.Result
-	drainTimer    recheck.DrainTimer
+	admittedChain      *compiled.Chain
+	lastRecheckedChain *compiled.Chain // the chain that result applies to
+	recheckResult      recheck.Result
+	drainTimer         recheck.DrainTimer
 
-	helloTimeout             time.Duration          // 0 if the ClientHello is not inspected
+	clientHelloTimeout       time.Duration          // 0 if the ClientHello is not inspected
 	serverName               atomic.Pointer[string] // from the inspected ClientHello
 	bytesReceived, bytesSent atomic.Uint64
-	lastActivity             atomic.Int64 // in Unix nanoseconds
+	lastActivityUnixNanos    atomic.Int64 // in Unix nanoseconds
 
 	mu             sync.Mutex
 	upstream       message.Conn
-	dialGeneration cluster.DialGeneration // at the time upstream was dialed
-	endReason      *filter.Denial         // nil unless the proxy ended the session
+	dialGeneration cluster.ConnSettingsVersion // at the time upstream was dialed
+	endReason      *filter.Denial              // nil unless the proxy ended the session
 	closed         bool
 }
 
@@ -128,26 +128,26 @@ func (s *Session) Serve(o *sniff.Inspector) {
 		chain = &compiled.Chain{}
 	}
 	env := s.env
-	env.Stats.Sessions.Add(1)
-	active := env.Stats.Active.Add(1)
-	defer env.Stats.Active.Add(-1)
-	r := &s.rec
+	env.Stats.TotalSessions.Add(1)
+	active := env.Stats.ActiveSessions.Add(1)
+	defer env.Stats.ActiveSessions.Add(-1)
+	r := &s.telemetryRecord
 	*r = telemetry.Record{Start: time.Now(), FilterChain: chain.Name}
-	s.connInfo.FillRecord(r)
+	s.connInfo.FillTelemetryRecord(r)
 	s.connInfo.RecordTunnelStart(r)
 
 	d := tunnel.Denial
 	if d == nil {
 		d = s.runFilters(chain)
 	}
-	if d == nil && !env.MemoryAdmission.Admit(active, s.connInfo.Remote) {
+	if d == nil && !env.MemoryAdmission.Admit(active, s.connInfo.RemoteAddr) {
 		d = &reasonOverloaded
 	}
 	if d == nil {
-		d = s.runExternalChecks(chain)
+		d = s.runExternalAuthzChecks(chain)
 	}
 	s.recheckMu.Lock()
-	r.Authz = s.connInfo.Authz
+	r.Authz = s.connInfo.LastAuthzDecision
 	s.recheckMu.Unlock()
 	if d != nil {
 		env.Stats.Denied.Add(1)
@@ -155,9 +155,9 @@ func (s *Session) Serve(o *sniff.Inspector) {
 			s.selectCluster(chain.TCP)
 		}
 		s.recordDeniedServerName(o, chain)
-		d.WaitDelay(s.downstream)
+		d.WaitCloseDelay(s.downstream)
 		s.abort(d)
-		s.emitFinalRecord(chain)
+		s.emitFinalTelemetry(chain)
 		return
 	}
 	r.Source = s.connInfo.Peer // a filter may have set it
@@ -167,7 +167,7 @@ func (s *Session) Serve(o *sniff.Inspector) {
 	if s.Recheck(); !s.isClosed() {
 		s.run(chain, o)
 	}
-	s.emitFinalRecord(chain)
+	s.emitFinalTelemetry(chain)
 }
 
 // validateTCPChain returns the reason why chain cannot serve a TCP session, or
@@ -197,7 +197,7 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
 		return &reasonUnreadableHello
 	}
-	s.connInfo.Authz, s.connInfo.NeededLogDetails, s.connInfo.PendingChecks = telemetry.Authz{},
+	s.connInfo.LastAuthzDecision, s.connInfo.NeededLogDetails, s.connInfo.PendingExternalChecks = telemetry.Authz{},
 		chain.TCP.LogDetails, nil
 	s.connInfo.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
@@ -206,8 +206,8 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 		}
 	}
 	// A late server name selected a CUSTOM policy.
-	if s.connInfo.Admitted && len(s.connInfo.PendingChecks) > 0 {
-		s.connInfo.PendingChecks = nil
+	if s.connInfo.PassedNetworkFilters && len(s.connInfo.PendingExternalChecks) > 0 {
+		s.connInfo.PendingExternalChecks = nil
 		return &reasonPolicyChanged
 	}
 	return nil
@@ -216,19 +216,19 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 // runExternalChecks calls the external services, such as ext_authz, that the
 // network filters of chain require. If they all allow the session, it marks the
 // session as allowed by chain and returns nil. Otherwise it returns the denial.
-func (s *Session) runExternalChecks(chain *compiled.Chain) *filter.Denial {
-	checks := s.connInfo.PendingChecks
+func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
+	checks := s.connInfo.PendingExternalChecks
 	if len(checks) > 0 {
-		if d := filter.RunChecks(s.downstream, checks); d != nil {
+		if d := filter.RunDeferredExternalChecks(s.downstream, checks); d != nil {
 			return d
 		}
 	}
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	for _, q := range checks {
-		s.connInfo.PassedChecks = append(s.connInfo.PassedChecks, q.Key)
+		s.connInfo.PassedExternalCheckKeys = append(s.connInfo.PassedExternalCheckKeys, q.Key)
 	}
-	s.connInfo.PendingChecks, s.connInfo.Admitted, s.admittedChain = nil, true, chain
+	s.connInfo.PendingExternalChecks, s.connInfo.PassedNetworkFilters, s.admittedChain = nil, true, chain
 	return nil
 }
 
@@ -257,7 +257,7 @@ func (s *Session) abort(reason *filter.Denial) {
 
 func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 	tcp := chain.TCP
-	r := &s.rec
+	r := &s.telemetryRecord
 	c := s.selectCluster(tcp)
 	if c == nil {
 		s.failConnect(&reasonNoCluster, nil)
@@ -305,7 +305,7 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 // record. It returns nil if the cluster does not exist. It is also called for a
 // denied session, so that logs and metrics name the intended service.
 func (s *Session) selectCluster(tcp *compiled.TCPProxy) *cluster.Cluster {
-	r := &s.rec
+	r := &s.telemetryRecord
 	r.UpstreamCluster = pickWeightedCluster(tcp)
 	c := s.env.Clusters.Get(r.UpstreamCluster)
 	if c == nil {
@@ -339,23 +339,23 @@ func pickWeightedCluster(tcp *compiled.TCPProxy) (name string) {
 // with the error.
 func (s *Session) connect(
 	tcp *compiled.TCPProxy, c *cluster.Cluster,
-) (message.Conn, cluster.DialGeneration, *cluster.Host, error) {
+) (message.Conn, cluster.ConnSettingsVersion, *cluster.Host, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	s.downstream.OnReset(func(*message.ResetError) { cancel() })
-	r := &s.rec
+	r := &s.telemetryRecord
 	pick := cluster.PickContext{
-		OriginalDst: s.connInfo.Local, DynamicHost: s.connInfo.RequestedServerName, DynamicPort: tcp.SNIPort,
+		OriginalDst: s.connInfo.LocalAddr, DynamicDNSHost: s.connInfo.RequestedServerName, DynamicDNSPort: tcp.SNIPort,
 	}
 	if tcp.HashSourceIP {
-		pick.Hash, pick.HasHash = route.HashAddress(s.connInfo.Remote.Addr()), true
+		pick.Hash, pick.HasHash = route.HashAddress(s.connInfo.RemoteAddr.Addr()), true
 	}
 	var last *cluster.Host
-	var generation cluster.DialGeneration
+	var generation cluster.ConnSettingsVersion
 	var err error
 	for attempts, moves := max(tcp.ConnectAttempts, 1), 0; attempts > 0; attempts-- {
 		var host *cluster.Host
-		if host, err = c.Pick(&pick); err != nil {
+		if host, err = c.PickHost(&pick); err != nil {
 			break
 		}
 		last = host
@@ -372,9 +372,9 @@ func (s *Session) connect(
 		}
 		var up message.Conn
 		r.Timing.PoolWait = telemetry.At(time.Since(r.Start))
-		generation = host.DialGeneration()
-		if binding := c.BindingForSession(s.connInfo.Remote, s.connInfo.Local); tcp.Tunnel != nil {
-			up, err = host.Tunnel(ctx, binding, tcp.Tunnel)
+		generation = host.ConnSettingsVersion()
+		if binding := c.ReuseConstraintForTCPSession(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
+			up, err = host.OpenForwardProxyTunnel(ctx, binding, tcp.Tunnel)
 		} else {
 			up, err = host.Connect(ctx, binding)
 		}
@@ -382,20 +382,20 @@ func (s *Session) connect(
 		if err == nil {
 			r.Timing.ConnectStart, r.Timing.ConnectEnd = r.Timing.PoolWait, r.Timing.PoolReady
 			r.Link = host.NewConnTelemetry(up)
-			host.ReportOutcome(cluster.SessionConnected)
+			host.ReportOutcome(cluster.OutcomeTCPSessionConnected)
 			if peerInfo := hbone.PeerInfoOf(up); peerInfo != nil {
 				r.Destination = s.env.LookupPeer(host.Endpoint(), peerInfo)
 			}
 			return up, generation, host, nil
 		}
 		host.EndSession()
-		if errors.Is(err, cluster.ErrHostUnreachable) && moves < cluster.MaxHostRepicks {
+		if errors.Is(err, cluster.ErrHostUnreachable) && moves < cluster.MaxHostReselections {
 			moves++
 			attempts++ // does not count, as nothing was sent
 			continue
 		}
 		if ctx.Err() == nil {
-			host.ReportOutcome(cluster.ConnectFailed)
+			host.ReportOutcome(cluster.OutcomeConnectFailed)
 		}
 	}
 	return nil, generation, last, err
@@ -422,11 +422,11 @@ func (s *Session) copyBidirectional(
 		if flag == telemetry.FlagNone || clientDone.Load() {
 			cause = failures.Unknown
 		}
-		s.abort(&filter.Denial{Flag: flag, Cause: cause})
+		s.abort(&filter.Denial{ResponseFlag: flag, Cause: cause})
 	}
 	s.downstream.OnReset(func(reason *message.ResetError) { onClientError(reason) })
 	up.OnReset(func(reason *message.ResetError) { onError(reason) })
-	s.lastActivity.Store(time.Now().UnixNano())
+	s.lastActivityUnixNanos.Store(time.Now().UnixNano())
 	stop := s.startTimers(tcp, list)
 	defer stop()
 
@@ -452,7 +452,7 @@ func upstreamErrorFlag(err error) telemetry.Flag {
 	switch r, ok := errors.AsType[*message.ResetError](err); {
 	case !ok:
 		return telemetry.FlagUpstreamConnectionTermination
-	case r.Remote:
+	case r.ResetByPeer:
 		return telemetry.FlagUpstreamRemoteReset
 	}
 	return telemetry.FlagNone
@@ -468,7 +468,7 @@ func (s *Session) copyDirection(src, dst message.Conn, prefix []byte, count *ato
 	p, err := message.Chunk{Bytes: prefix}, error(nil)
 	for {
 		if n := len(p.Bytes); n > 0 {
-			s.lastActivity.Store(time.Now().UnixNano())
+			s.lastActivityUnixNanos.Store(time.Now().UnixNano())
 			count.Add(uint64(n))
 		}
 		switch {
@@ -482,7 +482,7 @@ func (s *Session) copyDirection(src, dst message.Conn, prefix []byte, count *ato
 			return
 		}
 		var ok bool
-		if p, ok = message.ReadBlockChunk(blocks, math.MaxInt64); !ok {
+		if p, ok = message.ReadChunkZeroCopy(blocks, math.MaxInt64); !ok {
 			p, err = message.ReadChunk(src.Read, message.LargeChunkSize)
 		}
 	}

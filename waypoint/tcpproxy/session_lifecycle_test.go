@@ -39,72 +39,73 @@ func TestCloseAndResetPropagate(t *testing.T) {
 		"the server ends first, and still hears": func(m *testMesh) {
 			m.server.send("hello")
 			_ = m.server.CloseWrite()
-			m.checkState("hello<end>", "", "")
+			m.checkTranscriptsAndAccessLog("hello<end>", "", "")
 			m.client.send("bye")
 			_ = m.client.CloseWrite()
-			m.checkState("hello<end>", "bye<end>", "after 0s -")
+			m.checkTranscriptsAndAccessLog("hello<end>", "bye<end>", "after 0s -")
 		},
 		"the client ends first, and still hears": func(m *testMesh) {
 			m.client.send(long)
 			_ = m.client.CloseWrite()
-			m.checkState("", long+"<end>", "")
+			m.checkTranscriptsAndAccessLog("", long+"<end>", "")
 			m.server.send(long + "!")
 			_ = m.server.CloseWrite()
-			m.checkState(long+"!<end>", long+"<end>", "after 0s -")
-			if r := m.records[0]; r.BytesReceived != 300000 || r.BytesSent != 300001 {
+			m.checkTranscriptsAndAccessLog(long+"!<end>", long+"<end>", "after 0s -")
+			if r := m.accessLogRecords[0]; r.BytesReceived != 300000 || r.BytesSent != 300001 {
 				m.t.Errorf("received %d, sent %d", r.BytesReceived, r.BytesSent)
 			}
 		},
 		"the client resets": func(m *testMesh) {
 			m.client.Reset(message.Cancel)
-			m.checkState("", resetMarker, "after 0s -")
+			m.checkTranscriptsAndAccessLog("", resetMarker, "after 0s -")
 		},
 		"it resets after its end": func(m *testMesh) {
 			_ = m.client.CloseWrite()
-			m.checkState("", "<end>", "")
+			m.checkTranscriptsAndAccessLog("", "<end>", "")
 			m.client.Reset(message.Cancel)
-			m.checkState("", resetMarker, "after 0s -")
+			m.checkTranscriptsAndAccessLog("", resetMarker, "after 0s -")
 		},
 		"the server resets": func(m *testMesh) {
 			m.server.Reset(message.Cancel)
-			m.checkState(resetMarker, "", "after 0s UR, endpoint_reset")
+			m.checkTranscriptsAndAccessLog(resetMarker, "", "after 0s UR, endpoint_reset")
 		},
 		"it resets after its end, while the client has more to say": func(m *testMesh) {
 			_ = m.server.CloseWrite()
-			m.checkState("<end>", "", "")
+			m.checkTranscriptsAndAccessLog("<end>", "", "")
 			m.server.Reset(message.Cancel)
-			m.checkState(resetMarker, "", "after 0s UR, endpoint_reset")
+			m.checkTranscriptsAndAccessLog(resetMarker, "", "after 0s UR, endpoint_reset")
 		},
 		"it resets after the client's end, which is no failure": func(m *testMesh) {
 			_ = m.client.CloseWrite()
-			m.checkState("", "<end>", "")
+			m.checkTranscriptsAndAccessLog("", "<end>", "")
 			m.server.Reset(message.Cancel)
-			m.checkState(resetMarker, "<end>", "after 0s UR")
+			m.checkTranscriptsAndAccessLog(resetMarker, "<end>", "after 0s UR")
 		},
 		"the chain goes": func(m *testMesh) {
 			m.chain.Store(nil)
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkState(resetMarker, resetMarker, "after 45s NR filter_chain_not_found, no_service 10.96.0.10:80")
+			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
+				"after 45s NR filter_chain_not_found, no_service 10.96.0.10:80")
 		},
 		"it becomes one for HTTP": func(m *testMesh) {
 			m.chain.Store(&compiled.Chain{HTTP: &compiled.HTTPManager{}})
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkState(resetMarker, resetMarker,
+			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
 				"after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
 		},
 		"it cannot be honoured any more": func(m *testMesh) {
 			m.setFilters().ConfigErr = errors.New("a filter that is not known")
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkState(resetMarker, resetMarker,
+			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
 				"after 45s NFCF config_refused, refused_config a filter that is not known")
 		},
 		"the server is to have TLS": func(m *testMesh) {
 			m.requireUpstreamTLS()
 			m.session.Recheck()
-			m.checkState(resetMarker, resetMarker, "after 0s - upstream_tls_changed")
+			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker, "after 0s - upstream_tls_changed")
 		},
 	} {
 		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); do(m) }) })
@@ -137,15 +138,16 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 		},
 	} {
 		withTestMesh(t, func(m *testMesh) {
-			m.tcp.IdleTimeout, m.tcp.MaxDuration = c.idle, c.longest
+			m.tcpProxyConfig.IdleTimeout, m.tcpProxyConfig.MaxDuration = c.idle, c.longest
 			m.startSession()
 			for i, p := range []*testPeer{m.client, m.server, m.client} {
 				time.Sleep(50 * time.Second)
 				p.send([]string{"a", "b", long}[i])
 			}
 			time.Sleep(5 * time.Minute)
-			if m.checkState("b"+resetMarker, "a"+long+resetMarker, c.log); m.records[0].Failure.Limit != c.limit {
-				m.t.Errorf("the limit was %v", m.records[0].Failure.Limit)
+			if m.checkTranscriptsAndAccessLog("b"+resetMarker, "a"+long+resetMarker,
+				c.log); m.accessLogRecords[0].Failure.Limit != c.limit {
+				m.t.Errorf("the limit was %v", m.accessLogRecords[0].Failure.Limit)
 			}
 		})
 	}
@@ -173,17 +175,18 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 	for name, do := range map[string]func(m *testMesh){
 		"as many attempts as there may be": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{
+			m.cluster.Endpoints, m.tcpProxyConfig.ConnectAttempts = []*compiled.Endpoint{
 				newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2),
 			}, 2
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker, "after 0s UF,URX, port_closed CONNECT failed with status 503")
-			r := m.records[0]
+			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+				"after 0s UF,URX, port_closed CONNECT failed with status 503")
+			r := m.accessLogRecords[0]
 			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" ||
 				r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
 				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" ||
-				m.session.failedHost.Key != two {
+				m.session.failedHost.EndpointKey != two {
 				m.t.Errorf("%+v", r)
 			}
 			ejected(m, 2)
@@ -196,12 +199,12 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"the third one serves": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{
+			m.cluster.Endpoints, m.tcpProxyConfig.ConnectAttempts = []*compiled.Endpoint{
 				newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2),
 			}, 9
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
-			if m.checkState("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
+			if m.checkTranscriptsAndAccessLog("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
 				m.t.Errorf("asked %v", m.dialedPods)
 			}
 		},
@@ -209,9 +212,9 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.enableOutlierDetection(2)
 			m.pushCluster()
 			h := m.env.Clusters.Get("c").Hosts()[0]
-			h.ReportOutcome(cluster.ConnectFailed)
+			h.ReportOutcome(cluster.OutcomeConnectFailed)
 			m.startSession()
-			h.ReportOutcome(cluster.ConnectFailed)
+			h.ReportOutcome(cluster.OutcomeConnectFailed)
 			ejected(m, 0)
 		},
 		"a silent endpoint takes no attempt": func(m *testMesh) {
@@ -223,7 +226,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.startSession()
 			time.Sleep(2 * time.Second)
 			m.client.send("hello")
-			m.checkState("", "hello", "")
+			m.checkTranscriptsAndAccessLog("", "hello", "")
 			ejected(m, 0)
 		},
 		"a client that leaves says nothing of the endpoint": func(m *testMesh) {
@@ -231,7 +234,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.tunnelDelays[one] = time.Second
 			m.startSession()
 			m.client.Reset(message.Cancel)
-			if synctest.Wait(); len(m.records) != 1 {
+			if synctest.Wait(); len(m.accessLogRecords) != 1 {
 				m.t.Error("it is still waited for")
 			}
 			ejected(m, 0)
@@ -244,7 +247,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			time.Sleep(time.Second)
 			if synctest.Wait(); m.client.transcript() != resetMarker ||
 				m.server != nil && m.server.transcript() != "<CANCEL>" ||
-				m.records[0].ConnectionTerminationDetails != "denied" {
+				m.accessLogRecords[0].ConnectionTerminationDetails != "denied" {
 				m.t.Errorf("the client has %q, the server %q", m.client.transcript(), m.server.transcript())
 			}
 		},
@@ -255,46 +258,49 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.requireUpstreamTLS()
 			m.session.Recheck()
 			time.Sleep(time.Second)
-			m.checkState(resetMarker, "<CANCEL>", "after 500ms - upstream_tls_changed")
+			m.checkTranscriptsAndAccessLog(resetMarker, "<CANCEL>", "after 500ms - upstream_tls_changed")
 		},
 		"the cluster cannot be honoured": func(m *testMesh) {
 			m.cluster.ConfigErr = errors.New("a socket that is not known")
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker,
+			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
 				"after 0s NFCF config_refused, refused_config a socket that is not known")
 		},
 		"it has as many connections as it may": func(m *testMesh) {
 			m.cluster.CircuitBreakers.MaxConnections = 0
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker, "after 0s UO, circuit_breaker connectionPool.tcp.maxConnections")
+			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+				"after 0s UO, circuit_breaker connectionPool.tcp.maxConnections")
 		},
 		"all of its endpoints are down": func(m *testMesh) {
 			m.cluster.Endpoints[0].Health = compiled.Unhealthy
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker, "after 0s UH, endpoints_ejected")
+			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 0s UH, endpoints_ejected")
 		},
 		"the name leads nowhere": func(m *testMesh) {
-			m.cluster.DynamicDNS, m.info.RequestedServerName = &compiled.DynamicDNS{HostWildcard: "*.example"}, "other"
+			m.cluster.DynamicDNS, m.connInfo.RequestedServerName = &compiled.DynamicDNS{HostWildcard: "*.example"},
+				"other"
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker,
+			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
 				`after 0s DF, name_not_found name "other": does not match *.example`)
-			if got := m.records[0].UpstreamTransportFailureReason; got != `name "other": does not match *.example` {
+			if got := m.accessLogRecords[0].UpstreamTransportFailureReason; got !=
+				`name "other": does not match *.example` {
 				m.t.Error(got)
 			}
 		},
 		"the client's address decides": func(m *testMesh) {
-			m.cluster.LB, m.cluster.Endpoints, m.tcp.HashSourceIP = compiled.LBConfig{
+			m.cluster.LB, m.cluster.Endpoints, m.tcpProxyConfig.HashSourceIP = compiled.LBConfig{
 				Policy: compiled.Maglev, MaglevTableSize: 251,
 			}, nil, true
 			for n := range 200 {
 				m.cluster.Endpoints = append(m.cluster.Endpoints, newPodEndpoint(n+1, 0))
 			}
 			m.startSession()
-			h, _ := m.env.Clusters.Get("c").Pick(&cluster.PickContext{
-				Hash: route.HashAddress(m.info.Remote.Addr()), HasHash: true,
+			h, _ := m.env.Clusters.Get("c").PickHost(&cluster.PickContext{
+				Hash: route.HashAddress(m.connInfo.RemoteAddr.Addr()), HasHash: true,
 			})
-			if !slices.Equal(m.dialedPods, []string{h.Key}) {
-				m.t.Errorf("asked %v, want %s", m.dialedPods, h.Key)
+			if !slices.Equal(m.dialedPods, []string{h.EndpointKey}) {
+				m.t.Errorf("asked %v, want %s", m.dialedPods, h.EndpointKey)
 			}
 		},
 	} {
@@ -332,9 +338,9 @@ func TestSessionRecordAndReports(t *testing.T) {
 		client, verdict := &telemetry.Peer{Name: "client"},
 			telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
 		finds := networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.Peer, c.Authz = client, verdict
-			c.State.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotShared)
-			c.State.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotShared)
+			c.Peer, c.LastAuthzDecision = client, verdict
+			c.State.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotSharedWithUpstream)
+			c.State.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotSharedWithUpstream)
 			return nil
 		})
 		often := &recordingReporter{networkFilterFunc: finds, period: 2 * time.Second}
@@ -343,7 +349,8 @@ func TestSessionRecordAndReports(t *testing.T) {
 			&recordingReporter{networkFilterFunc: finds})
 		m.cluster.AltStatName, m.cluster.Service.Host, m.cluster.Metadata, m.cluster.Endpoints[0].Metadata = "short",
 			"db", newTestMetadata("cluster"), newTestMetadata("endpoint")
-		m.tunnelDelays["10.0.0.1:80"], m.info.TunnelStart = time.Second/2, time.Now().Add(-time.Second).UnixNano()
+		m.tunnelDelays["10.0.0.1:80"], m.connInfo.TunnelStartUnixNanos = time.Second/2,
+			time.Now().Add(-time.Second).UnixNano()
 		m.env.RouteMetrics, m.env.Tap = &metrics.Routes{}, &tap.Tap{}
 		m.env.RouteMetrics.Snapshot()
 		watcher, err := m.env.Tap.Watch(tap.Filter{})
@@ -357,11 +364,11 @@ func TestSessionRecordAndReports(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		m.server.send("bye")
 		_, _ = m.client.CloseWrite(), m.server.CloseWrite()
-		m.checkState("bye<end>", "hello<end>", "after 3s -")
-		got, half := m.records[0], telemetry.At(time.Second/2)
+		m.checkTranscriptsAndAccessLog("bye<end>", "hello<end>", "after 3s -")
+		got, half := m.accessLogRecords[0], telemetry.At(time.Second/2)
 		want := telemetry.Record{
 			Start: got.Start, Duration: telemetry.MillisOf(3 * time.Second), FilterChain: "chain", ConnectionID: 7,
-			DownstreamRemote: m.info.Remote, DownstreamLocal: m.info.Local,
+			DownstreamRemote: m.connInfo.RemoteAddr, DownstreamLocal: m.connInfo.LocalAddr,
 			Timing: telemetry.Timing{
 				TunnelStart: telemetry.Before(time.Second), PoolWait: telemetry.At(0), PoolReady: half,
 				ConnectStart: telemetry.At(0), ConnectEnd: half, SessionEnd: telemetry.At(3 * time.Second),
@@ -401,8 +408,8 @@ func TestFailuresAreLogged(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.env.FailureLog, m.cluster.Endpoints = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler))), nil
 		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 ||
-			m.records[0].Service != nil {
-			m.t.Errorf("%v of %+v", m.env.FailureLog.CountsByCause(), m.records[0])
+			m.accessLogRecords[0].Service != nil {
+			m.t.Errorf("%v of %+v", m.env.FailureLog.CountsByCause(), m.accessLogRecords[0])
 		}
 	})
 }

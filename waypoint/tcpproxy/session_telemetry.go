@@ -43,8 +43,8 @@ func (s *Session) notifyReporters(list sessionReporters, p filter.SessionPhase) 
 	if len(list) == 0 {
 		return
 	}
-	r := s.rec // copy; the session's goroutine owns s.rec
-	s.fillRecord(&r)
+	r := s.telemetryRecord // copy; the session's goroutine owns s.rec
+	s.fillTelemetryRecord(&r)
 	for _, f := range list {
 		f.Report(&r, p)
 	}
@@ -76,7 +76,7 @@ func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (st
 			case <-life:
 				s.abort(&reasonMaxDuration)
 			case <-idle:
-				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActivity.Load()))
+				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActivityUnixNanos.Load()))
 				if remaining <= 0 {
 					s.abort(&reasonIdleTimeout)
 					remaining = tcp.IdleTimeout
@@ -91,7 +91,7 @@ func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (st
 	}
 }
 
-func (s *Session) fillRecord(r *telemetry.Record) {
+func (s *Session) fillTelemetryRecord(r *telemetry.Record) {
 	r.BytesReceived, r.BytesSent = s.bytesReceived.Load(), s.bytesSent.Load()
 	r.WireBytesReceived, r.WireBytesSent = r.BytesReceived, r.BytesSent
 	if r.Link != nil {
@@ -105,9 +105,9 @@ func (s *Session) fillRecord(r *telemetry.Record) {
 
 // emitFinalRecord completes the session's telemetry record, and passes it to
 // the reporting filters, the route metrics, the tap and the access logs.
-func (s *Session) emitFinalRecord(chain *compiled.Chain) {
-	r := &s.rec
-	s.fillRecord(r)
+func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
+	r := &s.telemetryRecord
+	s.fillTelemetryRecord(r)
 	if duration, ok := r.Duration.Get(); ok {
 		r.Timing.SessionEnd = telemetry.At(duration)
 	}
@@ -116,8 +116,8 @@ func (s *Session) emitFinalRecord(chain *compiled.Chain) {
 	reason := s.endReason
 	s.mu.Unlock()
 	if reason != nil {
-		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.Details, reason.CodeDetails
-		r.Flags.Set(reason.Flag)
+		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.TerminationDetails, reason.ResponseCodeDetails
+		r.Flags.Set(reason.ResponseFlag)
 		if reason == &reasonConnectFailure { // all allowed connect attempts failed
 			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
 		}
@@ -132,7 +132,7 @@ func (s *Session) emitFinalRecord(chain *compiled.Chain) {
 	if chain.TCP == nil {
 		return
 	}
-	s.env.History.Observe(&chain.History, r)
+	s.env.TrafficHistory.Observe(&chain.History, r)
 	if s.env.RouteMetrics.On() {
 		s.env.RouteMetrics.Observe(r)
 	}

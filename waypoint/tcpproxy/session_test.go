@@ -48,8 +48,8 @@ func (e *pipeConn) Close() error {
 // client does. It also serves as the chain's filter and access log.
 type echoServerFixture struct {
 	dialCount, reportCount int
-	denies                 bool
-	lastRecord             telemetry.Record
+	deniesConnections      bool
+	lastAccessLogRecord    telemetry.Record
 	logCount               int
 }
 
@@ -76,15 +76,15 @@ func (w *echoServerFixture) DialContext(_ context.Context, _, address string) (n
 
 func (w *echoServerFixture) Name() string { return "gate" }
 func (w *echoServerFixture) Connect(*filter.Conn) *filter.Denial {
-	if w.denies {
-		return &filter.Denial{Details: "denied by policy"}
+	if w.deniesConnections {
+		return &filter.Denial{TerminationDetails: "denied by policy"}
 	}
 	return nil
 }
 func (w *echoServerFixture) Interval() time.Duration                       { return 25 * time.Second }
 func (w *echoServerFixture) Report(*telemetry.Record, filter.SessionPhase) { w.reportCount++ }
 func (w *echoServerFixture) Log(r *telemetry.Record) {
-	w.lastRecord, w.logCount = *r, w.logCount+1
+	w.lastAccessLogRecord, w.logCount = *r, w.logCount+1
 }
 
 // newTestCluster returns a cluster with the given endpoints that allows one
@@ -202,7 +202,7 @@ func TestSessionEndAndLog(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &echoServerFixture{denies: tt.denies}
+				w := &echoServerFixture{deniesConnections: tt.denies}
 				env := w.newEnv()
 				m := env.Clusters
 				defer m.Close()
@@ -223,7 +223,7 @@ func TestSessionEndAndLog(t *testing.T) {
 				if n, err := client.Read(make([]byte, 1)); err == nil {
 					t.Errorf("the client hears %d bytes after the end", n)
 				}
-				r := &w.lastRecord
+				r := &w.lastAccessLogRecord
 				lasted, _ := r.Duration.Get()
 				if w.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
 					tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) || lasted != tt.lasts {
@@ -238,10 +238,11 @@ func TestSessionEndAndLog(t *testing.T) {
 				if w.reportCount != tt.reports || (w.dialCount == 1) != reached {
 					t.Errorf("%d reports, %d connections to the server", w.reportCount, w.dialCount)
 				}
-				if st := &env.Stats; st.Sessions.Load() != 1 || st.Active.Load() != 0 ||
+				if st := &env.Stats; st.TotalSessions.Load() != 1 || st.ActiveSessions.Load() != 0 ||
 					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
 					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
-					t.Errorf("active %d, denied %d, failed %d, connections %d", st.Active.Load(), st.Denied.Load(),
+					t.Errorf("active %d, denied %d, failed %d, connections %d", st.ActiveSessions.Load(),
+						st.Denied.Load(),
 						st.Failed.Load(), m.Get("c").Stats.ConnectionsActive.Load())
 				}
 			})
@@ -304,17 +305,17 @@ func TestInspectedBytesReachServer(t *testing.T) {
 // connection wait for the decision of an external service.
 type deferredCheckFilter struct {
 	name      string
-	result    *filter.Denial
+	denial    *filter.Denial
 	callCount int
 }
 
 func (a *deferredCheckFilter) Name() string { return a.name }
 func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
-	if !slices.Contains(c.PassedChecks, a.name) {
-		c.PendingChecks = append(c.PendingChecks,
-			filter.DeferredCheck{Key: a.name, Run: func(context.Context) *filter.Denial {
+	if !slices.Contains(c.PassedExternalCheckKeys, a.name) {
+		c.PendingExternalChecks = append(c.PendingExternalChecks,
+			filter.DeferredExternalCheck{Key: a.name, Run: func(context.Context) *filter.Denial {
 				a.callCount++
-				return a.result
+				return a.denial
 			}})
 	}
 	return nil
@@ -325,10 +326,10 @@ func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
 // the session has started and requires another service's decision, the session
 // is closed.
 func TestDeferredChecksGateSession(t *testing.T) {
-	for _, result := range []*filter.Denial{nil, {Details: "said no"}} {
+	for _, result := range []*filter.Denial{nil, {TerminationDetails: "said no"}} {
 		env := (&echoServerFixture{}).newEnv()
 		local, _ := newPipePair()
-		first, second := &deferredCheckFilter{name: "first"}, &deferredCheckFilter{name: "second", result: result}
+		first, second := &deferredCheckFilter{name: "first"}, &deferredCheckFilter{name: "second", denial: result}
 		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.Network{first, second}}
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 			chainResolverFunc(func() *compiled.Chain { return chain }))
@@ -343,7 +344,7 @@ func TestDeferredChecksGateSession(t *testing.T) {
 			}
 			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
 				NetworkFilters: []filter.Network{&deferredCheckFilter{name: "third"}}}); d == nil ||
-				d.Details != "policy_changed" {
+				d.TerminationDetails != "policy_changed" {
 				t.Errorf("a new question: %+v", d)
 			}
 		}
@@ -377,8 +378,8 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 			},
 		}
 	})).Serve(nil)
-	if f := w.lastRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
-		!w.lastRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
-		t.Errorf("%+v, flags %v", f, w.lastRecord.Flags)
+	if f := w.lastAccessLogRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
+		!w.lastAccessLogRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
+		t.Errorf("%+v, flags %v", f, w.lastAccessLogRecord.Flags)
 	}
 }

@@ -32,34 +32,34 @@ import (
 // memory and with a simulated clock. A test adjusts its configuration and then
 // calls startSession.
 type testMesh struct {
-	t            *testing.T
-	env          *Env
-	tcp          *compiled.TCPProxy
-	cluster      *compiled.Cluster
-	chain        atomic.Pointer[compiled.Chain]
-	info         filter.Conn
-	helloTimeout *time.Duration // nil if the ClientHello is not inspected
-	startTime    time.Time
-	done         chan struct{}
-	session      *Session
-	client       *testPeer
+	t                  *testing.T
+	env                *Env
+	tcpProxyConfig     *compiled.TCPProxy
+	cluster            *compiled.Cluster
+	chain              atomic.Pointer[compiled.Chain]
+	connInfo           filter.Conn
+	clientHelloTimeout *time.Duration // nil if the ClientHello is not inspected
+	startTime          time.Time
+	done               chan struct{}
+	session            *Session
+	client             *testPeer
 
 	mu sync.Mutex
 	// tunnelDelays maps a pod to the time that its tunnel takes to open. A
 	// negative value rejects the tunnel.
-	tunnelDelays map[string]time.Duration
-	dialedPods   []string
-	server       *testPeer
-	pipes        []net.Conn
-	records      []telemetry.Record
+	tunnelDelays     map[string]time.Duration
+	dialedPods       []string
+	server           *testPeer
+	pipes            []net.Conn
+	accessLogRecords []telemetry.Record
 }
 
 // A testPeer is a client or a server that records the data that it receives.
 type testPeer struct {
 	message.Conn
-	mu        sync.Mutex
-	received  []byte
-	endMarker string
+	mu                sync.Mutex
+	received          []byte
+	closeReasonMarker string
 }
 
 func newTestPeer(c message.Conn) *testPeer {
@@ -86,7 +86,7 @@ func (p *testPeer) recordData(b []byte) {
 func (p *testPeer) recordEnd(how string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.endMarker = "<" + how + ">"
+	p.closeReasonMarker = "<" + how + ">"
 }
 
 func (p *testPeer) send(text string) {
@@ -102,7 +102,7 @@ func (p *testPeer) transcript() string {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return string(p.received) + p.endMarker
+	return string(p.received) + p.closeReasonMarker
 }
 
 // newPodEndpoint returns an endpoint that is reached through a tunnel.
@@ -123,10 +123,13 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			cluster: newTestCluster("c"),
 		}
 		m.cluster.Endpoints, m.cluster.LB.Policy = []*compiled.Endpoint{newPodEndpoint(1, 0)}, compiled.RoundRobin
-		m.tcp = &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLog{m}}
-		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcp})
-		m.info = filter.Conn{
-			ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
+		m.tcpProxyConfig = &compiled.TCPProxy{
+			Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLog{m},
+		}
+		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcpProxyConfig})
+		m.connInfo = filter.Conn{
+			ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
+			RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}
 		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
 			LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
@@ -144,9 +147,9 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			m.mu.Unlock()
 			c := m.env.Clusters.Get("c")
 			m.env.Clusters.Close()
-			if time.Sleep(time.Hour); m.env.Stats.Active.Load() != 0 || c.Stats.ConnectionsActive.Load() != 0 ||
+			if time.Sleep(time.Hour); m.env.Stats.ActiveSessions.Load() != 0 || c.Stats.ConnectionsActive.Load() != 0 ||
 				c.Stats.RequestsActive.Load() != 0 {
-				t.Errorf("when all is over: %d sessions, %d connections", m.env.Stats.Active.Load(),
+				t.Errorf("when all is over: %d sessions, %d connections", m.env.Stats.ActiveSessions.Load(),
 					c.Stats.ConnectionsActive.Load())
 			}
 		}()
@@ -171,7 +174,7 @@ func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, h
 			d := delay(h.Authority)
 			time.Sleep(d)
 			h = message.Head{Status: map[bool]int{false: 200, true: 503}[d < 0]}
-			h.Fields.AppendID(header.Baggage, "told")
+			h.Fields.AppendByID(header.Baggage, "told")
 			_, _ = s.WriteHead(&h, d < 0), s.Flush() // an early reset surfaces in the tunnel
 			if d >= 0 {
 				handle(s.Tunnel())
@@ -202,7 +205,7 @@ func (m *testMesh) DialContext(_ context.Context, _, address string) (net.Conn, 
 func (m *testMesh) Log(r *telemetry.Record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.records = append(m.records, *r)
+	m.accessLogRecords = append(m.accessLogRecords, *r)
 }
 
 func (m *testMesh) pushCluster() {
@@ -212,7 +215,9 @@ func (m *testMesh) pushCluster() {
 
 // setFilters activates a chain with the given network filters, and returns it.
 func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
-	c := &compiled.Chain{Name: "chain", TCP: m.tcp, NetworkFilters: list, NetworkPlan: recheckPlanFor(list...)}
+	c := &compiled.Chain{
+		Name: "chain", TCP: m.tcpProxyConfig, NetworkFilters: list, NetworkPlan: recheckPlanFor(list...),
+	}
 	m.chain.Store(c)
 	return c
 }
@@ -222,11 +227,11 @@ func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
 func (m *testMesh) startSession() {
 	m.pushCluster()
 	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.Conn) {
-		m.session = m.env.NewSession(down, &m.info, chainResolverFunc(m.chain.Load))
+		m.session = m.env.NewSession(down, &m.connInfo, chainResolverFunc(m.chain.Load))
 		var o *sniff.Inspector
-		if m.helloTimeout != nil {
+		if m.clientHelloTimeout != nil {
 			o = sniff.NewInspector(down, time.Millisecond)
-			m.session.EnableHelloInspection(*m.helloTimeout)
+			m.session.EnableHelloInspection(*m.clientHelloTimeout)
 		}
 		m.session.Serve(o)
 	}), h2.Options{})
@@ -246,13 +251,13 @@ func (m *testMesh) startSession() {
 
 // checkState verifies the data that the client and the server have received so
 // far, and the access log entry, which is empty while the session is open.
-func (m *testMesh) checkState(client, server, log string) {
+func (m *testMesh) checkTranscriptsAndAccessLog(client, server, log string) {
 	m.t.Helper()
 	synctest.Wait()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	got := ""
-	for _, r := range m.records {
+	for _, r := range m.accessLogRecords {
 		lasted, _ := r.Duration.Get()
 		got += strings.TrimSpace(fmt.Sprint("after ", lasted, " ", r.Flags, " ", r.ConnectionTerminationDetails))
 		if f := r.Failure; f != nil {

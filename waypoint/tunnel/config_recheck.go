@@ -14,10 +14,10 @@ import (
 func (s *Server) Recheck() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
-	for session := range s.sessions.Range {
+	for session := range s.openTCPSessions.Range {
 		session.(*tcpproxy.Session).Recheck()
 	}
-	s.Exchange.Recheck()
+	s.HTTPEnv.Recheck()
 	for _, p := range s.boundPorts() {
 		if chain := p.ForNewRequest(); chain != nil {
 			p.drainDeadline(chain)
@@ -40,10 +40,10 @@ type tunnelConfigView struct {
 	// The following fields concern new HTTP requests in the tunnel.
 
 	// closed is true if the tunnel accepts no more requests.
-	closed bool
+	rejectsNewRequests bool
 	// needsNetworkFilterRun is true if the tunnel must first pass a network
 	// filter that was added or changed.
-	needsNetworkFilterRun bool
+	mustRerunNetworkFilters bool
 	// drainDeadline, if not nil, is when the tunnel stops accepting requests
 	// because a guard for CONNECT requests was added or changed.
 	drainDeadline *time.Time
@@ -58,10 +58,10 @@ func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
 // ForNewRequest implements [exchange.ChainResolver].
 func (c *tunneledConn) ForNewRequest() *compiled.Chain {
 	v := c.currentConfigView()
-	if v.needsNetworkFilterRun {
+	if v.mustRerunNetworkFilters {
 		v = c.rerunNetworkFilters()
 	}
-	if v.closed || v.drainDeadline != nil && !time.Now().Before(*v.drainDeadline) {
+	if v.rejectsNewRequests || v.drainDeadline != nil && !time.Now().Before(*v.drainDeadline) {
 		return nil
 	}
 	return v.destinationChain
@@ -86,14 +86,14 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	}
 	v.connectChain = c.admission.ChainResolver.ForNewRequest()
 	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
-		if leaf := d.Lookup(c.authority, c.connInfo.Local); leaf != nil {
+		if leaf := d.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
 			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
 		}
 	}
 	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
 		*v = *last
 	} else {
-		c.compareChainsLocked(v)
+		c.recheckAgainstChainsLocked(v)
 	}
 	v.config = p
 	c.configView.Store(v)
@@ -103,20 +103,20 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 // compareChainsLocked determines whether the tunnel must be drained or closed,
 // and stores the result in v. It compares the filter chains in v with the
 // filters that originally allowed the tunnel.
-func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
+func (c *tunneledConn) recheckAgainstChainsLocked(v *tunnelConfigView) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
-		v.recheckResult, v.closed = recheck.Result{Action: recheck.Drain}, true
+		v.recheckResult, v.rejectsNewRequests = recheck.Result{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.CheckConnection(c.admission.NetworkPlan, v.connectChain.NetworkPlan, c.admission.Conn)
+	network := recheck.CheckConnection(c.admission.NetworkFilterPlan, v.connectChain.NetworkPlan, c.admission.Conn)
 	if c.mustRecheckNetworkFilters(v) {
 		network = network.MoreSevere(recheck.CheckConnection(c.networkFilterPlan,
 			v.destinationChain.NetworkPlan, &c.connInfo))
 	}
 	request := c.admission.Recheck(v.connectChain.HTTP)
 	v.recheckResult = network.MoreSevere(request)
-	v.closed = v.recheckResult.Action == recheck.Deny
-	v.needsNetworkFilterRun = !v.closed && network.Action == recheck.Drain
+	v.rejectsNewRequests = v.recheckResult.Action == recheck.Deny
+	v.mustRerunNetworkFilters = !v.rejectsNewRequests && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
 		v.drainDeadline = new(c.admission.ChainResolver.(*listenerPort).drainDeadline(v.connectChain))
 	}
@@ -142,10 +142,10 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 	defer c.networkFiltersMu.Unlock()
 	for {
 		v := c.currentConfigView()
-		if !v.needsNetworkFilterRun {
+		if !v.mustRerunNetworkFilters {
 			return v
 		}
-		outer, allowed := runFiltersOnConnCopy(c.admission.Conn, c.admission.NetworkPlan, v.connectChain)
+		outer, allowed := runFiltersOnConnCopy(c.admission.Conn, c.admission.NetworkFilterPlan, v.connectChain)
 		inside := &c.connInfo
 		if allowed && c.mustRecheckNetworkFilters(v) {
 			inside, allowed = runFiltersOnConnCopy(&c.connInfo, c.networkFilterPlan, v.destinationChain)
@@ -153,18 +153,19 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 		next := &tunnelConfigView{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
 		c.mu.Lock()
 		if allowed {
-			c.admission.Conn, c.admission.NetworkPlan = outer, v.connectChain.NetworkPlan
+			c.admission.Conn, c.admission.NetworkFilterPlan = outer, v.connectChain.NetworkPlan
 			if c.mustRecheckNetworkFilters(v) {
-				c.connInfo.PassedChecks, c.networkFilterPlan = inside.PassedChecks, v.destinationChain.NetworkPlan
+				c.connInfo.PassedExternalCheckKeys, c.networkFilterPlan = inside.PassedExternalCheckKeys,
+					v.destinationChain.NetworkPlan
 			}
-			c.compareChainsLocked(next)
+			c.recheckAgainstChainsLocked(next)
 			if !inside.State.Equal(&c.connInfo.State) {
 				// The client must reconnect before HTTP filters see the new
 				// state.
 				next.recheckResult = next.recheckResult.MoreSevere(recheck.Result{Action: recheck.Drain})
 			}
 		} else {
-			next.recheckResult, next.closed = v.recheckResult, true
+			next.recheckResult, next.rejectsNewRequests = v.recheckResult, true
 		}
 		c.configView.Store(next)
 		c.mu.Unlock()
@@ -178,11 +179,11 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 func runFiltersOnConnCopy(
 	conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
-	if recheck.SameNonPolicyFilters(passed, chain.NetworkPlan) {
+	if recheck.HaveSameNonRBACFilters(passed, chain.NetworkPlan) {
 		return conn, true
 	}
 	clone := conn.Clone()
-	clone.Admitted = true
+	clone.PassedNetworkFilters = true
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
@@ -193,7 +194,7 @@ func runFiltersOnConnCopy(
 func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.ConfigErr == nil && !recheck.SameNonPolicyFilters(p.connectFilterPlan, chain.HTTP.RecheckPlan) {
+	if chain.ConfigErr == nil && !recheck.HaveSameNonRBACFilters(p.connectFilterPlan, chain.HTTP.RecheckPlan) {
 		p.connectFilterPlan, p.connectFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
 	return p.connectFiltersChangedAt.Add(p.server.DrainTime)
@@ -215,14 +216,14 @@ func (p *listenerPort) drainUntrustedClients() {
 	settings := ctx.VerifySettings()
 	for _, c := range p.acceptor.Conns() {
 		client := c.UserData.(*hboneClient)
-		if client.verifiedSettings == settings {
+		if client.lastVerifiedTLSSettings == settings {
 			continue
 		}
-		client.verifiedSettings = settings
-		if err := ctx.VerifyEstablished(c.TLS, client.connectedAt); err != nil {
+		client.lastVerifiedTLSSettings = settings
+		if err := ctx.ReverifyOpenConnection(c.TLS, client.connectedAt); err != nil {
 			p.server.Log.Warn(
 				"draining an HBONE connection because the listener's TLS settings no longer accept the client",
-				"remote", client.RemoteString, "identity", client.PeerURISAN, "error", err)
+				"remote", client.RemoteAddrString, "identity", client.PeerURISAN, "error", err)
 			c.H2().Shutdown(p.server.DrainTime)
 		}
 	}

@@ -27,9 +27,9 @@ import (
 func (p *listenerPort) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
-		ShouldShed:       p.shouldShed,
-		OnHandshakeError: p.server.OnHandshakeError, OnTunnelsParked: p.server.MemoryReclaimer.RecordParkedTunnels,
-		Limit:        &p.server.ConnLimit,
+		ShouldRejectStream: p.shouldRejectTunnel,
+		OnHandshakeError:   p.server.OnHandshakeError, OnTunnelsParked: p.server.MemoryReclaimer.RecordParkedTunnels,
+		ConnLimit:    &p.server.ConnLimit,
 		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
 	}
 }
@@ -42,7 +42,7 @@ func (p *listenerPort) currentListener() *compiled.Listener {
 			return l
 		}
 	}
-	return p.lastListener.Load()
+	return p.lastListenerConfig.Load()
 }
 
 func (p *listenerPort) tlsConfig() (*tls.Config, error) {
@@ -85,27 +85,27 @@ type hboneClient struct {
 	connectedAt time.Time
 	// verifiedSettings identifies the TLS settings that the client was last
 	// verified against after a push. It is guarded by Server.recheckMu.
-	verifiedSettings identity.VerifySettings
+	lastVerifiedTLSSettings identity.VerifySettings
 }
 
 // onConnOpened stores the addresses and TLS identities of c in c.UserData, for
 // use by all CONNECT requests on the connection.
 func (p *listenerPort) onConnOpened(c *hbone.Conn) {
-	remote := hbone.AddrPort(c.Remote)
+	remote := hbone.AddrPort(c.RemoteAddr)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID: p.server.newConnID(), Local: hbone.AddrPort(c.Local), Remote: remote,
-		RemoteString: remote.String(), TLS: true,
+		ID: p.server.newConnID(), LocalAddr: hbone.AddrPort(c.LocalAddr), RemoteAddr: remote,
+		RemoteAddrString: remote.String(), TLS: true,
 		// Policies and logs must see the name in lower case, as in Envoy.
 		RequestedServerName: sniff.LowerServerName(c.TLS.ServerName),
-		Handshake:           &telemetry.TLS{State: &c.TLS},
+		TLSHandshakeInfo:    &telemetry.TLS{State: &c.TLS},
 	}}
 	if l := p.currentListener(); l != nil && l.TLS != nil {
-		info.Listener = l.Name
+		info.ListenerName = l.Name
 		if ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
 			peer := ctx.Peer(&c.TLS)
 			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
 				peer.Subject, peer.DNSSANs
-			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
+			info.TLSHandshakeInfo.PeerURISANs = strings.Join(peer.URISANs, ",")
 		}
 	}
 	c.UserData = info
@@ -124,12 +124,12 @@ func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	if len(chain.NetworkFilters) > 0 {
 		info = info.Clone()
 		if d := runNetworkFilters(st, chain, info); d != nil {
-			d.WaitDelay(st)
+			d.WaitCloseDelay(st)
 			st.Reset(message.ConnectError)
 			return
 		}
 	}
-	p.server.Exchange.ServeStream(st, info, chain, p)
+	p.server.HTTPEnv.ServeStream(st, info, chain, p)
 }
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the filter
@@ -157,12 +157,12 @@ func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
 // If the client has few tunnels, a tunnel of another client is evicted instead.
 // A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that
 // the client may retry.
-func (p *listenerPort) shouldShed(c *hbone.Conn) (reject bool) {
+func (p *listenerPort) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	info := &c.UserData.(*hboneClient).Conn
-	if p.server.FairShare.EvictTunnelFor(info.Remote) {
+	if p.server.FairShare.EvictTunnelFor(info.RemoteAddr) {
 		return false
 	}
-	p.server.ShedTunnels.Add(1)
+	p.server.OverloadRejectedTunnels.Add(1)
 	chain := p.ForNewRequest()
 	if chain == nil {
 		return true
@@ -171,9 +171,9 @@ func (p *listenerPort) shouldShed(c *hbone.Conn) (reject bool) {
 		Start: time.Now(), Protocol: telemetry.HTTP2, Method: http.MethodConnect, FilterChain: chain.Name,
 		ResponseCodeDetails: "overload",
 	}
-	info.FillRecord(&r)
+	info.FillTelemetryRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	p.server.FailureLog.Diagnose(&diagnosis.FailureCase{Record: &r, Cause: failures.Overload})
+	p.server.FailureLog.Diagnose(&diagnosis.FailureContext{TelemetryRecord: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.AccessLogs {
 		to.Log(&r)
 	}
@@ -185,7 +185,9 @@ func (s *Server) listConnections() (all []memory.Connection) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {
 			info := &c.UserData.(*hboneClient).Conn
-			all = append(all, memory.Connection{Client: info.PeerURISAN, Remote: info.Remote, Tunnels: c.H2()})
+			all = append(all, memory.Connection{
+				ClientIdentity: info.PeerURISAN, RemoteAddr: info.RemoteAddr, Tunnels: c.H2(),
+			})
 		}
 	}
 	return all

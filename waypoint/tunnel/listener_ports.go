@@ -27,7 +27,7 @@ type listenerPort struct {
 	// lastListener is the most recent listener for the address. After the
 	// listener has been removed, the remaining connections drain with this
 	// configuration.
-	lastListener atomic.Pointer[compiled.Listener]
+	lastListenerConfig atomic.Pointer[compiled.Listener]
 
 	mu                      sync.Mutex
 	connectFilterPlan       *recheck.FilterPlan // of the HTTP filters for CONNECT requests
@@ -59,7 +59,9 @@ func (s *Server) Bind(prog *compiled.Config) error {
 	for a, p := range s.portsByAddr {
 		if wanted[a] == nil {
 			_ = p.listener.Close() // open connections are not affected
-			p.acceptor.Drain(hbone.DrainOptions{Grace: s.DrainTime, NewConnGrace: s.NewConnGrace})
+			p.acceptor.Drain(hbone.DrainOptions{
+				StreamGracePeriod: s.DrainTime, NewConnGoAwayDelay: s.NewConnGoAwayDelay,
+			})
 			delete(s.portsByAddr, a)
 		}
 	}
@@ -72,7 +74,7 @@ func (s *Server) Bind(prog *compiled.Config) error {
 			}
 		}
 		if p := s.portsByAddr[a]; p != nil {
-			p.lastListener.Store(l)
+			p.lastListenerConfig.Store(l)
 		}
 	}
 	return failed

@@ -32,7 +32,7 @@ func (l *idleListener) Close() error              { l.close(); return nil }
 // and close them.
 type testServer struct {
 	*Server
-	inUse string // an address that cannot be bound
+	unbindableAddr string // an address that cannot be bound
 
 	eventsMu sync.Mutex
 	events   []string
@@ -41,7 +41,7 @@ type testServer struct {
 func newTestServer(t *testing.T) *testServer {
 	s := &testServer{}
 	s.Server = New(Options{
-		ActiveConfig: &atomic.Pointer[compiled.Config]{}, Exchange: &exchange.Env{},
+		ActiveConfig: &atomic.Pointer[compiled.Config]{}, HTTPEnv: &exchange.Env{},
 		MemoryReclaimer: &memory.Reclaimer{},
 		Log:             slog.New(slog.DiscardHandler), Listen: s.listen,
 	})
@@ -51,15 +51,15 @@ func newTestServer(t *testing.T) *testServer {
 }
 
 func (s *testServer) listen(a netip.AddrPort) (net.Listener, error) {
-	if a.String() == s.inUse {
+	if a.String() == s.unbindableAddr {
 		return nil, errors.New("address in use")
 	}
-	s.record("open " + a.String())
+	s.recordEvent("open " + a.String())
 	closed := make(chan struct{})
-	return &idleListener{a, closed, sync.OnceFunc(func() { s.record("close " + a.String()); close(closed) })}, nil
+	return &idleListener{a, closed, sync.OnceFunc(func() { s.recordEvent("close " + a.String()); close(closed) })}, nil
 }
 
-func (s *testServer) record(event string) {
+func (s *testServer) recordEvent(event string) {
 	s.eventsMu.Lock()
 	defer s.eventsMu.Unlock()
 	s.events = append(s.events, event)
@@ -75,7 +75,7 @@ func (s *testServer) wantEvents(t *testing.T, want ...string) {
 	s.events = nil
 }
 
-func (s *testServer) activate(p *compiled.Config) error {
+func (s *testServer) activateConfig(p *compiled.Config) error {
 	s.ActiveConfig.Store(p)
 	return s.Bind(p)
 }
@@ -98,26 +98,26 @@ const hboneAddress, otherAddress = "127.0.0.1:15008", "0.0.0.0:15008"
 // unchanged address, and closes a removed one before it opens a new one.
 func TestBindFollowsListeners(t *testing.T) {
 	s := newTestServer(t)
-	testutil.NoError(t, s.activate(configWithListeners(hboneAddress)))
+	testutil.NoError(t, s.activateConfig(configWithListeners(hboneAddress)))
 	s.wantEvents(t, "open "+hboneAddress)
-	testutil.NoError(t, s.activate(configWithListeners(hboneAddress)))
+	testutil.NoError(t, s.activateConfig(configWithListeners(hboneAddress)))
 	s.wantEvents(t)
-	testutil.NoError(t, s.activate(configWithListeners(otherAddress)))
+	testutil.NoError(t, s.activateConfig(configWithListeners(otherAddress)))
 	s.wantEvents(t, "close "+hboneAddress, "open "+otherAddress)
 	s.Close()
-	testutil.NoError(t, s.activate(configWithListeners(hboneAddress)))
+	testutil.NoError(t, s.activateConfig(configWithListeners(hboneAddress)))
 	s.wantEvents(t, "close "+otherAddress)
 }
 
 func TestBindRetriesFailedAddress(t *testing.T) {
 	s, p := newTestServer(t), configWithListeners(hboneAddress, otherAddress)
-	s.inUse = hboneAddress
-	if err := s.activate(p); err == nil || !strings.Contains(err.Error(), hboneAddress) || s.IsListening(p) {
+	s.unbindableAddr = hboneAddress
+	if err := s.activateConfig(p); err == nil || !strings.Contains(err.Error(), hboneAddress) || s.IsListening(p) {
 		t.Errorf("error = %v, listening = %v; want a failure for %s", err, s.IsListening(p), hboneAddress)
 	}
 	s.wantEvents(t, "open "+otherAddress)
-	s.inUse = ""
-	if err := s.activate(p); err != nil || !s.IsListening(p) {
+	s.unbindableAddr = ""
+	if err := s.activateConfig(p); err != nil || !s.IsListening(p) {
 		t.Errorf("error = %v, listening = %v; want both addresses bound", err, s.IsListening(p))
 	}
 }
@@ -126,10 +126,10 @@ func TestBindRetriesFailedAddress(t *testing.T) {
 // a removed listener keep its most recent filter chain.
 func TestRemovedListenerDrainsWithLastConfig(t *testing.T) {
 	s, last := newTestServer(t), configWithListeners(hboneAddress)
-	testutil.NoError(t, s.activate(configWithListeners(hboneAddress)))
-	testutil.NoError(t, s.activate(last))
+	testutil.NoError(t, s.activateConfig(configWithListeners(hboneAddress)))
+	testutil.NoError(t, s.activateConfig(last))
 	p := s.boundPorts()[0]
-	testutil.NoError(t, s.activate(configWithListeners()))
+	testutil.NoError(t, s.activateConfig(configWithListeners()))
 	if p.ForNewRequest() != last.Listeners[0].Chain {
 		t.Error("the port does not use the listener's last chain")
 	}
@@ -137,14 +137,14 @@ func TestRemovedListenerDrainsWithLastConfig(t *testing.T) {
 
 func TestUnusableListenerFailsClosed(t *testing.T) {
 	s := newTestServer(t)
-	testutil.NoError(t, s.activate(configWithListeners(hboneAddress)))
+	testutil.NoError(t, s.activateConfig(configWithListeners(hboneAddress)))
 	p := s.boundPorts()[0]
 	if _, err := p.tlsConfig(); err == nil || !strings.Contains(err.Error(), "requires mTLS") {
 		t.Errorf("without a TLS context: error = %v, want one that requires mTLS", err)
 	}
 	next, unsupported := configWithListeners(hboneAddress), errors.New("unsupported")
 	next.Listeners[0].ConfigErr = unsupported
-	testutil.NoError(t, s.activate(next))
+	testutil.NoError(t, s.activateConfig(next))
 	if _, err := p.tlsConfig(); !errors.Is(err, unsupported) {
 		t.Errorf("with unsupported configuration: error = %v, want %v", err, unsupported)
 	}

@@ -25,7 +25,7 @@ type serverFirstDetector struct {
 	mu sync.Mutex
 	// lastProbe maps a filter chain name to the time of its last probe. A time
 	// in the future marks a server-first service.
-	lastProbe map[string]time.Time
+	lastProbeTimeByChain map[string]time.Time
 }
 
 const (
@@ -33,12 +33,12 @@ const (
 	// suspected of waiting for the server.
 	clientSilenceThreshold = 2 * time.Second
 	// greetingTimeout is how long a probe waits for the server's greeting.
-	greetingTimeout = 2 * time.Second
+	serverGreetingTimeout = 2 * time.Second
 	// reprobeInterval is how long a negative probe result is valid. A
 	// server-first service is never probed again, because some servers count
 	// aborted connections.
-	reprobeInterval = 10 * time.Minute
-	neverReprobe    = 100 * 365 * 24 * time.Hour
+	reprobeInterval   = 10 * time.Minute
+	neverReprobeDelay = 100 * 365 * 24 * time.Hour
 )
 
 // watchSilentClient starts monitoring the tunnel c, whose client has not sent
@@ -49,29 +49,29 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 	if chain == nil {
 		return
 	}
-	upstream := s.Exchange.Clusters.Get(chain.Name)
+	upstream := s.HTTPEnv.Clusters.Get(chain.Name)
 	if upstream == nil || diagnosis.HasClusterResponded(upstream) {
 		return
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	at, now := k.lastProbe[chain.Name], time.Now()
+	at, now := k.lastProbeTimeByChain[chain.Name], time.Now()
 	isServerFirst := at.After(now)
 	if !isServerFirst && now.Sub(at) < reprobeInterval {
 		return
 	}
-	if k.lastProbe == nil {
-		k.lastProbe = map[string]time.Time{}
+	if k.lastProbeTimeByChain == nil {
+		k.lastProbeTimeByChain = map[string]time.Time{}
 	}
 	if !isServerFirst {
-		k.lastProbe[chain.Name] = now
+		k.lastProbeTimeByChain[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
 	r := newConnRecord(&c.connInfo, now)
 	r.FilterChain = chain.Name
 	time.AfterFunc(clientSilenceThreshold, func() {
 		switch {
-		case c.clientActive.Load():
+		case c.clientSentDataOrClosed.Load():
 			if !isServerFirst { // the next client may be silent
 				k.setLastProbe(chain.Name, time.Time{})
 			}
@@ -79,22 +79,22 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		case !isServerFirst && !probeServerFirst(upstream):
 			return
 		}
-		k.setLastProbe(chain.Name, time.Now().Add(neverReprobe))
+		k.setLastProbe(chain.Name, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
-		s.FailureLog.Diagnose(&diagnosis.FailureCase{Record: r, Cause: failures.ServerFirst})
+		s.FailureLog.Diagnose(&diagnosis.FailureContext{TelemetryRecord: r, Cause: failures.ServerFirst})
 	})
 }
 
 func (k *serverFirstDetector) setLastProbe(chain string, at time.Time) {
 	k.mu.Lock()
-	k.lastProbe[chain] = at
+	k.lastProbeTimeByChain[chain] = at
 	k.mu.Unlock()
 }
 
 // probeServerFirst connects to an endpoint of upstream and reports whether it
 // sends data before receiving any.
 func probeServerFirst(upstream *cluster.Cluster) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), greetingTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), serverGreetingTimeout)
 	defer cancel()
 	conn, err := upstream.Connect(ctx)
 	if err != nil {

@@ -48,8 +48,8 @@ type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
 	// Exchange serves all HTTP requests, including CONNECT. New sets its
 	// NewTunnelHandler field.
-	Exchange        *exchange.Env
-	TCP             *tcpproxy.Env
+	HTTPEnv         *exchange.Env
+	TCPProxyEnv     *tcpproxy.Env
 	HTTP2Options    h2.Options // base options for downstream HTTP/2
 	TLSContexts     *identity.ContextCache
 	MemoryReclaimer *memory.Reclaimer
@@ -65,7 +65,7 @@ type Options struct {
 	ConnLifetime compiled.ConnectionLifetime
 	// NewConnGrace is how long newly accepted connections are served before
 	// they receive a GOAWAY, after their listener has been removed.
-	NewConnGrace time.Duration
+	NewConnGoAwayDelay time.Duration
 	// DrainTime is how long connections and tunnels may continue after a push
 	// has removed their listener, rejected their client or changed one of their
 	// guards. If it is zero, [recheck.DefaultDrainTime] applies.
@@ -80,16 +80,16 @@ type Server struct {
 	FairShare *memory.FairShare
 	// ShedTunnels counts the tunnels that were rejected because no other tunnel
 	// could be evicted.
-	ShedTunnels  atomic.Uint64
-	ConnLimit    hbone.ConnLimit          // shared by all ports
-	PendingConns hbone.PendingConnLimiter // connections without a stream, on all ports
+	OverloadRejectedTunnels atomic.Uint64
+	ConnLimit               hbone.ConnLimit          // shared by all ports
+	PendingConns            hbone.PendingConnLimiter // connections without a stream, on all ports
 
 	mu          sync.Mutex
 	portsByAddr map[netip.AddrPort]*listenerPort
 	acceptors   []*hbone.Acceptor // includes closed ports that are draining
 	closed      bool
 
-	sessions            sync.Map // set of open *tcpproxy.Session
+	openTCPSessions     sync.Map // set of open *tcpproxy.Session
 	serverFirstDetector serverFirstDetector
 	recheckMu           sync.Mutex
 	lastConnID          atomic.Uint64
@@ -100,7 +100,7 @@ func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
 	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listenerPort{}}
 	s.FairShare = memory.NewFairShare(s.listConnections)
-	o.Exchange.NewTunnelHandler = s.newTunnelHandler
+	o.HTTPEnv.NewTunnelHandler = s.newTunnelHandler
 	return s
 }
 
@@ -116,28 +116,28 @@ func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 // missing chain results in a 503. With protocol detection, the 200 is sent
 // first and the tunnel is then reset.
 func (s *Server) newTunnelHandler(
-	x *filter.Exchange, a *exchange.TunnelAdmission, to *compiled.InternalListener,
+	x *filter.Exchange, a *exchange.TunnelRecheckState, to *compiled.InternalListener,
 ) exchange.TunnelHandler {
 	if to.ConfigErr != nil {
 		return nil // the exchange reports the reason
 	}
 	c := &tunneledConn{server: s, admission: a, listenerName: to.Name, internalListener: to}
 	in := &c.connInfo
-	in.ID, in.Peer, in.TunnelStart = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
-	in.Listener, in.BufferLimit = to.Name, to.BufferLimit
-	x.Conn.State.CopyShared(&x.State, &in.State)
+	in.ID, in.Peer, in.TunnelStartUnixNanos = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
+	in.ListenerName, in.BufferLimit = to.Name, to.BufferLimit
+	x.Conn.State.CopySharedWithUpstream(&x.State, &in.State)
 	// Restore the addresses as the original_dst listener filter does.
 	if to.RestoresOriginalDst {
-		in.Local = originalDst(&in.State)
+		in.LocalAddr = originalDst(&in.State)
 		if text, ok := in.State.Get(filter.OriginalDstRemoteKey); ok {
 			if a, err := netip.ParseAddrPort(text); err == nil {
-				in.Remote = a
+				in.RemoteAddr = a
 			}
 		}
 	}
 	c.authority, _ = in.State.Get(filter.AuthorityKey)
-	c.protocolMatch = to.Lookup(c.authority, in.Local)
-	if c.protocolMatch == nil && (!in.Local.IsValid() || !to.InspectsHTTP(in.Local.Port())) {
+	c.protocolMatch = to.Lookup(c.authority, in.LocalAddr)
+	if c.protocolMatch == nil && (!in.LocalAddr.IsValid() || !to.InspectsHTTP(in.LocalAddr.Port())) {
 		logNoChain(in, to, nil) // the exchange writes the failure log
 		return nil
 	}
@@ -166,14 +166,14 @@ func hasCanonicalPort(text string) bool {
 // A tunneledConn is the connection inside a tunnel. It keeps the information
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
-	server       *Server
-	admission    *exchange.TunnelAdmission // of the CONNECT request
-	connInfo     filter.Conn
-	listenerName string
-	authority    string
-	protocol     compiled.SniffedProtocol
-	clientActive atomic.Bool         // the client sent data or disconnected
-	httpConn     exchange.Connection // used only for HTTP
+	server                 *Server
+	admission              *exchange.TunnelRecheckState // of the CONNECT request
+	connInfo               filter.Conn
+	listenerName           string
+	authority              string
+	protocol               compiled.SniffedProtocol
+	clientSentDataOrClosed atomic.Bool         // the client sent data or disconnected
+	httpConn               exchange.Connection // used only for HTTP
 
 	// internalListener and protocolMatch are the results of routing the CONNECT
 	// request. Serve clears them.
@@ -199,7 +199,7 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	s, to, leaf := c.server, c.internalListener, c.protocolMatch
 	// A long-lived tunnel must not keep an old configuration alive.
 	c.internalListener, c.protocolMatch = nil, nil
-	port := c.connInfo.Local.Port()
+	port := c.connInfo.LocalAddr.Port()
 	var o *sniff.Inspector
 	// Skip protocol detection if the chain does not depend on the protocol.
 	// Envoy inspects in that case too, which delays server-first protocols.
@@ -210,7 +210,7 @@ func (c *tunneledConn) Serve(t message.Conn) {
 		}
 		var err error
 		c.protocol, err = o.DetectProtocol()
-		c.clientActive.Store(true)
+		c.clientSentDataOrClosed.Store(true)
 		if err != nil && !canServeAfterSniffError(err, to) {
 			t.Reset(inspectionResetCode(err))
 			return
@@ -229,7 +229,7 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	case chain.HTTP != nil:
 		s.serveHTTP(t, c, chain, o.BufferedBytes())
 	case chain.TCP != nil || chain.ConfigErr != nil:
-		session := s.TCP.NewSession(t, &c.connInfo, c)
+		session := s.TCPProxyEnv.NewSession(t, &c.connInfo, c)
 		if to.InspectsTLS(port) {
 			if o == nil {
 				o = sniff.NewInspector(t, to.InspectTimeout)
@@ -247,8 +247,8 @@ func (c *tunneledConn) Serve(t message.Conn) {
 				session.EnableHelloInspection(to.InspectTimeout)
 			}
 		}
-		s.sessions.Store(session, nil)
-		defer s.sessions.Delete(session)
+		s.openTCPSessions.Store(session, nil)
+		defer s.openTCPSessions.Delete(session)
 		session.Serve(o)
 	default:
 		t.Reset(message.ConnectError)
@@ -274,7 +274,8 @@ func inspectionResetCode(err error) message.ResetCode {
 // in c.connInfo.
 func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 	h, err := o.ReadClientHello()
-	c.connInfo.RequestedServerName, c.connInfo.UnreadableClientHello = h.ServerName, h.Kind == sniff.UnreadableHello
+	c.connInfo.RequestedServerName, c.connInfo.UnreadableClientHello = h.ServerName,
+		h.DetectionResult == sniff.UnreadableHello
 	return err
 }
 
@@ -283,22 +284,22 @@ func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 // returns the first denial, or nil if the connection is allowed. A reset of the
 // tunnel t cancels those calls.
 func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
-	info.Authz, info.PendingChecks = telemetry.Authz{}, nil
+	info.LastAuthzDecision, info.PendingExternalChecks = telemetry.Authz{}, nil
 	info.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(info); d != nil {
 			return d
 		}
 	}
-	checks := info.PendingChecks
-	if info.PendingChecks = nil; len(checks) == 0 {
+	checks := info.PendingExternalChecks
+	if info.PendingExternalChecks = nil; len(checks) == 0 {
 		return nil
 	}
-	if d := filter.RunChecks(t, checks); d != nil {
+	if d := filter.RunDeferredExternalChecks(t, checks); d != nil {
 		return d
 	}
 	for _, q := range checks {
-		info.PassedChecks = append(info.PassedChecks, q.Key)
+		info.PassedExternalCheckKeys = append(info.PassedExternalCheckKeys, q.Key)
 	}
 	return nil
 }
@@ -317,15 +318,15 @@ func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
 func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
-			s.FailureLog.Diagnose(&diagnosis.FailureCase{
-				Record: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause, Detail: d.Reason,
+			s.FailureLog.Diagnose(&diagnosis.FailureContext{
+				TelemetryRecord: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause, DetailMessage: d.Reason,
 			})
 		}
-		d.WaitDelay(t)
+		d.WaitCloseDelay(t)
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.connInfo.Admitted, c.httpConn.Conn = true, t
+	c.connInfo.PassedNetworkFilters, c.httpConn.Conn = true, t
 	c.carriesHTTP, c.networkFilterPlan = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
 		s.serverFirstDetector.watchSilentClient(s, c, chain)
@@ -352,20 +353,21 @@ func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionM
 		defer firstReadPool.Put(buf) // the codec has copied the bytes by then
 		var err error
 		isH2, prefix, err = sniffPreface(t, buf[:0])
-		c.clientActive.Store(true)
+		c.clientSentDataOrClosed.Store(true)
 		if err != nil {
 			_ = t.Close() // the client closed without a request
 			return
 		}
 	}
 	c.httpConn = exchange.Connection{
-		Conn: t, Info: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2,
+		Conn: t, ConnInfo: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2,
 		H2Options: &s.HTTP2Options,
 	}
-	err := s.Exchange.ServeConn(&c.httpConn)
-	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
-		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.Local.String(), "remote",
-			c.connInfo.Remote.String(), "error", err)
+	err := s.HTTPEnv.ServeConn(&c.httpConn)
+	if err != nil && !errors.Is(err, exchange.ErrIdleConnSuspended) &&
+		s.Log.Enabled(context.Background(), slog.LevelDebug) {
+		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.LocalAddr.String(), "remote",
+			c.connInfo.RemoteAddr.String(), "error", err)
 	}
 }
 
@@ -398,7 +400,7 @@ func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error
 // any request or TCP session started.
 func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
-	in.FillRecord(r)
+	in.FillTelemetryRecord(r)
 	return r
 }
 
@@ -408,7 +410,9 @@ func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.L
 	r := newConnRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
-	log.Diagnose(&diagnosis.FailureCase{Record: r, Cause: failures.NoService, TunnelDst: in.Local, Listener: to})
+	log.Diagnose(&diagnosis.FailureContext{
+		TelemetryRecord: r, Cause: failures.NoService, TunnelDst: in.LocalAddr, Listener: to,
+	})
 	for _, l := range to.AccessLogs {
 		l.Log(r)
 	}

@@ -25,7 +25,7 @@ func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {
 		"[::ffff:10.0.0.1]:80": false, "[fe80::1%eth0]:80": false,
 	} {
 		var state filter.State
-		state.Set(filter.OriginalDstLocalKey, text, filter.NotShared)
+		state.Set(filter.OriginalDstLocalKey, text, filter.NotSharedWithUpstream)
 		if got := originalDst(&state); got.IsValid() != valid || valid && got.String() != text {
 			t.Errorf("originalDst(%q) = %v, want valid = %v", text, got, valid)
 		}
@@ -71,7 +71,7 @@ type externalAuthzFilter struct {
 func (*externalAuthzFilter) Name() string { return "guard" }
 
 func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
-	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
+	c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
 		Key: "guard", Run: func(context.Context) *filter.Denial { g.calls++; return g.denial },
 	})
 	return nil
@@ -89,13 +89,13 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 				p.InternalListeners = map[string]*compiled.InternalListener{
 					"main": {DefaultMatch: &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: chain}}},
 				}
-				testutil.NoError(t, s.activate(p))
+				testutil.NoError(t, s.activateConfig(p))
 			}
 			open := &compiled.Chain{HTTP: &compiled.HTTPManager{}}
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				admission: &exchange.TunnelAdmission{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
+				admission: &exchange.TunnelRecheckState{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
 			}
 			if c.ForNewRequest() != open {
 				t.Fatal("the tunnel does not use its chain before the push")
@@ -119,8 +119,8 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 					t.Errorf("request %d: chain %p after %d calls, want %p after 1", i, got, guard.calls, want)
 				}
 			}
-			if got := slices.Contains(c.connInfo.PassedChecks, "guard"); got != (denial == nil) {
-				t.Errorf("passed checks = %q", c.connInfo.PassedChecks)
+			if got := slices.Contains(c.connInfo.PassedExternalCheckKeys, "guard"); got != (denial == nil) {
+				t.Errorf("passed checks = %q", c.connInfo.PassedExternalCheckKeys)
 			}
 		})
 	}

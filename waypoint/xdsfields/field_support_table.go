@@ -27,10 +27,10 @@ const (
 	Supported SupportClass = iota
 	// Inert means that the field has no observable effect in gowaypoint.
 	// fields.txt gives the reason.
-	Inert
+	IgnoredWithoutEffect
 	// Reported means that the field is unsupported, and is ignored and
 	// reported. Ignoring it does not affect security.
-	Reported
+	IgnoredAndReported
 	// FailClosed means that the field is unsupported and unsafe to ignore. The
 	// chain or cluster that contains it serves no traffic.
 	FailClosed
@@ -64,7 +64,7 @@ type Rule struct {
 	Reason string
 	// EnforcedElsewhere is true if the code that compiles the field fails
 	// closed for it, possibly for less than the whole chain.
-	EnforcedElsewhere bool
+	FailsClosedInCompiler bool
 	// CoversSubfields is true if the code that supports the field also handles
 	// all fields nested in it, so that they have no rules.
 	CoversSubfields bool
@@ -78,7 +78,7 @@ type Table struct {
 	Rules map[string]*Rule // by path
 	// TypeRules holds the rules that apply to an entire extension, by
 	// configuration type.
-	TypeRules map[string]*Rule
+	ExtensionTypeRules map[string]*Rule
 	// ListedMessages holds the names of the messages that have a section in
 	// fields.txt.
 	ListedMessages map[string]bool
@@ -107,7 +107,7 @@ func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 	if r := t.Rules[path]; r != nil {
 		return r
 	}
-	return t.UnlistedRule(message, path)
+	return t.DefaultRuleForUnlistedField(message, path)
 }
 
 // parseTable parses the content of fields.txt, whose lines have these forms:
@@ -119,7 +119,7 @@ func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 //
 // See [Rule.Path] for how the rules are keyed.
 func parseTable(text string) (*Table, error) {
-	t := &Table{Rules: map[string]*Rule{}, TypeRules: map[string]*Rule{}, ListedMessages: map[string]bool{}}
+	t := &Table{Rules: map[string]*Rule{}, ExtensionTypeRules: map[string]*Rule{}, ListedMessages: map[string]bool{}}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
 		var err error
@@ -167,12 +167,12 @@ func (t *Table) addTypeRule(line string) error {
 	if err != nil {
 		return err
 	}
-	if t.TypeRules[r.Path] != nil {
+	if t.ExtensionTypeRules[r.Path] != nil {
 		return fmt.Errorf("duplicate entry for %s", r.Path)
 	}
 	// The chain compiler fails closed for an unimplemented filter.
-	r.EnforcedElsewhere = true
-	t.TypeRules[r.Path] = &r
+	r.FailsClosedInCompiler = true
+	t.ExtensionTypeRules[r.Path] = &r
 	return nil
 }
 
@@ -185,7 +185,7 @@ func (t *Table) addFieldRules(message, line string) error {
 	}
 	switch all.Class {
 	case FailClosed:
-		all.Reason, all.EnforcedElsewhere = strings.CutPrefix(all.Reason, "route: ")
+		all.Reason, all.FailsClosedInCompiler = strings.CutPrefix(all.Reason, "route: ")
 	case Supported:
 		all.Reason, all.CoversSubfields = strings.CutSuffix(all.Reason, ": whole")
 	}
@@ -222,7 +222,7 @@ func (t *Table) addRule(r *Rule) error {
 // UnlistedRule returns the default rule for a path that fields.txt does not
 // list. Its class is FailClosed if message is security sensitive, and Reported
 // otherwise.
-func (t *Table) UnlistedRule(message protoreflect.FullName, path string) *Rule {
+func (t *Table) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.failClosedPrefixes {
 		if strings.HasPrefix(string(message), p) {
 			return &Rule{
@@ -231,5 +231,5 @@ func (t *Table) UnlistedRule(message protoreflect.FullName, path string) *Rule {
 			}
 		}
 	}
-	return &Rule{Path: path, Class: Reported, Reason: "this field is not supported"}
+	return &Rule{Path: path, Class: IgnoredAndReported, Reason: "this field is not supported"}
 }

@@ -184,26 +184,26 @@ type stringPacker struct {
 		field *string
 		value []byte
 	}
-	count int
+	pendingFieldCount int
 }
 
 func (t *stringPacker) add(name string, field *string, value []byte) error {
 	if !utf8.Valid(value) {
 		return fmt.Errorf("%s: not UTF-8", name)
 	}
-	for i := range t.pendingFields[:t.count] {
+	for i := range t.pendingFields[:t.pendingFieldCount] {
 		if t.pendingFields[i].field == field {
 			t.pendingFields[i].value = value // the last occurrence wins
 			return nil
 		}
 	}
-	t.pendingFields[t.count].field, t.pendingFields[t.count].value = field, value
-	t.count++
+	t.pendingFields[t.pendingFieldCount].field, t.pendingFields[t.pendingFieldCount].value = field, value
+	t.pendingFieldCount++
 	return nil
 }
 
 func (t *stringPacker) pack() {
-	parts := t.pendingFields[:t.count]
+	parts := t.pendingFields[:t.pendingFieldCount]
 	size := 0
 	for _, p := range parts {
 		size += len(p.value)

@@ -21,9 +21,9 @@ import (
 // versions, and sends only a removal.
 type fakeIstiod struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	streamCount int
-	workloads   []*discoveryv3.Resource // the last is removed on the second stream
-	problems    chan string
+	streamCount    int
+	workloads      []*discoveryv3.Resource // the last is removed on the second stream
+	protocolErrors chan string
 }
 
 func (s *fakeIstiod) DeltaAggregatedResources(
@@ -39,7 +39,7 @@ func (s *fakeIstiod) DeltaAggregatedResources(
 		resp.Resources = nil
 		for _, r := range s.workloads {
 			if first.GetInitialResourceVersions()[r.GetName()] != r.GetVersion() {
-				s.problems <- "the client does not hold " + r.GetName()
+				s.protocolErrors <- "the client does not hold " + r.GetName()
 			}
 		}
 		resp.RemovedResources = []string{s.workloads[len(s.workloads)-1].GetName()}
@@ -55,7 +55,7 @@ func (s *fakeIstiod) DeltaAggregatedResources(
 		<-stream.Context().Done()
 	} else if got := ack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got,
 		"Error adding/updating workload(s) bad: ") {
-		s.problems <- "the first answer says " + got
+		s.protocolErrors <- "the first answer says " + got
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func TestTableFollowsXDSStream(t *testing.T) {
 			Name: name, Version: version, Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value},
 		}
 	}
-	server := &fakeIstiod{problems: make(chan string, 10)}
+	server := &fakeIstiod{protocolErrors: make(chan string, 10)}
 	for i, uid := range []string{"a", "b"} {
 		server.workloads = append(server.workloads, resource(uid, "v1",
 			encodeWorkload(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})))
@@ -114,8 +114,8 @@ func TestTableFollowsXDSStream(t *testing.T) {
 	if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	close(server.problems)
-	for p := range server.problems {
+	close(server.protocolErrors)
+	for p := range server.protocolErrors {
 		t.Error(p)
 	}
 }

@@ -31,7 +31,7 @@ var namedCodeBlockPattern = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^`
 // createGuideModule extracts the example files from the Markdown guide to the
 // authz library and writes them to a new Go module that depends on this
 // checkout. It returns the module's directory.
-func createGuideModule(t *testing.T) string {
+func createModuleFromGuideExamples(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("../../..")
 	if err != nil {
@@ -149,7 +149,7 @@ func responseStatus(t *testing.T, method, address string) int {
 }
 
 func TestGuidePrograms(t *testing.T) {
-	dir := createGuideModule(t)
+	dir := createModuleFromGuideExamples(t)
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./middleware", "./interceptor", "./watcher", "./explain")
 
 	t.Run("middleware", func(t *testing.T) {

@@ -25,13 +25,13 @@ type valueByConditionKey map[string]string
 // in istiod's output. The keys for hosts, methods and paths are not valid
 // condition keys.
 const (
-	keyHost      = "hosts"
-	keyMethod    = "methods"
-	keyPath      = "paths"
-	keyPort      = "destination.port"
-	jwtFilter    = "envoy.filters.http.jwt_authn"
-	claimPrefix  = "request.auth.claims"
-	spiffePrefix = "spiffe://"
+	hostsFieldKey           = "hosts"
+	methodsFieldKey         = "methods"
+	pathsFieldKey           = "paths"
+	portConditionKey        = "destination.port"
+	jwtFilter               = "envoy.filters.http.jwt_authn"
+	claimConditionKeyPrefix = "request.auth.claims"
+	spiffePrefix            = "spiffe://"
 )
 
 // stringMatcherPattern returns m in the pattern notation of policies. It
@@ -75,19 +75,19 @@ func singleKeyValue(key, value string, ok bool) valueByConditionKey {
 	return valueByConditionKey{key: value}
 }
 
-func permissionValues(p *rbacv3.Permission) valueByConditionKey {
+func policyValuesFromPermission(p *rbacv3.Permission) valueByConditionKey {
 	switch r := p.GetRule().(type) {
 	case *rbacv3.Permission_Header:
 		value, ok := headerMatcherPattern(r.Header)
 		switch r.Header.GetName() {
 		case ":authority":
-			return singleKeyValue(keyHost, value, ok)
+			return singleKeyValue(hostsFieldKey, value, ok)
 		case ":method":
-			return singleKeyValue(keyMethod, value, ok)
+			return singleKeyValue(methodsFieldKey, value, ok)
 		}
 	case *rbacv3.Permission_UrlPath:
 		value, ok := stringMatcherPattern(r.UrlPath.GetPath())
-		return singleKeyValue(keyPath, value, ok)
+		return singleKeyValue(pathsFieldKey, value, ok)
 	case *rbacv3.Permission_UriTemplate:
 		var t uritemplatev3.UriTemplateMatchConfig
 		if err := r.UriTemplate.GetTypedConfig().UnmarshalTo(&t); err != nil {
@@ -99,9 +99,9 @@ func permissionValues(p *rbacv3.Permission) valueByConditionKey {
 				parts[i] = "{" + part + "}"
 			}
 		}
-		return valueByConditionKey{keyPath: strings.Join(parts, "/")}
+		return valueByConditionKey{pathsFieldKey: strings.Join(parts, "/")}
 	case *rbacv3.Permission_DestinationPort:
-		return valueByConditionKey{keyPort: strconv.Itoa(int(r.DestinationPort))}
+		return valueByConditionKey{portConditionKey: strconv.Itoa(int(r.DestinationPort))}
 	case *rbacv3.Permission_DestinationIp:
 		value, ok := formatCIDR(r.DestinationIp)
 		return singleKeyValue("destination.ip", value, ok)
@@ -144,11 +144,11 @@ var (
 	escapedCharPattern     = regexp.MustCompile(`\\(.)`)
 )
 
-func principalValues(p *rbacv3.Principal) valueByConditionKey {
+func policyValuesFromPrincipal(p *rbacv3.Principal) valueByConditionKey {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_FilterState:
 		if id.FilterState.GetKey() == authz.PeerPrincipal {
-			return identityValues(id.FilterState.GetStringMatch())
+			return policyValuesFromIdentityMatcher(id.FilterState.GetStringMatch())
 		}
 	case *rbacv3.Principal_DirectRemoteIp:
 		value, ok := formatCIDR(id.DirectRemoteIp)
@@ -170,7 +170,7 @@ func principalValues(p *rbacv3.Principal) valueByConditionKey {
 // domain. Whether names are regexp-quoted depends on the istiod version. The
 // quoting is always removed, and the recovered policy is later recompiled to
 // confirm the result.
-func identityValues(m *matcherv3.StringMatcher) valueByConditionKey {
+func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) valueByConditionKey {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
 	}
@@ -244,7 +244,7 @@ func requestPrincipalValues(ids []*rbacv3.Principal) valueByConditionKey {
 
 // claimValues decodes a condition on a JWT claim, for which istiod puts all
 // values in one matcher. It returns an empty key if m is not such a condition.
-func claimValues(m *matcherv3.MetadataMatcher) (key string, list []string) {
+func policyValuesFromClaimMatcher(m *matcherv3.MetadataMatcher) (key string, list []string) {
 	path := metadataPath(m)
 	if m.GetFilter() != jwtFilter || m.GetInvert() || len(path) < 2 {
 		return "", nil
@@ -270,6 +270,6 @@ func claimValues(m *matcherv3.MetadataMatcher) (key string, list []string) {
 	case len(names) == 1 && names[0] == "azp":
 		return "request.auth.presenter", list
 	default:
-		return claimPrefix + "[" + strings.Join(names, "][") + "]", list
+		return claimConditionKeyPrefix + "[" + strings.Join(names, "][") + "]", list
 	}
 }

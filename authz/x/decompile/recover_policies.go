@@ -18,12 +18,12 @@ import (
 
 // A Filter holds the enforced and shadow rule sets of an RBAC filter.
 type Filter struct {
-	Rules, Shadow *rbacv3.RBAC
+	Rules, ShadowRules *rbacv3.RBAC
 	// Custom is true for the filter that precedes an ext_authz filter. Its
 	// shadow rules are policies with action CUSTOM.
-	Custom bool
+	IsCustomAction bool
 	// TCP is true for a network filter.
-	TCP bool
+	IsNetworkFilter bool
 }
 
 // A Policy is an AuthorizationPolicy recovered from RBAC rules. It has no
@@ -34,19 +34,19 @@ type Policy struct {
 	// case Spec has none. It is empty if compiling Spec produces the same RBAC.
 	DecompileProblem string
 	// RBAC holds the original RBAC rules of the policy, keyed by name.
-	RBAC map[string]*rbacv3.Policy
+	OriginalRBACPolicies map[string]*rbacv3.Policy
 	// TCP is true if the policy was recovered from a network filter, which
 	// omits HTTP attributes.
-	TCP bool
+	FromNetworkFilter bool
 }
 
 // Policies recovers the policies from the filters of one chain, ordered by
 // filter and name. RBAC rules whose names do not follow istiod's scheme are
 // returned as policies without a namespace.
-func Policies(filters []Filter) []Policy {
+func RecoverPolicies(filters []Filter) []Policy {
 	var out []Policy
 	for _, f := range filters {
-		out = append(out, decompileRuleSet(f, f.Shadow, true)...)
+		out = append(out, decompileRuleSet(f, f.ShadowRules, true)...)
 		out = append(out, decompileRuleSet(f, f.Rules, false)...)
 	}
 	return out
@@ -64,7 +64,7 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 		key := source.Namespace + "/" + source.Name
 		p := byName[key]
 		if p == nil {
-			p = &Policy{TCP: f.TCP, RBAC: map[string]*rbacv3.Policy{}}
+			p = &Policy{FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{}}
 			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name,
 				&securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
 			if !ok {
@@ -72,9 +72,9 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 			}
 			byName[key] = p
 		}
-		p.RBAC[name] = rbac.GetPolicies()[name]
+		p.OriginalRBACPolicies[name] = rbac.GetPolicies()[name]
 		bad := strings.HasSuffix(name, "-deny-due-to-bad-CUSTOM-action")
-		if f.Custom && shadow || bad || source.Provider != "" {
+		if f.IsCustomAction && shadow || bad || source.Provider != "" {
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_CUSTOM
 			p.Spec.ActionDetail = &securityv1beta1.AuthorizationPolicy_Provider{
 				Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: source.Provider},
@@ -118,7 +118,7 @@ func policyAction(a rbacv3.RBAC_Action) securityv1beta1.AuthorizationPolicy_Acti
 // returns a description of the problem, or "" on success.
 func (p *Policy) recoverRules() string {
 	rules := map[int]*rbacv3.Policy{}
-	for name, r := range p.RBAC {
+	for name, r := range p.OriginalRBACPolicies {
 		source, _ := authz.ParseSource(name)
 		rules[source.Rule] = r
 	}
@@ -152,7 +152,7 @@ func isNeverMatchRule(r *rbacv3.Policy) bool {
 func (p *Policy) verifyRoundTrip() string {
 	problem := ""
 	for _, v := range istiodVersions {
-		if problem = p.verifyWithVersion(v); problem == "" {
+		if problem = p.verifyRoundTripForVersion(v); problem == "" {
 			return ""
 		}
 	}
@@ -164,14 +164,14 @@ func (p *Policy) verifyRoundTrip() string {
 // provider and whether names are quoted in regular expressions.
 var istiodVersions = []istio.Version{istio.Newest, istio.V127, istio.V124}
 
-func (p *Policy) verifyWithVersion(v istio.Version) string {
+func (p *Policy) verifyRoundTripForVersion(v istio.Version) string {
 	const name = "waypoint"
 	probe := istio.Policy{Namespace: p.Namespace, Name: p.Name, Annotations: p.Annotations, Spec: proto.CloneOf(p.Spec)}
 	probe.Spec.TargetRefs = []*typev1beta1.PolicyTargetReference{
 		{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: name},
 	}
 	rules, err := istio.Compile([]istio.Policy{probe}, istio.Target{
-		Version: v, Gateway: istio.Object{Namespace: p.Namespace, Name: name}, TCP: p.TCP,
+		Version: v, Gateway: istio.Object{Namespace: p.Namespace, Name: name}, TCP: p.FromNetworkFilter,
 		Providers: []*meshconfig.MeshConfig_ExtensionProvider{{
 			Name: p.Spec.GetProvider().GetName(), Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
 				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
@@ -192,12 +192,12 @@ func (p *Policy) verifyWithVersion(v istio.Version) string {
 		maps.Copy(got, pair.Enforced.GetPolicies())
 		maps.Copy(got, pair.Shadow.GetPolicies())
 	}
-	for _, key := range slices.Sorted(maps.Keys(p.RBAC)) {
-		if !proto.Equal(got[key], p.RBAC[key]) {
+	for _, key := range slices.Sorted(maps.Keys(p.OriginalRBACPolicies)) {
+		if !proto.Equal(got[key], p.OriginalRBACPolicies[key]) {
 			return key + " would not convert back to the same RBAC rule"
 		}
 	}
-	if len(got) != len(p.RBAC) {
+	if len(got) != len(p.OriginalRBACPolicies) {
 		return "the reconstructed policy would not convert back to the same RBAC rules"
 	}
 	return ""

@@ -77,23 +77,27 @@ func TestDecompileRoundTrip(t *testing.T) {
 			want := 0
 			count := func(r *rbacv3.RBAC) { want += len(r.GetPolicies()) }
 			for _, c := range rules.Custom {
-				filters = append(filters, decompile.Filter{Rules: c.Enforced, Shadow: c.Shadow, Custom: true, TCP: tcp})
+				filters = append(filters, decompile.Filter{
+					Rules: c.Enforced, ShadowRules: c.Shadow, IsCustomAction: true, IsNetworkFilter: tcp,
+				})
 			}
 			for _, p := range []istio.Pair{rules.Audit, rules.Deny, rules.Allow} {
-				filters = append(filters, decompile.Filter{Rules: p.Enforced, Shadow: p.Shadow, TCP: tcp})
+				filters = append(filters,
+					decompile.Filter{Rules: p.Enforced, ShadowRules: p.Shadow, IsNetworkFilter: tcp})
 			}
 			for _, f := range filters {
 				count(f.Rules)
-				count(f.Shadow)
+				count(f.ShadowRules)
 			}
 			got := 0
-			for _, p := range decompile.Policies(filters) {
+			for _, p := range decompile.RecoverPolicies(filters) {
 				policies++
-				got += len(p.RBAC)
+				got += len(p.OriginalRBACPolicies)
 				gap := strings.Contains(p.DecompileProblem, "missing from this filter chain") && tcp
 				bad := strings.Contains(p.DecompileProblem, "provider is missing or invalid")
 				if p.DecompileProblem != "" && !gap && !bad {
-					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.DecompileProblem, formatRBAC(p.RBAC))
+					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.DecompileProblem,
+						formatRBAC(p.OriginalRBACPolicies))
 				}
 			}
 			if got != want {
@@ -133,7 +137,7 @@ func TestForeignRBACIsNotDecompiled(t *testing.T) {
 		if err := protojson.Unmarshal([]byte(text), config); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		found := decompile.Policies([]decompile.Filter{{Rules: config.GetRules()}})
+		found := decompile.RecoverPolicies([]decompile.Filter{{Rules: config.GetRules()}})
 		if len(found) != 1 || found[0].DecompileProblem == "" || found[0].Spec.GetRules() != nil {
 			t.Errorf("%s: %+v", name, found)
 		} else {

@@ -17,20 +17,20 @@ import (
 // An andOperand is one operand of an RBAC "and". It requires an attribute to
 // match one of several values or, if negated, none of them. The values are
 // stored per policy key, because different keys can produce the same RBAC.
-type andOperand struct {
-	valuesByKey map[string][]string
-	negated     bool
+type rbacAndOperand struct {
+	valuesByConditionKey map[string][]string
+	negated              bool
 }
 
-func (i *andOperand) equal(j *andOperand) bool {
-	return i.negated == j.negated && maps.EqualFunc(i.valuesByKey, j.valuesByKey, slices.Equal)
+func (i *rbacAndOperand) equal(j *rbacAndOperand) bool {
+	return i.negated == j.negated && maps.EqualFunc(i.valuesByConditionKey, j.valuesByConditionKey, slices.Equal)
 }
 
 // operationFieldKeys and sourceFieldKeys list the fields of an operation and of
 // a source in the order in which istiod emits them. Each field is identified by
 // the key of the equivalent condition, if there is one.
 var (
-	operationFieldKeys = []string{keyHost, keyMethod, keyPath, keyPort}
+	operationFieldKeys = []string{hostsFieldKey, methodsFieldKey, pathsFieldKey, portConditionKey}
 	sourceFieldKeys    = []string{
 		"source.principal", "request.auth.principal", "source.serviceAccount", "source.trustDomain", "source.namespace",
 		"remote.ip", "source.ip",
@@ -40,12 +40,12 @@ var (
 // decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
 // caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]andOperand
+	var tos, froms [][]rbacAndOperand
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var matcherValues []andOperand
+		var matcherValues []rbacAndOperand
 		for j, part := range permission.GetAndRules().GetRules() {
 			it, any, err := parsePermission(part)
 			if err != nil {
@@ -61,7 +61,7 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var matcherValues []andOperand
+		var matcherValues []rbacAndOperand
 		for j, part := range principal.GetAndIds().GetIds() {
 			it, any, err := parsePrincipal(part)
 			if err != nil {
@@ -94,10 +94,10 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func parsePermission(p *rbacv3.Permission) (andOperand, bool, error) {
+func parsePermission(p *rbacv3.Permission) (rbacAndOperand, bool, error) {
 	not := false
 	if p.GetAny() {
-		return andOperand{}, true, nil
+		return rbacAndOperand{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -120,15 +120,15 @@ func parsePermission(p *rbacv3.Permission) (andOperand, bool, error) {
 			}
 			continue
 		}
-		matcherValues = append(matcherValues, permissionValues(part))
+		matcherValues = append(matcherValues, policyValuesFromPermission(part))
 	}
-	return mergeIntoOperand(matcherValues, not)
+	return mergeOrValuesIntoOperand(matcherValues, not)
 }
 
-func parsePrincipal(p *rbacv3.Principal) (andOperand, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (rbacAndOperand, bool, error) {
 	not := false
 	if p.GetAny() {
-		return andOperand{}, true, nil
+		return rbacAndOperand{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
@@ -145,27 +145,27 @@ func parsePrincipal(p *rbacv3.Principal) (andOperand, bool, error) {
 		ids = ids[0].GetOrIds().GetIds()
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
-		if key, list := claimValues(ids[0].GetMetadata()); key != "" {
-			return andOperand{map[string][]string{key: list}, not}, false, nil
+		if key, list := policyValuesFromClaimMatcher(ids[0].GetMetadata()); key != "" {
+			return rbacAndOperand{map[string][]string{key: list}, not}, false, nil
 		}
 	}
 	var matcherValues []valueByConditionKey
 	for _, part := range ids {
-		matcherValues = append(matcherValues, principalValues(part))
+		matcherValues = append(matcherValues, policyValuesFromPrincipal(part))
 	}
-	return mergeIntoOperand(matcherValues, not)
+	return mergeOrValuesIntoOperand(matcherValues, not)
 }
 
 // parsePeerAddress parses a condition on the address of the tunnel's client,
 // which uses one matcher for all ranges. ALLOW policies use the matcher
 // directly, and other policies use the negation of the inverted matcher.
-func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (andOperand, error) {
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (rbacAndOperand, error) {
 	var matcherValues []valueByConditionKey
 	for _, r := range m.GetRanges() {
 		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
 		matcherValues = append(matcherValues, singleKeyValue("source.ip", value, ok))
 	}
-	it, _, err := mergeIntoOperand(matcherValues, not != m.GetInvertMatch())
+	it, _, err := mergeOrValuesIntoOperand(matcherValues, not != m.GetInvertMatch())
 	return it, err
 }
 
@@ -173,8 +173,8 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (andOperand, error)
 // RBAC "or" into a single andOperand. It keeps only the AuthorizationPolicy
 // attributes (condition keys) that could have produced every alternative. It
 // returns an error if there is no such attribute.
-func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand, bool, error) {
-	out := andOperand{map[string][]string{}, not}
+func mergeOrValuesIntoOperand(matcherValues []valueByConditionKey, not bool) (rbacAndOperand, bool, error) {
+	out := rbacAndOperand{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
 		for key := range matcherValues[0] {
 			var list []string
@@ -184,11 +184,11 @@ func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand
 				}
 			}
 			if len(list) == len(matcherValues) {
-				out.valuesByKey[key] = list
+				out.valuesByConditionKey[key] = list
 			}
 		}
 	}
-	if len(out.valuesByKey) == 0 {
+	if len(out.valuesByConditionKey) == 0 {
 		return out, false, errors.New("cannot be expressed in an AuthorizationPolicy")
 	}
 	return out, false, nil
@@ -201,8 +201,8 @@ func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand
 // the order of fieldKeys. For a rule without "to" or "from", the result fields
 // is nil.
 func splitFieldsAndConditions(
-	alternatives [][]andOperand, fieldKeys []string,
-) (fields []map[string]andOperand, when []andOperand, err error) {
+	alternatives [][]rbacAndOperand, fieldKeys []string,
+) (fields []map[string]rbacAndOperand, when []rbacAndOperand, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -215,7 +215,7 @@ func splitFieldsAndConditions(
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]andOperand{}, true
+		fields, ok := []map[string]rbacAndOperand{}, true
 		for _, a := range alternatives {
 			f, fits := assignOperandsToFields(a[:len(a)-n], fieldKeys)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
@@ -223,7 +223,7 @@ func splitFieldsAndConditions(
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i andOperand) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i rbacAndOperand) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -238,13 +238,13 @@ func splitFieldsAndConditions(
 // AuthorizationPolicy fields that fieldKeys lists in istiod's order. The result
 // is keyed by field, with the prefix "not " for negative fields such as
 // notPaths. It returns false if the operands do not fit that order.
-func assignOperandsToFields(items []andOperand, fieldKeys []string) (map[string]andOperand, bool) {
-	out, at := map[string]andOperand{}, 0
+func assignOperandsToFields(items []rbacAndOperand, fieldKeys []string) (map[string]rbacAndOperand, bool) {
+	out, at := map[string]rbacAndOperand{}, 0
 	for _, it := range items {
 		found := false
 		for ; at < 2*len(fieldKeys) && !found; at++ {
 			slot := fieldKeys[at/2]
-			if _, ok := it.valuesByKey[slot]; ok && it.negated == (at%2 == 1) {
+			if _, ok := it.valuesByConditionKey[slot]; ok && it.negated == (at%2 == 1) {
 				if it.negated {
 					slot = "not " + slot
 				}
@@ -260,9 +260,9 @@ func assignOperandsToFields(items []andOperand, fieldKeys []string) (map[string]
 
 // conditionKey returns the key under which the operand can be written as a
 // "when" condition, or "" if there is none.
-func conditionKey(it *andOperand) string {
-	for _, key := range slices.Sorted(maps.Keys(it.valuesByKey)) {
-		if key != keyHost && key != keyMethod && key != keyPath {
+func conditionKey(it *rbacAndOperand) string {
+	for _, key := range slices.Sorted(maps.Keys(it.valuesByConditionKey)) {
+		if key != hostsFieldKey && key != methodsFieldKey && key != pathsFieldKey {
 			return key
 		}
 	}
@@ -272,31 +272,33 @@ func conditionKey(it *andOperand) string {
 // appendCondition appends the operand to list as a "when" condition. A negated
 // operand is merged into the previous condition if that condition has the same
 // key and no notValues.
-func appendCondition(list []*securityv1beta1.Condition, it *andOperand) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *rbacAndOperand) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
-		list[n-1].NotValues = it.valuesByKey[key]
+		list[n-1].NotValues = it.valuesByConditionKey[key]
 		return list
 	}
-	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByKey[key]}
+	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByConditionKey[key]}
 	if it.negated {
 		c.Values, c.NotValues = nil, c.Values
 	}
 	return append(list, c)
 }
 
-func buildOperation(f map[string]andOperand) *securityv1beta1.Operation {
-	get := func(slot string) []string { return f[slot].valuesByKey[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByKey[slot] }
+func buildOperation(f map[string]rbacAndOperand) *securityv1beta1.Operation {
+	get := func(slot string) []string { return f[slot].valuesByConditionKey[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByConditionKey[slot] }
 	return &securityv1beta1.Operation{
-		Hosts: get(keyHost), NotHosts: not(keyHost), Methods: get(keyMethod), NotMethods: not(keyMethod),
-		Paths: get(keyPath), NotPaths: not(keyPath), Ports: get(keyPort), NotPorts: not(keyPort),
+		Hosts: get(hostsFieldKey), NotHosts: not(hostsFieldKey), Methods: get(methodsFieldKey),
+		NotMethods: not(methodsFieldKey),
+		Paths:      get(pathsFieldKey), NotPaths: not(pathsFieldKey), Ports: get(portConditionKey),
+		NotPorts: not(portConditionKey),
 	}
 }
 
-func buildSource(f map[string]andOperand) *securityv1beta1.Source {
-	get := func(slot string) []string { return f[slot].valuesByKey[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByKey[slot] }
+func buildSource(f map[string]rbacAndOperand) *securityv1beta1.Source {
+	get := func(slot string) []string { return f[slot].valuesByConditionKey[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByConditionKey[slot] }
 	return &securityv1beta1.Source{
 		Principals: get("source.principal"), NotPrincipals: not("source.principal"),
 		RequestPrincipals: get("request.auth.principal"), NotRequestPrincipals: not("request.auth.principal"),

@@ -56,19 +56,19 @@ func (d RequestAttribute) String() string {
 // sourceFields and operationFields list the positive and negative fields of a
 // rule's source and operation.
 var (
-	sourceFields = []negatableField{
+	sourceFields = []policyFieldWithNegation{
 		{"principals", "notPrincipals", Source}, {"requestPrincipals", "notRequestPrincipals", Token},
 		{"namespaces", "notNamespaces", Source}, {"serviceAccounts", "notServiceAccounts", Source},
 		{"trustDomains", "notTrustDomains", Source}, {"ipBlocks", "notIpBlocks", SourceIP},
 		{"remoteIpBlocks", "notRemoteIpBlocks", RemoteIP},
 	}
-	operationFields = []negatableField{
+	operationFields = []policyFieldWithNegation{
 		{"hosts", "notHosts", Host}, {"methods", "notMethods", Method}, {"paths", "notPaths", Path},
 		{"ports", "notPorts", Port},
 	}
 )
 
-type negatableField struct {
+type policyFieldWithNegation struct {
 	name, negatedName string
 	kind              AttributeKind
 }
@@ -92,22 +92,23 @@ func ConditionConstraints(fieldPath string, when []*securityv1beta1.Condition) [
 	for i, c := range when {
 		d := AttributeForConditionKey(c.GetKey())
 		out = append(out, Constraint{
-			Name: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
-			NotValues:    c.GetNotValues(),
-			FieldPath:    fmt.Sprintf("%s.when[%d].values", fieldPath, i),
-			NotFieldPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
+			FieldOrConditionName: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
+			NotValues:          c.GetNotValues(),
+			FieldPath:          fmt.Sprintf("%s.when[%d].values", fieldPath, i),
+			NotValuesFieldPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
 		})
 	}
 	return out
 }
 
-func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []negatableField) []Constraint {
+func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []policyFieldWithNegation) []Constraint {
 	var out []Constraint
 	for _, p := range pairs {
 		t := Constraint{
-			Name: p.name, Attribute: RequestAttribute{Kind: p.kind}, FieldPath: fieldPath + "." + p.name,
-			NotFieldPath: fieldPath + "." + p.negatedName,
-			Values:       stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
+			FieldOrConditionName: p.name, Attribute: RequestAttribute{Kind: p.kind},
+			FieldPath:          fieldPath + "." + p.name,
+			NotValuesFieldPath: fieldPath + "." + p.negatedName,
+			Values:             stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
 		}
 		t.HTTPOnly = t.Attribute.IsHTTPOnly()
 		if len(t.Values)+len(t.NotValues) > 0 {
@@ -195,22 +196,24 @@ func CompileConstraints(tests []Constraint, namespace string, t istio.Target) (M
 			setNegatableField(operation.ProtoReflect(), p, test)
 		} else {
 			rule.When = append(rule.When,
-				&securityv1beta1.Condition{Key: test.Name, Values: test.Values, NotValues: test.NotValues})
+				&securityv1beta1.Condition{
+					Key: test.FieldOrConditionName, Values: test.Values, NotValues: test.NotValues,
+				})
 		}
 	}
 	return compileRule(namespace, rule, securityv1beta1.AuthorizationPolicy_ALLOW, t)
 }
 
-func findNegatableField(pairs []negatableField, t Constraint) (negatableField, bool) {
+func findNegatableField(pairs []policyFieldWithNegation, t Constraint) (policyFieldWithNegation, bool) {
 	for _, p := range pairs {
-		if p.name == t.Name {
+		if p.name == t.FieldOrConditionName {
 			return p, true
 		}
 	}
-	return negatableField{}, false
+	return policyFieldWithNegation{}, false
 }
 
-func setNegatableField(m protoreflect.Message, p negatableField, t Constraint) {
+func setNegatableField(m protoreflect.Message, p policyFieldWithNegation, t Constraint) {
 	for field, values := range map[string][]string{p.name: t.Values, p.negatedName: t.NotValues} {
 		if len(values) == 0 {
 			continue

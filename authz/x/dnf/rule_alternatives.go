@@ -40,8 +40,8 @@ type RuleAlternative struct {
 	FromIndex, ToIndex int
 	Constraints        []Constraint
 
-	policy *istio.Policy
-	rule   *securityv1beta1.Rule // reduced to this alternative
+	policy      *istio.Policy
+	reducedRule *securityv1beta1.Rule // reduced to this alternative
 }
 
 // A Constraint restricts one attribute of a request. The attribute must match
@@ -50,13 +50,13 @@ type Constraint struct {
 	// Name is the name used in the AuthorizationPolicy API: either the positive
 	// form of a source or operation field, such as "principals", or the key of
 	// a condition.
-	Name string
+	FieldOrConditionName string
 	// Attribute is the request attribute that the constraint restricts.
 	Attribute RequestAttribute
 	// FieldPath and NotFieldPath are the paths of Values and NotValues in the
 	// policy, such as spec.rules[0].from[0].source.principals.
-	FieldPath, NotFieldPath string
-	Values, NotValues       []string
+	FieldPath, NotValuesFieldPath string
+	Values, NotValues             []string
 	// HTTPOnly is true if TCP connections do not have the attribute.
 	HTTPOnly bool
 }
@@ -71,17 +71,17 @@ func ExpandRules(policies []istio.Policy) []RuleAlternative {
 				for _, to := range indexesOrMinusOne(len(rule.GetTo())) {
 					a := RuleAlternative{
 						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
-						rule: &securityv1beta1.Rule{When: rule.GetWhen()},
+						reducedRule: &securityv1beta1.Rule{When: rule.GetWhen()},
 					}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {
-						a.rule.From = rule.GetFrom()[from : from+1]
+						a.reducedRule.From = rule.GetFrom()[from : from+1]
 						a.Constraints = append(a.Constraints,
 							SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
 								rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
-						a.rule.To = rule.GetTo()[to : to+1]
+						a.reducedRule.To = rule.GetTo()[to : to+1]
 						a.Constraints = append(a.Constraints,
 							OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
 								rule.GetTo()[to].GetOperation())...)
@@ -141,7 +141,7 @@ func (a *RuleAlternative) EquivalenceKey() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
 	for _, t := range a.Constraints {
-		fmt.Fprintf(&b, "\x00%s %q not %q", t.Name, t.Values, t.NotValues)
+		fmt.Fprintf(&b, "\x00%s %q not %q", t.FieldOrConditionName, t.Values, t.NotValues)
 	}
 	return b.String()
 }
@@ -170,7 +170,7 @@ func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Pol
 // An ambiguous request attribute, such as an unknown client address, does not
 // match if the policy's action is ALLOW. It matches for every other action.
 func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
-	return compileRule(a.policy.Namespace, a.rule, a.Action(), t)
+	return compileRule(a.policy.Namespace, a.reducedRule, a.Action(), t)
 }
 
 // compileRule returns a Matcher for one AuthorizationPolicy rule, by compiling

@@ -14,8 +14,8 @@ import (
 // looks for a token.
 type tokenLocation struct {
 	// kind is "header", "query parameter" or "cookie".
-	kind, name string
-	prefix     string // precedes the token in a header value
+	kind, name        string
+	headerValuePrefix string // precedes the token in a header value
 }
 
 func (p tokenLocation) String() string { return fmt.Sprintf("the %s %s", p.kind, p.name) }
@@ -45,7 +45,7 @@ func tokenLocationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 func ExtractToken(q *query.Query, rules []Rule) (string, error) {
 	for i := range rules {
 		for _, p := range rules[i].tokenLocations {
-			text, ok := p.find(q)
+			text, ok := p.extractToken(q)
 			switch {
 			case !ok:
 			case looksLikeToken(text):
@@ -72,7 +72,7 @@ func FindUnusedTokenHeader(q *query.Query) string {
 	return ""
 }
 
-func (p tokenLocation) find(q *query.Query) (text string, ok bool) {
+func (p tokenLocation) extractToken(q *query.Query) (text string, ok bool) {
 	switch p.kind {
 	case "header":
 		for _, h := range q.Headers {
@@ -80,7 +80,7 @@ func (p tokenLocation) find(q *query.Query) (text string, ok bool) {
 				continue
 			}
 			// As in Envoy, the prefix may appear anywhere in the value.
-			if _, text, ok = strings.Cut(h.Value, p.prefix); ok {
+			if _, text, ok = strings.Cut(h.Value, p.headerValuePrefix); ok {
 				return strings.TrimSpace(text), true
 			}
 		}

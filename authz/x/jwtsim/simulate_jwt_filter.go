@@ -27,9 +27,9 @@ import (
 // A Token holds the claims of a JWT that the user provided. Its signature has
 // not been verified.
 type Token struct {
-	Claims    map[string]any
-	IsEncoded bool  // given as a JWT, not as JSON claims
-	DecodeErr error // set if the JWT cannot be decoded
+	Claims       map[string]any
+	IsEncodedJWT bool  // given as a JWT, not as JSON claims
+	DecodeErr    error // set if the JWT cannot be decoded
 }
 
 // ReadToken parses text, which is either JSON claims, an encoded JWT, or the
@@ -50,7 +50,7 @@ func ReadToken(text string) (*Token, error) {
 		return &Token{Claims: claims}, nil
 	case looksLikeToken(text):
 		claims, err := decodeToken(text)
-		return &Token{Claims: claims, IsEncoded: true, DecodeErr: err}, nil
+		return &Token{Claims: claims, IsEncodedJWT: true, DecodeErr: err}, nil
 	}
 	data, err := os.ReadFile(text)
 	if err != nil {
@@ -141,7 +141,7 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 		return nil, 401, "the token is not valid before " + unixTime(when).UTC().Format(time.RFC3339)
 	}
 	for i := range rules {
-		if r := &rules[i]; r.TokenRequired && !r.isSatisfiedBy(claims) {
+		if r := &rules[i]; r.TokenRequired && !r.acceptsIssuerAndAudience(claims) {
 			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.DisplayName,
 				r.describeToken(), FormatClaim(claims["iss"]))
 		}
@@ -196,7 +196,7 @@ type Rule struct {
 	tokenLocations       []tokenLocation // where to look for the token
 }
 
-func (r *Rule) isSatisfiedBy(claims map[string]any) bool {
+func (r *Rule) acceptsIssuerAndAudience(claims map[string]any) bool {
 	return (r.Issuer == "" || r.Issuer == claims["iss"]) && r.acceptsAudience(claims["aud"])
 }
 
@@ -210,7 +210,7 @@ func (r *Rule) describeToken() string {
 
 // RulesFor returns the JWT rules of the RequestAuthentications that apply to
 // target.
-func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
+func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []Rule {
 	var out []Rule
 	for _, a := range set.AuthenticationsFor(target) {
 		for j, r := range a.Spec.GetJwtRules() {

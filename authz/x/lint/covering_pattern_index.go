@@ -15,13 +15,13 @@ import (
 // after its wildcard, or its address range. A covering value can then have only
 // a few possible keys: a prefix, suffix or wider range of the covered value,
 // with a length that occurs in the index.
-type patternIndex struct {
+type coveringPatternIndex struct {
 	// keyLengths holds each key that was added, with its literal field cleared
 	// so that only the length remains.
-	keyLengths map[patternKey]bool
+	seenKeysWithoutLiteral map[policyValueIndexKey]bool
 }
 
-type patternKey struct {
+type policyValueIndexKey struct {
 	requestAttribute dnf.RequestAttribute
 	// matchKind is '=' for an exact string, '<' for a prefix, '>' for a suffix
 	// and '/' for an address range.
@@ -33,20 +33,20 @@ type patternKey struct {
 // add registers v, a policy value for the request attribute d, and returns its
 // lookup key, which is based on the literal part of v. It returns false if v
 // can never make another value redundant.
-func (k *patternIndex) add(d dnf.RequestAttribute, v string) (own patternKey, ok bool) {
-	if own, ok = patternKeyOf(d, v); ok {
-		if k.keyLengths == nil {
-			k.keyLengths = map[patternKey]bool{}
+func (k *coveringPatternIndex) add(d dnf.RequestAttribute, v string) (own policyValueIndexKey, ok bool) {
+	if own, ok = indexKeyForPolicyValue(d, v); ok {
+		if k.seenKeysWithoutLiteral == nil {
+			k.seenKeysWithoutLiteral = map[policyValueIndexKey]bool{}
 		}
-		k.keyLengths[patternKey{d, own.matchKind, own.literalLength, ""}] = true
+		k.seenKeysWithoutLiteral[policyValueIndexKey{d, own.matchKind, own.literalLength, ""}] = true
 	}
 	return own, ok
 }
 
-func patternKeyOf(d dnf.RequestAttribute, v string) (patternKey, bool) {
+func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (policyValueIndexKey, bool) {
 	if isIPAttribute(d) {
 		p, ok := parseCIDR(v)
-		return patternKey{d, '/', p.Bits(), p.String()}, ok
+		return policyValueIndexKey{d, '/', p.Bits(), p.String()}, ok
 	}
 	if d.Kind != dnf.Path {
 		v = strings.ToLower(v)
@@ -58,7 +58,7 @@ func patternKeyOf(d dnf.RequestAttribute, v string) (patternKey, bool) {
 	case wild == 0:
 		form, v = '>', v[1:]
 	}
-	return patternKey{d, form, len(v), v}, true
+	return policyValueIndexKey{d, form, len(v), v}, true
 }
 
 func isIPAttribute(d dnf.RequestAttribute) bool {
@@ -68,16 +68,16 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 // forEachCoveringKey calls f with the lookup key of each pattern that could
 // match everything that v matches, such as a shorter prefix or a wider CIDR
 // range. The string v is a policy value for the request attribute d.
-func (k *patternIndex) forEachCoveringKey(d dnf.RequestAttribute, v string, f func(patternKey)) {
-	own, ok := patternKeyOf(d, v)
+func (k *coveringPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
+	own, ok := indexKeyForPolicyValue(d, v)
 	if !ok {
 		return
 	}
 	if own.matchKind == '/' {
 		p := netip.MustParsePrefix(own.literal)
 		for n := range own.literalLength + 1 {
-			if k.keyLengths[patternKey{d, '/', n, ""}] {
-				f(patternKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
+			if k.seenKeysWithoutLiteral[policyValueIndexKey{d, '/', n, ""}] {
+				f(policyValueIndexKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
 			}
 		}
 		return
@@ -86,14 +86,14 @@ func (k *patternIndex) forEachCoveringKey(d dnf.RequestAttribute, v string, f fu
 		f(own)
 	}
 	for n := range own.literalLength + 1 {
-		if own.matchKind != '>' && k.keyLengths[patternKey{d, '<', n, ""}] {
-			f(patternKey{d, '<', n, own.literal[:n]})
+		if own.matchKind != '>' && k.seenKeysWithoutLiteral[policyValueIndexKey{d, '<', n, ""}] {
+			f(policyValueIndexKey{d, '<', n, own.literal[:n]})
 		}
-		if own.matchKind != '<' && k.keyLengths[patternKey{d, '>', n, ""}] {
-			f(patternKey{d, '>', n, own.literal[own.literalLength-n:]})
+		if own.matchKind != '<' && k.seenKeysWithoutLiteral[policyValueIndexKey{d, '>', n, ""}] {
+			f(policyValueIndexKey{d, '>', n, own.literal[own.literalLength-n:]})
 		}
 	}
 	if own.matchKind == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
-		f(patternKey{d, '<', 0, ""})
+		f(policyValueIndexKey{d, '<', 0, ""})
 	}
 }

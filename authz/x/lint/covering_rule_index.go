@@ -17,23 +17,23 @@ import (
 // under the values of its most distinctive constraint. Even with thousands of
 // alternatives for one target, each is then compared with only a few others.
 type coveringRuleIndex struct {
-	patternIndex
-	candidatesByKey     map[patternKey][]coveringCandidate
-	unindexedCandidates []coveringCandidate // candidates for every lookup
+	coveringPatternIndex
+	candidatesByKey     map[policyValueIndexKey][]coveringRuleCandidate
+	unindexedCandidates []coveringRuleCandidate // candidates for every lookup
 }
 
-type coveringCandidate struct {
+type coveringRuleCandidate struct {
 	*dnf.RuleAlternative
-	policy     *lintedPolicy
-	inputOrder int
+	policy          *lintedPolicy
+	positionInInput int
 }
 
 func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
-	c := &coveringRuleIndex{candidatesByKey: map[patternKey][]coveringCandidate{}}
-	count := map[patternKey]int{}
+	c := &coveringRuleIndex{candidatesByKey: map[policyValueIndexKey][]coveringRuleCandidate{}}
+	count := map[policyValueIndexKey]int{}
 	for _, p := range policies {
-		for i := range p.alternatives {
-			for _, anchors := range c.keysPerConstraint(&p.alternatives[i]) {
+		for i := range p.expandedRules {
+			for _, anchors := range c.indexKeysPerConstraint(&p.expandedRules[i]) {
 				for _, anchor := range anchors {
 					count[anchor]++
 				}
@@ -42,12 +42,12 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 	}
 	place := 0
 	for _, p := range policies {
-		for i := range p.alternatives {
-			one := coveringCandidate{&p.alternatives[i], p, place}
+		for i := range p.expandedRules {
+			one := coveringRuleCandidate{&p.expandedRules[i], p, place}
 			place++
-			var best []patternKey
+			var best []policyValueIndexKey
 			least := 0
-			for _, anchors := range c.keysPerConstraint(one.RuleAlternative) {
+			for _, anchors := range c.indexKeysPerConstraint(one.RuleAlternative) {
 				n := 0
 				for _, anchor := range anchors {
 					n += count[anchor]
@@ -61,7 +61,8 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 			}
 			for _, anchor := range best {
 				// Two values can have the same key.
-				if at := c.candidatesByKey[anchor]; len(at) == 0 || at[len(at)-1].inputOrder != one.inputOrder {
+				if at := c.candidatesByKey[anchor]; len(at) == 0 ||
+					at[len(at)-1].positionInInput != one.positionInInput {
 					c.candidatesByKey[anchor] = append(at, one)
 				}
 			}
@@ -73,11 +74,11 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 // keysPerConstraint returns the keys under which the rule alternative a can be
 // indexed, with one list for each request attribute that a restricts. It omits
 // a restriction that contains a value without a key; see keyForValue.
-func (c *coveringRuleIndex) keysPerConstraint(a *dnf.RuleAlternative) [][]patternKey {
-	var out [][]patternKey
+func (c *coveringRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]policyValueIndexKey {
+	var out [][]policyValueIndexKey
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
-		var anchors []patternKey
+		var anchors []policyValueIndexKey
 		for _, v := range t.Values {
 			anchor, ok := c.keyForValue(a, t, v)
 			if !ok {
@@ -95,47 +96,53 @@ func (c *coveringRuleIndex) keysPerConstraint(a *dnf.RuleAlternative) [][]patter
 
 // candidatesCovering returns, in input order, the indexed alternatives that may
 // match every request that the alternative a matches.
-func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coveringCandidate {
+func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coveringRuleCandidate {
 	out := slices.Clone(c.unindexedCandidates)
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		add := func(k patternKey) { out = append(out, c.candidatesByKey[k]...) }
+		add := func(k policyValueIndexKey) { out = append(out, c.candidatesByKey[k]...) }
 		switch t.Attribute.Kind {
 		case dnf.Source:
 			if own, ok := c.keyForValue(a, t, t.Values[0]); ok {
 				add(own)
 				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
-					add(patternKey{t.Attribute, '=', 0, namespace})
+					add(policyValueIndexKey{t.Attribute, '=', 0, namespace})
 				}
 			}
 		case dnf.Token, dnf.Metadata, dnf.Unknown:
 		default:
-			c.forEachCoveringKey(t.Attribute, t.Values[0], add)
+			c.forEachBroaderPatternKey(t.Attribute, t.Values[0], add)
 		}
 	}
-	slices.SortFunc(out, func(a, b coveringCandidate) int { return cmp.Compare(a.inputOrder, b.inputOrder) })
-	return slices.CompactFunc(out, func(a, b coveringCandidate) bool { return a.inputOrder == b.inputOrder })
+	slices.SortFunc(out, func(a, b coveringRuleCandidate) int {
+		return cmp.Compare(a.positionInInput, b.positionInInput)
+	})
+	return slices.CompactFunc(out, func(a, b coveringRuleCandidate) bool {
+		return a.positionInInput == b.positionInInput
+	})
 }
 
 // keyForValue returns the index key of v, a value of constraint t. The key of a
 // client identity is its namespace and service account, or only its namespace.
 // It returns false for values that can be written in several ways.
-func (c *coveringRuleIndex) keyForValue(a *dnf.RuleAlternative, t *dnf.Constraint, v string) (patternKey, bool) {
+func (c *coveringRuleIndex) keyForValue(
+	a *dnf.RuleAlternative, t *dnf.Constraint, v string,
+) (policyValueIndexKey, bool) {
 	switch t.Attribute.Kind {
 	case dnf.Token, dnf.Metadata, dnf.Unknown:
-		return patternKey{}, false
+		return policyValueIndexKey{}, false
 	case dnf.Source:
-		namespace, account, ok := parseClientValue(a, t, v)
+		namespace, account, ok := parseClientIdentityValue(a, t, v)
 		if !ok || strings.ContainsAny(namespace, "*{") {
-			return patternKey{}, false
+			return policyValueIndexKey{}, false
 		}
 		if account != "" && !strings.Contains(account, "*") {
 			namespace += "/" + account
 		}
-		return patternKey{t.Attribute, '=', 0, namespace}, true
+		return policyValueIndexKey{t.Attribute, '=', 0, namespace}, true
 	}
 	return c.add(t.Attribute, v)
 }
@@ -143,7 +150,9 @@ func (c *coveringRuleIndex) keyForValue(a *dnf.RuleAlternative, t *dnf.Constrain
 // parseClientValue parses v, a value of the policy field t that identifies
 // clients, such as a principal. It returns the namespace of the matching
 // clients, and their service account if v names one.
-func parseClientValue(a *dnf.RuleAlternative, t *dnf.Constraint, v string) (namespace, account string, ok bool) {
+func parseClientIdentityValue(
+	a *dnf.RuleAlternative, t *dnf.Constraint, v string,
+) (namespace, account string, ok bool) {
 	switch canonicalFieldName(t) {
 	case "principals":
 		_, rest, found := strings.Cut(v, "/ns/")

@@ -54,22 +54,24 @@ func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
 			Namespace: []string{"web", "api"}[i%2], Name: "p",
 			Spec: &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}},
 		}
-		policies = append(policies, &lintedPolicy{inputOrder: i, alternatives: dnf.ExpandRules([]istio.Policy{one})})
+		policies = append(policies, &lintedPolicy{
+			positionInInput: i, expandedRules: dnf.ExpandRules([]istio.Policy{one}),
+		})
 	}
 	c := newCoveringRuleIndex(policies)
-	pr := newRuleRelationProver(istio.Target{TrustDomains: []string{"cluster.local", "old"}})
+	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old"}})
 	found, candidates := 0, 0
 	for _, p := range policies {
-		a := &p.alternatives[0]
+		a := &p.expandedRules[0]
 		some := c.candidatesCovering(a)
 		candidates += len(some)
 		for _, o := range policies {
-			b := &o.alternatives[0]
-			if !pr.coversAlternative(b, a) {
+			b := &o.expandedRules[0]
+			if !pr.ruleSubsumes(b, a) {
 				continue
 			}
 			found++
-			if !slices.ContainsFunc(some, func(one coveringCandidate) bool { return one.RuleAlternative == b }) {
+			if !slices.ContainsFunc(some, func(one coveringRuleCandidate) bool { return one.RuleAlternative == b }) {
 				t.Errorf("%v\ncovers\n%v\nand is no candidate", b.Constraints, a.Constraints)
 			}
 		}

@@ -66,7 +66,7 @@ type Finding struct {
 
 // Remedy returns the finding's fix prefixed with "fix: " or, if there is no
 // fix, its hint prefixed with "hint: ".
-func (f Finding) Remedy() string {
+func (f Finding) FixOrHintText() string {
 	if f.Fix != "" {
 		return "fix: " + f.Fix
 	}
@@ -82,7 +82,7 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
 		EscapeControlChars(f.Location.String()), f.Severity, EscapeControlChars(at), f.RuleID,
 		EscapeControlChars(f.Message),
-		EscapeControlChars(f.Remedy()))
+		EscapeControlChars(f.FixOrHintText()))
 }
 
 // EscapeControlChars escapes line breaks and other unprintable characters in
@@ -107,7 +107,7 @@ type Options struct {
 	// SeparateExamples indicates that the set is one variant of an input that
 	// has several, such as a repository of examples. Policies in different
 	// directories are then not assumed to be applied together.
-	SeparateExamples bool
+	InputHasSeparateExamples bool
 }
 
 // A Rule describes one kind of problem that lint detects.
@@ -122,12 +122,12 @@ func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
 	l.checkValues()
 	l.checkRuleStructure()
-	l.checkShadowing()
+	l.checkShadowedRules()
 	l.checkPoliciesAgainstMesh()
 	l.checkJWTPolicies()
 	l.checkIstiodAcceptsPolicies()
 	l.attachVerifiedFixes()
-	l.locateFindings()
+	l.setFindingLocations()
 	l.reportSkippedInput()
 	SortFindings(l.findings)
 	return l.findings

@@ -42,7 +42,7 @@ func TestRuleFixtures(t *testing.T) {
 
 func runRuleFixture(t *testing.T, id, file, raw string) {
 	t.Helper()
-	prose, sections := fixture.Parse(raw)
+	prose, sections := fixture.ParseSections(raw)
 	bad, good := lintManifest(t, "bad.yaml", sections["bad"]), lintManifest(t, "good.yaml", sections["good"])
 	has := func(f lint.Finding) bool { return f.RuleID == id }
 	if !slices.ContainsFunc(bad, has) {
@@ -55,7 +55,7 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	}
 	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
 		sections["good"]
-	fixture.Check(t, file, raw, got)
+	fixture.CheckGoldenFile(t, file, raw, got)
 }
 
 func TestAllRulesAreDocumented(t *testing.T) {
@@ -87,8 +87,8 @@ func TestEveryPitfallHasRule(t *testing.T) {
 // allowed are those listed in a fixture's "findings" section, which the fixture
 // explains.
 func TestGoodPolicies(t *testing.T) {
-	fixture.Run(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.Parse(text)
+	fixture.RunGoldenTests(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
+		prose, sections := fixture.ParseSections(text)
 		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" +
 			formatFindings(lintManifest(t, "good.yaml", sections["policies"]))
 		return got
@@ -98,7 +98,7 @@ func TestGoodPolicies(t *testing.T) {
 func lintManifest(t *testing.T, name, text string) []lint.Finding {
 	t.Helper()
 	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
-	set, err := manifest.Read([]manifest.SourceFile{{Name: name, Data: []byte(text), FromDirectory: inFolder}},
+	set, err := manifest.Read([]manifest.SourceFile{{Name: name, Data: []byte(text), FoundByDirectoryWalk: inFolder}},
 		manifest.Options{SkipUnreadableInput: true})
 	if err != nil {
 		t.Fatal(err)

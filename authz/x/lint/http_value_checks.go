@@ -73,7 +73,7 @@ func (l *linter) checkPath(x policyFieldValue) {
 	if l.checkPathNormalized(x) {
 		return
 	}
-	if base := strings.TrimSuffix(v, "*"); base != v && !x.negated && x.policy.isAllow() && len(base) > 1 &&
+	if base := strings.TrimSuffix(v, "*"); base != v && !x.inNegativeField && x.policy.isAllow() && len(base) > 1 &&
 		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
 		x.reportFinding(l, "path-prefix",
 			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
@@ -130,11 +130,11 @@ func (l *linter) checkPathNormalized(x policyFieldValue) bool {
 	if literal == "" || !strings.HasPrefix(literal, "/") {
 		return false
 	}
-	normal, _, ok := pathnorm.Normalize(literal, l.pathOptions)
+	normal, _, ok := pathnorm.Normalize(literal, l.pathNormalization)
 	// The wildcard may complete a last segment that starts with dots.
 	if strings.HasSuffix(x.value, "*") {
 		if cut := strings.LastIndexByte(literal, '/'); strings.Trim(literal[cut:], "/.") == "" {
-			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathOptions)
+			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathNormalization)
 			literal = literal[:cut+1]
 		}
 	}
@@ -165,11 +165,11 @@ func (l *linter) checkHost(x policyFieldValue) {
 
 // checkConstraint runs the lint checks that inspect all values of the policy
 // field t together, as opposed to one value at a time.
-func (l *linter) checkConstraint(p *lintedPolicy, t dnf.Constraint) {
+func (l *linter) checkFieldValuesTogether(p *lintedPolicy, t dnf.Constraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
 		l.checkHostPorts(p, t.Values, t.FieldPath, false)
-		l.checkHostPorts(p, t.NotValues, t.NotFieldPath, true)
+		l.checkHostPorts(p, t.NotValues, t.NotValuesFieldPath, true)
 	case dnf.Path:
 		l.checkPathBypass(p, t)
 	case dnf.Header:
@@ -251,25 +251,27 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 
 // A pathVariant is another spelling of a path that some servers treat as the
 // same path.
-type pathVariant struct{ path, description string }
+type equivalentPathSpelling struct{ path, description string }
 
 // pathVariants returns other spellings of the path p. Only the last segment is
 // varied, because the preceding segments may have to match exactly.
-func pathVariants(p string) []pathVariant {
+func equivalentPathSpellings(p string) []equivalentPathSpelling {
 	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
 	head, last := p[:at], p[at:]
 	flipped := strings.ToUpper(last)
 	if flipped == last {
 		flipped = strings.ToLower(last)
 	}
-	out := []pathVariant{
+	out := []equivalentPathSpelling{
 		{p + "/", "trailing slash"}, {head + "/" + last, "double slash"}, {head + "%2f" + last, "encoded slash"},
 		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"},
 		{p + ";x", "trailing path parameter"},
 		{head + flipped, "different case"},
 	}
 	if last != "" {
-		out = append(out, pathVariant{fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "double-encoded character"})
+		out = append(out, equivalentPathSpelling{
+			fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "double-encoded character",
+		})
 	}
 	return out
 }
@@ -279,9 +281,9 @@ func pathVariants(p string) []pathVariant {
 func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	list, field := t.Values, t.FieldPath
 	if p.isAllow() {
-		list, field = t.NotValues, t.NotFieldPath
+		list, field = t.NotValues, t.NotValuesFieldPath
 	}
-	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.Name != "paths" {
+	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.FieldOrConditionName != "paths" {
 		return
 	}
 	// A request bypasses a DENY rule if it does not match the paths. It
@@ -289,7 +291,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if !p.isAllow() {
 		t.NotValues = nil
 	}
-	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.targetForCompiling())
+	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.placeholderCompileTarget())
 	if err != nil {
 		return // reported by checkIstiodAcceptsPolicies
 	}
@@ -303,14 +305,14 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 		if strings.HasPrefix(v, "*") {
 			literal = "/" + literal
 		}
-		r, err := newPathRequest(literal, l.pathOptions)
+		r, err := newPathRequest(literal, l.pathNormalization)
 		if err != nil || matcher.Match(r) == p.isAllow() || p.isAllow() && l.anyRuleMatches(p, r) {
 			// Another check reports this value, or the path is open to all
 			// clients anyway.
 			continue
 		}
-		for _, s := range pathVariants(literal) {
-			r, err := newPathRequest(s.path, l.pathOptions)
+		for _, s := range equivalentPathSpellings(literal) {
+			r, err := newPathRequest(s.path, l.pathNormalization)
 			if err != nil || matcher.Match(r) != p.isAllow() || seen[s.description] {
 				continue
 			}
@@ -326,7 +328,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if p.isAllow() {
 		fix = "list the allowed paths instead of using notPaths"
 	}
-	if !l.pathOptions.UnescapeSlashes {
+	if !l.pathNormalization.UnescapeSlashes {
 		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
 			"the backend parses paths strictly"
 	} else {
@@ -345,8 +347,8 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 // r. If r has no identity and p is an ALLOW policy, a match means that any
 // client may send that request.
 func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
-	return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
-		m, err := a.CompileMatcher(l.targetForCompiling())
+	return slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
+		m, err := a.CompileMatcher(l.placeholderCompileTarget())
 		return err == nil && m.Match(r)
 	})
 }
@@ -364,7 +366,7 @@ func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) 
 var headerNamePattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
 func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
-	named, ok := strings.CutPrefix(t.Name, "request.headers[")
+	named, ok := strings.CutPrefix(t.FieldOrConditionName, "request.headers[")
 	if !ok {
 		return
 	}

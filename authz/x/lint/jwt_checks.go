@@ -26,7 +26,7 @@ func (l *linter) checkJWTPolicies() {
 		t := tests[i]
 		field := t.FieldPath
 		if len(t.Values) == 0 {
-			field = t.NotFieldPath
+			field = t.NotValuesFieldPath
 		}
 		effect := "no request has a verified token and the rule never matches"
 		if len(t.Values) == 0 {
@@ -38,7 +38,7 @@ func (l *linter) checkJWTPolicies() {
 				"but only for other targets", n)
 		}
 		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
-			"result, %s", t.Name, effect)
+			"result, %s", t.FieldOrConditionName, effect)
 		// The RequestAuthentications may be defined elsewhere, like the rest of
 		// the mesh.
 		if len(l.manifests.Authentications) == 0 && l.manifests.Mesh.Partial {
@@ -52,7 +52,7 @@ func (l *linter) checkJWTPolicies() {
 	for i := range l.manifests.Authentications {
 		if ra := &l.manifests.Authentications[i]; !l.checkAuthenticationValidity(ra) &&
 			!l.checkAuthenticationTarget(ra, existing) && !l.checkAuthenticationEnforced(ra) && !demanded[ra] {
-			l.reportOptionalToken(ra)
+			l.reportJWTNotRequired(ra)
 		}
 	}
 }
@@ -115,7 +115,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 // checkAuthenticationValidity reports ra if istiod would reject it. It returns
 // true if it found this problem.
 func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
-	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.targetForCompiling())
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.placeholderCompileTarget())
 	if err == nil {
 		return false
 	}
@@ -150,13 +150,13 @@ func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]b
 			continue
 		}
 		if tokenPolicies = append(tokenPolicies,
-			p); l.mayCrossNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
+			p); l.mayApplyToOtherNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
 			anywhere = append(anywhere, p)
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
 		}
-		for i := range p.targets {
-			for _, ra := range l.manifests.AuthenticationsFor(&p.targets[i]) {
+		for i := range p.guaranteedTargets {
+			for _, ra := range l.manifests.AuthenticationsFor(&p.guaranteedTargets[i]) {
 				link(p, ra)
 			}
 		}
@@ -165,7 +165,7 @@ func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]b
 	for i := range l.manifests.Authentications {
 		ra := &l.manifests.Authentications[i]
 		others := tokenPolicies
-		if !l.mayCrossNamespaces("RequestAuthentication", ra.Namespace, ra.Name,
+		if !l.mayApplyToOtherNamespaces("RequestAuthentication", ra.Namespace, ra.Name,
 			manifest.TargetRefsIn(ra.Namespace, ra.Spec)) {
 			others = slices.Concat(byNamespace[ra.Namespace], anywhere)
 		}
@@ -192,14 +192,14 @@ func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]b
 
 // mayCrossNamespaces reports whether the given object can apply to targets
 // outside its own namespace.
-func (l *linter) mayCrossNamespaces(kind, namespace, name string, refs []istio.Object) bool {
+func (l *linter) mayApplyToOtherNamespaces(kind, namespace, name string, refs []istio.Object) bool {
 	return namespace == l.manifests.RootNamespace() || l.manifests.HasObjectWithoutNamespace(kind, name) ||
 		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }
 
 // reportOptionalToken reports a RequestAuthentication whose tokens no policy
 // depends on, unless one of its own JWT rules requires a token.
-func (l *linter) reportOptionalToken(ra *manifest.RequestAuthentication) {
+func (l *linter) reportJWTNotRequired(ra *manifest.RequestAuthentication) {
 	rules := ra.Spec.GetJwtRules()
 	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool {
 		return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED

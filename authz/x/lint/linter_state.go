@@ -17,53 +17,53 @@ import (
 
 // A linter holds the state of one call to [Check].
 type linter struct {
-	manifests      *manifest.Set
-	policies       []*lintedPolicy
-	severityByRule map[string]Severity // enabled rules, by ID
-	pathOptions    pathnorm.Options
-	findings       []Finding
+	manifests         *manifest.Set
+	policies          []*lintedPolicy
+	severityByRule    map[string]Severity // enabled rules, by ID
+	pathNormalization pathnorm.Options
+	findings          []Finding
 	// findingObjects holds the object of each finding, so that line numbers can
 	// be looked up at the end.
-	findingObjects          []fieldLocator
-	policyGroups            map[policyGroupKey]*policyGroup
-	gatewayServiceAccounts  map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
-	reportedRulePolicyPairs map[string]bool // keyed by rule ID and policy name
+	objectByFindingIndex      []fieldLocator
+	policyGroups              map[policyGroupKey]*sameScopePolicyGroup
+	gatewayServiceAccounts    map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
+	reportedLintRulesByPolicy map[string]bool // keyed by rule ID and policy name
 	// requestSampleCache caches request samples by their size limit and the
 	// indexes of their policies. An entry is nil if no sample can be generated
 	// for the policies.
 	requestSampleCache  map[string]*requestSample
-	sampleSearchCount   int // samples requested; see maxSampleSearches
+	requestSampleCount  int // samples requested; see maxSampleSearches
 	proposedEdits       []proposedEdit
 	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
 	// Last argument of policyConstraints.
-	constraintsCachePolicy *lintedPolicy
-	cachedConstraints      []dnf.Constraint
-	verifyingFix           bool // suppresses further proposed edits
-	separateExamples       bool // from Options.SeparateExamples
+	policyOfCachedConstraints *lintedPolicy
+	cachedConstraints         []dnf.Constraint
+	isVerifyingSuggestedFix   bool // suppresses further proposed edits
+	inputHasSeparateExamples  bool // from Options.SeparateExamples
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
 // linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
-	inputOrder      int // index in the input
-	targetRefs      []istio.Object
-	alternatives    []dnf.RuleAlternative
-	disabledRules   []string
-	hasErrorFinding bool // an Error finding was reported
-	dryRun          bool
-	actionKey       string
+	positionInInput         int // index in the input
+	targetRefs              []istio.Object
+	expandedRules           []dnf.RuleAlternative
+	disabledLintRules       []string
+	hasErrorFinding         bool // an Error finding was reported
+	dryRun                  bool
+	actionDryRunProviderKey string
 	// targets lists the targets that the policy is certain to apply to,
 	// regardless of the rest of the mesh.
-	targets []manifest.Target
+	guaranteedTargets []manifest.Target
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
 	l := &linter{
-		manifests: set, separateExamples: o.SeparateExamples, severityByRule: map[string]Severity{},
-		pathOptions:             pathnorm.Base,
-		reportedRulePolicyPairs: map[string]bool{}, requestSampleCache: map[string]*requestSample{},
-		policyGroups: map[policyGroupKey]*policyGroup{},
+		manifests: set, inputHasSeparateExamples: o.InputHasSeparateExamples, severityByRule: map[string]Severity{},
+		pathNormalization:         pathnorm.Base,
+		reportedLintRulesByPolicy: map[string]bool{}, requestSampleCache: map[string]*requestSample{},
+		policyGroups: map[policyGroupKey]*sameScopePolicyGroup{},
 	}
 	for _, r := range Rules() {
 		if !slices.Contains(o.DisabledRules, r.ID) {
@@ -71,7 +71,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 		}
 	}
 	if mode, err := manifest.ParsePathNormalization(set.PathNormalization()); err == nil {
-		l.pathOptions = mode
+		l.pathNormalization = mode
 	}
 	byPolicy := map[int][]dnf.RuleAlternative{}
 	for _, a := range dnf.ExpandRules(set.IstioPolicies()) {
@@ -79,15 +79,16 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	}
 	for i := range set.Policies {
 		p := &lintedPolicy{
-			Policy: &set.Policies[i], inputOrder: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
-			alternatives: byPolicy[i],
+			Policy: &set.Policies[i], positionInInput: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
+			expandedRules: byPolicy[i],
 		}
 		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
-		p.actionKey, p.targets = actionKeyOf(p), proxypath.GuaranteedTargets(set, p.Namespace, p.Spec)
+		p.actionDryRunProviderKey, p.guaranteedTargets = actionDryRunProviderKeyOf(p),
+			proxypath.TargetsPolicyAlwaysAppliesTo(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
-				p.disabledRules = append(p.disabledRules, name)
+				p.disabledLintRules = append(p.disabledLintRules, name)
 			}
 		}
 		l.policies = append(l.policies, p)
@@ -98,7 +99,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 // targetForCompiling returns a stand-in proxy description that the linter
 // passes to package istio when it compiles individual policy rules and values.
 // Only its trust domains affect the result.
-func (l *linter) targetForCompiling() istio.Target {
+func (l *linter) placeholderCompileTarget() istio.Target {
 	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
 }
 
@@ -112,11 +113,11 @@ func (l *linter) reportFinding(p *lintedPolicy, rule, field, text, hint string) 
 // reportWithSeverity adds a finding for the given field of policy p, like
 // reportFinding, but overrides the lint rule's default severity.
 func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, field, text, hint string) bool {
-	if _, on := l.severityByRule[rule]; !on || slices.Contains(p.disabledRules, rule) {
+	if _, on := l.severityByRule[rule]; !on || slices.Contains(p.disabledLintRules, rule) {
 		return false
 	}
 	p.hasErrorFinding = p.hasErrorFinding || severity == Error
-	l.reportedRulePolicyPairs[rule+" "+p.name()] = true
+	l.reportedLintRulesByPolicy[rule+" "+p.name()] = true
 	l.addFinding(p, Finding{
 		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
 		Message: text, Hint: hint,
@@ -131,7 +132,7 @@ type fieldLocator interface {
 }
 
 func (l *linter) addFinding(of fieldLocator, f Finding) {
-	l.findings, l.findingObjects = append(l.findings, f), append(l.findingObjects, of)
+	l.findings, l.objectByFindingIndex = append(l.findings, f), append(l.objectByFindingIndex, of)
 }
 
 // reportAuthenticationFinding adds a finding for the given field of the
@@ -148,7 +149,7 @@ func (l *linter) reportAuthenticationFinding(ra *manifest.RequestAuthentication,
 // locateFindings sets the file position of every finding. It processes the
 // findings grouped by object, because each object has to be parsed again to
 // find its line numbers.
-func (l *linter) locateFindings() {
+func (l *linter) setFindingLocations() {
 	order := make([]int, len(l.findings))
 	for i := range order {
 		order[i] = i
@@ -157,7 +158,7 @@ func (l *linter) locateFindings() {
 		return strings.Compare(l.findings[a].Object, l.findings[b].Object)
 	})
 	for _, i := range order {
-		l.findings[i].Location = l.findingObjects[i].LocationToEdit(l.findings[i].FieldPath)
+		l.findings[i].Location = l.objectByFindingIndex[i].LocationToEdit(l.findings[i].FieldPath)
 	}
 }
 
@@ -186,7 +187,7 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 // last result is cached because consecutive calls are usually for the same
 // policy.
 func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
-	if l.constraintsCachePolicy == p {
+	if l.policyOfCachedConstraints == p {
 		return l.cachedConstraints
 	}
 	var out []dnf.Constraint
@@ -200,7 +201,7 @@ func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
 		}
 		out = append(out, dnf.ConditionConstraints(at, r.GetWhen())...)
 	}
-	l.constraintsCachePolicy, l.cachedConstraints = p, out
+	l.policyOfCachedConstraints, l.cachedConstraints = p, out
 	return out
 }
 
@@ -212,7 +213,7 @@ func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
 		f(v, fmt.Sprintf("%s[%d]", t.FieldPath, i), false)
 	}
 	for i, v := range t.NotValues {
-		f(v, fmt.Sprintf("%s[%d]", t.NotFieldPath, i), true)
+		f(v, fmt.Sprintf("%s[%d]", t.NotValuesFieldPath, i), true)
 	}
 }
 

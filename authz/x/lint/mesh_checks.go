@@ -30,7 +30,7 @@ func (l *linter) checkPoliciesAgainstMesh() {
 		l.checkTargetRefs(p, existing)
 		e := l.findPolicyEnforcers(&p.Policy.Policy)
 		l.reportPitfalls(p, e.Traps)
-		if l.hasUnknownEnforcer(p, &e) {
+		if l.isEnforcingProxyUnknown(p, &e) {
 			unplaced = append(unplaced, p)
 		}
 		l.checkTargetedServicePorts(p)
@@ -41,7 +41,7 @@ func (l *linter) checkPoliciesAgainstMesh() {
 		l.checkZtunnelTrustDomain(p, &e)
 	}
 	l.checkProviderConflicts()
-	l.reportUnknownEnforcers(unplaced)
+	l.reportUnknownEnforcingProxies(unplaced)
 }
 
 // reportPitfalls adds a lint finding for the misconfigurations that package
@@ -81,7 +81,7 @@ func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
 			moved := strings.HasSuffix(t.ID, "namespace") &&
 				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
-					return l.mayShareNamespace("AuthorizationPolicy", p.Name, o)
+					return l.mayShareNamespaceWithTarget("AuthorizationPolicy", p.Name, o)
 				})
 			if !moved && !l.hasFinding(p, "target-missing") {
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
@@ -115,9 +115,9 @@ func (l *linter) hasGatewayPods(namespace string) bool {
 // hasUnknownEnforcer reports whether waypoints ignore p and the input does not
 // show which proxies enforce it. It returns false if p selects on a gateway
 // label, because the policy is then evidently meant for a gateway.
-func (l *linter) hasUnknownEnforcer(p *lintedPolicy, e *istio.Enforcement) bool {
+func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) bool {
 	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
-		slices.Contains(p.disabledRules, "not-at-waypoint") {
+		slices.Contains(p.disabledLintRules, "not-at-waypoint") {
 		return false
 	}
 	if p.Namespace != l.manifests.RootNamespace() && l.manifests.NamespaceMode(p.Namespace) == istio.HasSidecar {
@@ -134,7 +134,7 @@ func (l *linter) hasUnknownEnforcer(p *lintedPolicy, e *istio.Enforcement) bool 
 // reportUnknownEnforcers reports all policies with an unknown enforcer in a
 // single finding. One finding per policy would flood the output for a directory
 // of sidecar policies.
-func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
+func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
 	if len(unplaced) == 0 {
 		return
 	}
@@ -149,7 +149,7 @@ func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
 			if t.HTTPOnly && http == "" {
 				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
 					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)",
-					p.name(), t.Name)
+					p.name(), t.FieldOrConditionName)
 			}
 		}
 	}
@@ -176,7 +176,7 @@ func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
 // identities of Gateways in the input. Admitting only the waypoint is the
 // legitimate purpose of a selector policy on pods behind a waypoint.
 func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
-	if !p.isAllow() || len(p.alternatives) == 0 {
+	if !p.isAllow() || len(p.expandedRules) == 0 {
 		return false
 	}
 	if l.gatewayServiceAccounts == nil {
@@ -185,8 +185,8 @@ func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
 			l.gatewayServiceAccounts["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
 		}
 	}
-	for i := range p.alternatives {
-		if !slices.ContainsFunc(p.alternatives[i].Constraints, func(t dnf.Constraint) bool {
+	for i := range p.expandedRules {
+		if !slices.ContainsFunc(p.expandedRules[i].Constraints, func(t dnf.Constraint) bool {
 			return canonicalFieldName(&t) == "principals" && len(t.Values) > 0 &&
 				allMatch(t.Values, func(v string) bool {
 					i := strings.Index(v, "/ns/")
@@ -201,7 +201,7 @@ func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
 
 // hasFinding reports whether the given lint rule has a finding for p.
 func (l *linter) hasFinding(p *lintedPolicy, rule string) bool {
-	return l.reportedRulePolicyPairs[rule+" "+p.name()]
+	return l.reportedLintRulesByPolicy[rule+" "+p.name()]
 }
 
 // checkTargetRefs checks that p's targetRefs have a supported kind and group
@@ -253,7 +253,7 @@ func (l *linter) targetNamesByKind() map[string][]string {
 
 func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string, existing []string) {
 	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" &&
-		!l.mayBeDefinedElsewhere(o, existing) {
+		!l.targetMayBeOutsideInput(o, existing) {
 		l.reportFinding(p, "target-missing", field+".name", text, hint)
 	}
 }
@@ -262,7 +262,7 @@ func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string
 // from the manifests, is probably defined in another repository rather than
 // misspelled. That is the case if the manifests describe only part of a mesh
 // and no name in the list existing resembles the name of o.
-func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
+func (l *linter) targetMayBeOutsideInput(o istio.Object, existing []string) bool {
 	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
 		return name == o.Name || namespace == o.Namespace &&
@@ -292,7 +292,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 		if strings.HasSuffix(name, "/"+o.Name) {
 			// For AuthorizationPolicies, package istio reports this as
 			// target-other-namespace.
-			if kind == "AuthorizationPolicy" || l.mayShareNamespace(kind, policy, o) {
+			if kind == "AuthorizationPolicy" || l.mayShareNamespaceWithTarget(kind, policy, o) {
 				return "", ""
 			}
 			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
@@ -305,7 +305,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 // mayShareNamespace reports whether the policy with the given kind and name
 // could end up in the same namespace as its target o. An object without
 // metadata.namespace is created in the namespace that is passed to kubectl.
-func (l *linter) mayShareNamespace(kind, policy string, o istio.Object) bool {
+func (l *linter) mayShareNamespaceWithTarget(kind, policy string, o istio.Object) bool {
 	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
 }
 
@@ -315,7 +315,7 @@ func (l *linter) mayShareNamespace(kind, policy string, o istio.Object) bool {
 // policies for a waypoint usually target its Services.
 func (p *lintedPolicy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
-		slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
+		slices.ContainsFunc(p.guaranteedTargets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // checkTargetedServicePorts checks p against the ports of the Services that it
@@ -352,7 +352,7 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
 					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "),
 					x.describeNeverMatchEffect())
-				if servicePort := l.servicePortFor(s, v); servicePort != "" {
+				if servicePort := l.servicePortForPodPort(s, v); servicePort != "" {
 					x.reportWithReplacement(l, "port-not-of-service", text, servicePort)
 				} else {
 					x.reportFinding(l, "port-not-of-service", text, "use the Service port")
@@ -364,7 +364,7 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 
 // servicePortFor returns the port of s that routes to podPort. It returns "" if
 // that port is unknown or ambiguous.
-func (l *linter) servicePortFor(s *istio.Service, podPort string) string {
+func (l *linter) servicePortForPodPort(s *istio.Service, podPort string) string {
 	out := ""
 	for _, port := range s.Ports {
 		for _, w := range l.manifests.Workloads(s.Namespace) {
@@ -392,8 +392,8 @@ func labelsInSelector(labels, selector map[string]string) map[string]string {
 // checkHTTPOnTCPPort reports a rule of p that uses HTTP attributes and also
 // applies to a non-HTTP port of s.
 func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
-	for i := range p.alternatives {
-		a := &p.alternatives[i]
+	for i := range p.expandedRules {
+		a := &p.expandedRules[i]
 		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
@@ -410,10 +410,10 @@ func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
 		t := &a.Constraints[http]
 		field := t.FieldPath
 		if len(t.Values) == 0 {
-			field = t.NotFieldPath
+			field = t.NotValuesFieldPath
 		}
 		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated",
-			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
+			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.FieldOrConditionName)
 		if p.isAllow() {
 			l.reportFinding(p, "l7-on-tcp-port", field,
 				on+"; on that port the rule allows nothing, and connections are "+
@@ -455,7 +455,7 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 	for _, t := range l.policyConstraints(p) {
 		field := t.FieldPath
 		if len(t.Values) == 0 {
-			field = t.NotFieldPath
+			field = t.NotValuesFieldPath
 		}
 		switch t.Attribute.Kind {
 		case dnf.SourceIP:
@@ -472,7 +472,7 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 			l.reportFinding(p, "ip-at-waypoint", field,
 				fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
 					"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
-					"%s; gowaypoint uses the client pod's IP", t.Name, effect),
+					"%s; gowaypoint uses the client pod's IP", t.FieldOrConditionName, effect),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case dnf.RemoteIP:
@@ -488,7 +488,7 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 			l.reportFinding(p, "forwarded-address", field,
 				fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
 					"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
-					t.Name),
+					t.FieldOrConditionName),
 				"also require the gateway's identity (principals) in the same source, or list the trusted gateways "+
 					"in GOWAYPOINT_TRUSTED_GATEWAYS")
 		}
@@ -537,11 +537,11 @@ func (l *linter) checkCustomAction(p *lintedPolicy) {
 		if k := t.Attribute.Kind; k == dnf.Source || k == dnf.Token || k == dnf.Claim {
 			field := t.FieldPath
 			if len(t.Values) == 0 {
-				field = t.NotFieldPath
+				field = t.NotValuesFieldPath
 			}
 			l.reportFinding(p, "custom-field", field,
 				fmt.Sprintf("%s is not supported with action CUSTOM, because CUSTOM "+
-					"rules are evaluated before the client is authenticated", t.Name),
+					"rules are evaluated before the client is authenticated", t.FieldOrConditionName),
 				"match on the operation, IP address or a header, and let the provider check the identity")
 		}
 	}
@@ -634,7 +634,7 @@ func (l *linter) checkIstiodAcceptsPolicies() {
 						"istiod enforces the policy", text), `use "true" or "false", with the quotes`)
 			}
 		}
-		for _, name := range p.disabledRules {
+		for _, name := range p.disabledLintRules {
 			if !slices.ContainsFunc(known, func(r Rule) bool { return r.ID == name }) {
 				l.reportFinding(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]",
 					fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
@@ -645,7 +645,7 @@ func (l *linter) checkIstiodAcceptsPolicies() {
 			continue // already has a more specific error
 		}
 		one := p.Policy.Policy
-		t := l.targetForCompiling()
+		t := l.placeholderCompileTarget()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
 		// Waypoints do not enforce this policy, but the same API validation
 		// applies.

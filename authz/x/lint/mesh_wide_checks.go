@@ -14,7 +14,7 @@ import (
 // meshWideAllowAllRule returns the index of a rule with which p allows every
 // request in the whole mesh or at all waypoints. It returns -1 if there is no
 // such rule.
-func (l *linter) meshWideAllowAllRule(p *lintedPolicy) int {
+func (l *linter) meshWideAllowAllRuleIndex(p *lintedPolicy) int {
 	forClass := slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
 		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
 	})
@@ -22,8 +22,8 @@ func (l *linter) meshWideAllowAllRule(p *lintedPolicy) int {
 		len(p.Spec.GetSelector().GetMatchLabels()) > 0 || len(p.targetRefs) > 0 && !forClass {
 		return -1
 	}
-	for i := range p.alternatives {
-		if a := &p.alternatives[i]; !slices.ContainsFunc(a.Constraints, restrictsRequests) {
+	for i := range p.expandedRules {
+		if a := &p.expandedRules[i]; !slices.ContainsFunc(a.Constraints, excludesSomeRequests) {
 			return a.RuleIndex
 		}
 	}
@@ -32,7 +32,7 @@ func (l *linter) meshWideAllowAllRule(p *lintedPolicy) int {
 
 // restrictsRequests reports whether the policy field t excludes at least one
 // possible HTTP request, as opposed to matching all of them.
-func restrictsRequests(t dnf.Constraint) bool {
+func excludesSomeRequests(t dnf.Constraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path
 	return !always || len(t.NotValues) > 0 ||
@@ -42,7 +42,7 @@ func restrictsRequests(t dnf.Constraint) bool {
 // checkMeshWideAllowAll reports a root namespace policy that allows every
 // request and so makes other ALLOW policies ineffective.
 func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
-	rule := l.meshWideAllowAllRule(p)
+	rule := l.meshWideAllowAllRuleIndex(p)
 	if rule < 0 {
 		return
 	}
@@ -65,8 +65,8 @@ func (l *linter) checkSelectorDenyOnTCP(p *lintedPolicy) {
 		return
 	}
 	var ports map[string][]string
-	for i := range p.alternatives {
-		a := &p.alternatives[i]
+	for i := range p.expandedRules {
+		a := &p.expandedRules[i]
 		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
@@ -84,7 +84,7 @@ func (l *linter) checkSelectorDenyOnTCP(p *lintedPolicy) {
 			t, effect := &a.Constraints[http], "denies every connection"
 			field := t.FieldPath
 			if len(t.Values) == 0 {
-				field = t.NotFieldPath
+				field = t.NotValuesFieldPath
 			}
 			if slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
 				return !t.HTTPOnly && t.Attribute.Kind != dnf.Port
@@ -94,7 +94,7 @@ func (l *linter) checkSelectorDenyOnTCP(p *lintedPolicy) {
 			l.reportFinding(p, "l7-on-tcp-port", field,
 				fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+
 					"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service,
-					t.Name, effect),
+					t.FieldOrConditionName, effect),
 				"limit the rule to the pods' HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 			return

@@ -8,14 +8,14 @@ import (
 
 // A policyGroup holds, in input order, the policies that are attached to the
 // same scope and have the same action, dry-run flag and provider.
-type policyGroup struct {
+type sameScopePolicyGroup struct {
 	policies []*lintedPolicy
 	index    *coveringRuleIndex // built on first use
 }
 
 type policyGroupKey struct {
 	manifest.AttachmentScope
-	actionKey string
+	actionDryRunProviderKey string
 }
 
 // enclosingPolicyGroups returns groups of policies that together contain every
@@ -23,18 +23,18 @@ type policyGroupKey struct {
 // provider encoded in actionKey (see actionKeyOf). That includes p itself if
 // its key matches. The groups can contain other policies too; use
 // isWithinScopeOf to filter them.
-func (l *linter) enclosingPolicyGroups(p *lintedPolicy, actionKey string) []*policyGroup {
-	if len(p.targets) == 0 {
+func (l *linter) policyGroupsCoveringTargets(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
+	if len(p.guaranteedTargets) == 0 {
 		return nil
 	}
-	var out []*policyGroup
-	for _, at := range l.manifests.AttachmentScopesFor(&p.targets[0].Target) {
+	var out []*sameScopePolicyGroup
+	for _, at := range l.manifests.AttachmentScopesFor(&p.guaranteedTargets[0].Target) {
 		key := policyGroupKey{at, actionKey}
 		list := l.policyGroups[key]
 		if list == nil {
-			list = &policyGroup{}
+			list = &sameScopePolicyGroup{}
 			for _, i := range l.manifests.PolicyIndexesInScope(at) {
-				if o := l.policies[i]; o.actionKey == actionKey {
+				if o := l.policies[i]; o.actionDryRunProviderKey == actionKey {
 					list.policies = append(list.policies, o)
 				}
 			}
@@ -54,20 +54,20 @@ func (p *lintedPolicy) isWithinScopeOf(o *lintedPolicy) bool {
 	if p == o {
 		return true
 	}
-	for i := range p.targets {
-		if !p.targets[i].IsTargetedBy(o.Namespace, o.Spec) {
+	for i := range p.guaranteedTargets {
+		if !p.guaranteedTargets[i].IsTargetedBy(o.Namespace, o.Spec) {
 			return false
 		}
 	}
-	return len(p.targets) > 0
+	return len(p.guaranteedTargets) > 0
 }
 
 // actionKeyOf returns a key made of p's action, dry-run flag and provider. A
 // policy can make another one redundant only if their keys are equal.
-func actionKeyOf(p *lintedPolicy) string {
+func actionDryRunProviderKeyOf(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
 // denyActionKey is the value that actionKeyOf returns for a DENY policy that is
 // not a dry run. Such policies take precedence over ALLOW policies.
-const denyActionKey = "DENY false "
+const enforcedDenyGroupKey = "DENY false "

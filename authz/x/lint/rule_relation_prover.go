@@ -17,7 +17,7 @@ import (
 // without trying all requests. For example, it proves that one rule matches
 // every request that another matches, or that no request matches both. A false
 // result always means "not proved", not "disproved".
-type ruleRelationProver struct {
+type ruleOverlapAnalyzer struct {
 	target       istio.Target
 	matcherCache map[string]dnf.Matcher // compiled constraints
 }
@@ -27,13 +27,13 @@ type ruleRelationProver struct {
 // input.
 const maxCachedMatchers = 2000
 
-func newRuleRelationProver(t istio.Target) ruleRelationProver {
-	return ruleRelationProver{t, map[string]dnf.Matcher{}}
+func newRuleOverlapAnalyzer(t istio.Target) ruleOverlapAnalyzer {
+	return ruleOverlapAnalyzer{t, map[string]dnf.Matcher{}}
 }
 
 // coversAlternative reports whether every request that matches the alternative
 // b also matches the alternative a.
-func (pr ruleRelationProver) coversAlternative(a, b *dnf.RuleAlternative) bool {
+func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
 	for i := range a.Constraints {
 		if !pr.isConstraintImplied(&a.Constraints[i], a, b) {
 			return false
@@ -45,25 +45,28 @@ func (pr ruleRelationProver) coversAlternative(a, b *dnf.RuleAlternative) bool {
 // isConstraintImplied reports whether every request that matches the
 // alternative b satisfies the constraint t. The constraint belongs to the
 // alternative a.
-func (pr ruleRelationProver) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
+func (pr ruleOverlapAnalyzer) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	if len(t.Values) > 0 && !pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
-		return len(o.Values) > 0 && allMatch(o.Values, func(v string) bool { return pr.anyValueCovers(t, a, o, b, v) })
+		return len(o.Values) > 0 &&
+			allMatch(o.Values, func(v string) bool { return pr.anyValueSubsumes(t, a, o, b, v) })
 	}) {
 		return false
 	}
 	return allMatch(t.NotValues, func(n string) bool {
 		return pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
-			if sameValueSyntax(t, o, a, b) &&
-				anyMatch(o.NotValues, func(v string) bool { return pr.valueCovers(o, v, t, n, a.Policy().Namespace) }) {
+			if fieldsShareValueSyntax(t, o, a, b) &&
+				anyMatch(o.NotValues, func(v string) bool {
+					return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
+				}) {
 				return true
 			}
-			return len(o.Values) > 0 && isSingleValued(t.Attribute) &&
-				allMatch(o.Values, func(v string) bool { return pr.avoidsNegatedValue(t, a, o, b, n, v) })
+			return len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) &&
+				allMatch(o.Values, func(v string) bool { return pr.isDisjointFromNotValue(t, a, o, b, n, v) })
 		})
 	})
 }
 
-func (pr ruleRelationProver) anyConstraintSatisfies(
+func (pr ruleOverlapAnalyzer) anyConstraintSatisfies(
 	b *dnf.RuleAlternative, d dnf.RequestAttribute, f func(*dnf.Constraint) bool,
 ) bool {
 	for i := range b.Constraints {
@@ -77,11 +80,11 @@ func (pr ruleRelationProver) anyConstraintSatisfies(
 // anyValueCovers reports whether the values of the policy field t match every
 // request that the single value v matches. The field t belongs to the rule
 // alternative a. The value v is from the field o of the rule alternative b.
-func (pr ruleRelationProver) anyValueCovers(
+func (pr ruleOverlapAnalyzer) anyValueSubsumes(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, v string,
 ) bool {
-	if sameValueSyntax(t, o, a, b) {
-		if anyMatch(t.Values, func(mine string) bool { return pr.valueCovers(t, mine, o, v, a.Policy().Namespace) }) {
+	if fieldsShareValueSyntax(t, o, a, b) {
+		if anyMatch(t.Values, func(mine string) bool { return pr.valueSubsumes(t, mine, o, v, a.Policy().Namespace) }) {
 			return true
 		}
 		if !strings.ContainsAny(v, "*{") &&
@@ -123,7 +126,7 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 // matching request in common. The value n is excluded by the field t of the
 // rule alternative a, as in notPaths. The value v is required by the field o of
 // the rule alternative b.
-func (pr ruleRelationProver) avoidsNegatedValue(
+func (pr ruleOverlapAnalyzer) isDisjointFromNotValue(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
 ) bool {
 	if r := pr.requestsForExactValue(o, v); r != nil {
@@ -131,16 +134,16 @@ func (pr ruleRelationProver) avoidsNegatedValue(
 		only.Values, only.NotValues = []string{n}, nil
 		return pr.countMatchingRequests(only, a, r) == 0
 	}
-	return sameValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
+	return fieldsShareValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
 // countMatchingRequests returns the number of requests that satisfy the
 // constraint t, which belongs to the alternative a. It returns -1 if t does not
 // compile.
-func (pr ruleRelationProver) countMatchingRequests(
+func (pr ruleOverlapAnalyzer) countMatchingRequests(
 	t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request,
 ) int {
-	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.Name, t.Values, t.NotValues)
+	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.FieldOrConditionName, t.Values, t.NotValues)
 	m, known := pr.matcherCache[key]
 	if !known {
 		var err error
@@ -164,7 +167,7 @@ func (pr ruleRelationProver) countMatchingRequests(
 // canonicalFieldName returns the name of t, with condition keys mapped to the
 // equivalent source field. For example, source.principal becomes "principals".
 func canonicalFieldName(t *dnf.Constraint) string {
-	switch t.Name {
+	switch t.FieldOrConditionName {
 	case "source.principal":
 		return "principals"
 	case "source.namespace":
@@ -176,27 +179,27 @@ func canonicalFieldName(t *dnf.Constraint) string {
 	case "request.auth.principal":
 		return "requestPrincipals"
 	}
-	return t.Name
+	return t.FieldOrConditionName
 }
 
 // sameValueSyntax reports whether the same string would match the same requests
 // in the policy fields t and o, so that their values can be compared as text.
 // The fields belong to the rule alternatives a and b, respectively.
-func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
+func fieldsShareValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
 		return canonicalFieldName(t) == canonicalFieldName(o) &&
 			(canonicalFieldName(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
 	case dnf.Path, dnf.Method, dnf.Host:
 		// Unlike paths, request.headers[:path] includes the query string.
-		return t.Name == o.Name
+		return t.FieldOrConditionName == o.FieldOrConditionName
 	}
 	return true
 }
 
 // isSingleValued reports whether a request has at most one value for d. For
 // example, a header can be repeated and a claim can be a list.
-func isSingleValued(d dnf.RequestAttribute) bool {
+func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 	switch d.Kind {
 	case dnf.Header, dnf.Claim, dnf.Metadata, dnf.Unknown:
 		return false
@@ -208,7 +211,7 @@ func isSingleValued(d dnf.RequestAttribute) bool {
 // wildcard-free policy value v matches in the field t. A principal yields
 // several requests because it is expanded to all of the mesh's trust domains.
 // The result is nil if the matching values cannot be enumerated.
-func (pr ruleRelationProver) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
+func (pr ruleOverlapAnalyzer) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}
@@ -217,7 +220,7 @@ func (pr ruleRelationProver) requestsForExactValue(t *dnf.Constraint, v string) 
 	switch canonicalFieldName(t) {
 	case "principals":
 		queries = nil
-		for _, id := range pr.principalAliases(v) {
+		for _, id := range pr.principalInEachTrustDomain(v) {
 			q.ClientIdentity = id
 			queries = append(queries, q)
 		}
@@ -247,7 +250,7 @@ func (pr ruleRelationProver) requestsForExactValue(t *dnf.Constraint, v string) 
 
 // principalAliases returns the principal v in each of the mesh's trust domains.
 // Like istiod, it expands only principals that have five segments.
-func (pr ruleRelationProver) principalAliases(v string) []string {
+func (pr ruleOverlapAnalyzer) principalInEachTrustDomain(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
 		domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
@@ -265,10 +268,10 @@ func (pr ruleRelationProver) principalAliases(v string) []string {
 
 // qualifiedValues returns the fully qualified values that v, a value of t,
 // represents in a policy in namespace.
-func (pr ruleRelationProver) qualifiedValues(t *dnf.Constraint, v, namespace string) []string {
+func (pr ruleOverlapAnalyzer) fullyQualifiedPolicyValues(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
 	case "principals":
-		return pr.principalAliases(v)
+		return pr.principalInEachTrustDomain(v)
 	case "serviceAccounts":
 		if !strings.Contains(v, "/") {
 			v = namespace + "/" + v
@@ -280,10 +283,10 @@ func (pr ruleRelationProver) qualifiedValues(t *dnf.Constraint, v, namespace str
 // valueCovers reports whether the value x of the policy field t matches every
 // request that the value y of the field o matches. Strings must have the same
 // meaning in both fields; see sameValueSyntax.
-func (pr ruleRelationProver) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.qualifiedValues(o, y, namespace), func(w string) bool {
-		return anyMatch(pr.qualifiedValues(t, x, namespace), func(v string) bool {
-			return patternCovers(t.Attribute, v, w)
+func (pr ruleOverlapAnalyzer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(pr.fullyQualifiedPolicyValues(o, y, namespace), func(w string) bool {
+		return anyMatch(pr.fullyQualifiedPolicyValues(t, x, namespace), func(v string) bool {
+			return patternSubsumes(t.Attribute, v, w)
 		})
 	})
 }
@@ -291,9 +294,9 @@ func (pr ruleRelationProver) valueCovers(t *dnf.Constraint, x string, o *dnf.Con
 // valuesDisjoint reports whether no request matches both the value x of the
 // policy field t and the value y of the field o. Strings must have the same
 // meaning in both fields; see sameValueSyntax.
-func (pr ruleRelationProver) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.qualifiedValues(o, y, namespace), func(w string) bool {
-		return allMatch(pr.qualifiedValues(t, x, namespace), func(v string) bool {
+func (pr ruleOverlapAnalyzer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(pr.fullyQualifiedPolicyValues(o, y, namespace), func(w string) bool {
+		return allMatch(pr.fullyQualifiedPolicyValues(t, x, namespace), func(v string) bool {
 			return patternsDisjoint(t.Attribute, v, w)
 		})
 	})
@@ -301,7 +304,7 @@ func (pr ruleRelationProver) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.
 
 // patternCovers reports whether the pattern a matches every value of the
 // attribute d that the pattern b matches.
-func patternCovers(d dnf.RequestAttribute, a, b string) bool {
+func patternSubsumes(d dnf.RequestAttribute, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
 		p, q, ok := parseCIDRPair(a, b)
@@ -365,9 +368,9 @@ func patternsDisjoint(d dnf.RequestAttribute, a, b string) bool {
 	case strings.ContainsAny(a+b, "{"):
 		return false
 	case !wild(b):
-		return !patternCovers(d, a, b)
+		return !patternSubsumes(d, a, b)
 	case !wild(a):
-		return !patternCovers(d, b, a)
+		return !patternSubsumes(d, b, a)
 	case strings.HasSuffix(a, "*") && strings.HasSuffix(b, "*"):
 		x, y := strings.TrimSuffix(a, "*"), strings.TrimSuffix(b, "*")
 		return !wild(x+y) && !strings.HasPrefix(x, y) && !strings.HasPrefix(y, x)

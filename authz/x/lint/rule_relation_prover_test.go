@@ -21,7 +21,7 @@ import (
 // contradictory must match no request.
 func TestProverIsSound(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
-	pr := newRuleRelationProver(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
+	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
 	covered, contradictory := 0, 0
 	for range 500 {
 		p := istio.Policy{Namespace: "shop", Name: "p", Spec: &securityv1beta1.AuthorizationPolicy{
@@ -38,13 +38,13 @@ func TestProverIsSound(t *testing.T) {
 			t.Fatal(len(all))
 		}
 		a, b := &all[0], &all[1]
-		covers := pr.coversAlternative(a, b)
+		covers := pr.ruleSubsumes(a, b)
 		reason, _ := pr.findContradiction(b)
 		if !covers && reason == "" {
 			continue
 		}
 		found, err := witness.Generate([]istio.Policy{p},
-			witness.Options{Target: pr.target, PathOptions: pathnorm.Base, Limit: 3000})
+			witness.Options{Target: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
 		if err != nil {
 			// The rule combines incompatible ways of specifying identities.
 			continue

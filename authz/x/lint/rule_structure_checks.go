@@ -23,13 +23,13 @@ func (l *linter) checkRuleStructure() {
 					"every request")
 		}
 		l.checkAction(p)
-		l.checkSplitRules(p)
+		l.checkAccidentallySplitRules(p)
 		for i := range rules {
 			l.checkOnlyNegativeFields(p, i)
 		}
-		l.checkContradictions(p)
+		l.checkUnmatchableRules(p)
 	}
-	if !l.verifyingFix {
+	if !l.isVerifyingSuggestedFix {
 		l.checkSplitAllowPolicies()
 	}
 }
@@ -60,11 +60,11 @@ func (p *lintedPolicy) nameImpliesDeny() bool {
 	has := func(some string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
 	}
-	negative := slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
+	negative := slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
 		return slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.NotValues) > 0 })
 	})
 	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return ruleSections(r) == ""
+		return presentRuleSectionNames(r) == ""
 	})
 	return has("deny block forbid reject") && (negative || everything ||
 		!has("allow except but unless only other others rest default all non not no without cross external outside "+
@@ -74,10 +74,10 @@ func (p *lintedPolicy) nameImpliesDeny() bool {
 // checkSplitRules reports a rule that an extra YAML dash has probably split in
 // two. The symptom is a pair of adjacent rules that have none of the sections
 // from, to and when in common.
-func (l *linter) checkSplitRules(p *lintedPolicy) {
+func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
-		first, second := ruleSections(rules[i]), ruleSections(rules[i+1])
+		first, second := presentRuleSectionNames(rules[i]), presentRuleSectionNames(rules[i+1])
 		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool {
 			return slices.Contains(strings.Fields(first), part)
 		}) {
@@ -87,13 +87,13 @@ func (l *linter) checkSplitRules(p *lintedPolicy) {
 			// One rule admits a client and the other exposes public endpoints.
 			continue
 		}
-		if p.HasComment(fmt.Sprintf("spec.rules[%d]", i+1)) {
+		if p.HasCommentBeforeItem(fmt.Sprintf("spec.rules[%d]", i+1)) {
 			// A rule that has its own comment is meant to be separate.
 			continue
 		}
 		l.reportFinding(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
 			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i,
-				p.describePartialRule(first), i+1, p.describePartialRule(second)),
+				p.describeIncompleteRuleEffect(first), i+1, p.describeIncompleteRuleEffect(second)),
 			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
 				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
 	}
@@ -140,7 +140,7 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 // describePartialRule returns the part of a lint message that states what an
 // incomplete rule of p does to requests. The argument parts lists the sections
 // that the rule has, out of "from", "to" and "when".
-func (p *lintedPolicy) describePartialRule(parts string) string {
+func (p *lintedPolicy) describeIncompleteRuleEffect(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
 		verb = "matches"
@@ -161,7 +161,7 @@ func (p *lintedPolicy) describePartialRule(parts string) string {
 
 // ruleSections returns which of "from", "to" and "when" r has, separated by
 // spaces.
-func ruleSections(r *securityv1beta1.Rule) string {
+func presentRuleSectionNames(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
 		out = append(out, "from")
@@ -182,7 +182,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
 	}
-	for _, a := range p.alternatives {
+	for _, a := range p.expandedRules {
 		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
 			func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
 			// Negating "*" requires that the token or header is absent, which
@@ -190,19 +190,19 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 			continue
 		}
 		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
-			return !p.matchesNotValuesElsewhere(&t)
+			return !p.notValuesAppearInPositiveField(&t)
 		}) {
 			continue
 		}
 		var names []string
 		for _, t := range a.Constraints {
-			name := t.NotFieldPath[strings.LastIndexByte(t.NotFieldPath, '.')+1:]
+			name := t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
 			if name == "notValues" {
-				name += " of " + t.Name
+				name += " of " + t.FieldOrConditionName
 			}
 			names = append(names, name)
 		}
-		l.reportFinding(p, "only-exceptions", a.Constraints[0].NotFieldPath,
+		l.reportFinding(p, "only-exceptions", a.Constraints[0].NotValuesFieldPath,
 			fmt.Sprintf("the rule has only negative fields (%s), so "+
 				"it allows all other requests from any client", strings.Join(names, ", ")),
 			"list the requests to allow, or use a DENY policy for the exceptions")
@@ -213,9 +213,9 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 // matchesNotValuesElsewhere reports whether every value that the field t
 // excludes, such as an entry of notPaths, is also listed in a positive field
 // elsewhere in the policy p. If so, the author has considered both cases.
-func (p *lintedPolicy) matchesNotValuesElsewhere(t *dnf.Constraint) bool {
+func (p *lintedPolicy) notValuesAppearInPositiveField(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
-		return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
+		return slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
 			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
 				return o.Attribute == t.Attribute && slices.Contains(o.Values, v)
 			})
@@ -225,10 +225,10 @@ func (p *lintedPolicy) matchesNotValuesElsewhere(t *dnf.Constraint) bool {
 
 // checkContradictions reports the rule alternatives of policy p that no request
 // can match.
-func (l *linter) checkContradictions(p *lintedPolicy) {
-	pr := newRuleRelationProver(l.targetForCompiling())
-	for i := range p.alternatives {
-		a := &p.alternatives[i]
+func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
+	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
+	for i := range p.expandedRules {
+		a := &p.expandedRules[i]
 		if reason, field := pr.findContradiction(a); reason != "" {
 			l.reportFinding(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason,
 				p.describeNeverMatchEffect()), "remove one of the conflicting "+
@@ -240,7 +240,7 @@ func (l *linter) checkContradictions(p *lintedPolicy) {
 // findContradiction returns the reason why no request can match the alternative
 // a, and the field that causes the contradiction. It returns empty strings if
 // it finds none.
-func (pr ruleRelationProver) findContradiction(a *dnf.RuleAlternative) (reason, field string) {
+func (pr ruleOverlapAnalyzer) findContradiction(a *dnf.RuleAlternative) (reason, field string) {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
@@ -253,16 +253,18 @@ func (pr ruleRelationProver) findContradiction(a *dnf.RuleAlternative) (reason, 
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return sameValueSyntax(t, o, a, a) && pr.valueCovers(o, n, t, v, a.Policy().Namespace) ||
+					return fieldsShareValueSyntax(t, o, a, a) && pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
 						pr.isValueExcluded(t, o, a, n, v)
 				})
 			})
-			if excluded && (isSingleValued(t.Attribute) || i == j) && len(o.NotValues) > 0 {
-				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name, quoteList(t.Values),
-					negativeFieldName(o)), o.NotFieldPath
+			if excluded && (isSingleValuedAttribute(t.Attribute) || i == j) && len(o.NotValues) > 0 {
+				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.FieldOrConditionName,
+					quoteList(t.Values),
+					negativeFieldName(o)), o.NotValuesFieldPath
 			}
-			if j > i && len(o.Values) > 0 && isSingleValued(t.Attribute) && pr.constraintsDisjoint(t, o, a) {
-				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name, quoteList(t.Values), o.Name,
+			if j > i && len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) && pr.constraintsDisjoint(t, o, a) {
+				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.FieldOrConditionName,
+					quoteList(t.Values), o.FieldOrConditionName,
 					quoteList(o.Values)), o.FieldPath
 			}
 		}
@@ -271,13 +273,13 @@ func (pr ruleRelationProver) findContradiction(a *dnf.RuleAlternative) (reason, 
 }
 
 func negativeFieldName(t *dnf.Constraint) string {
-	return t.NotFieldPath[strings.LastIndexByte(t.NotFieldPath, '.')+1:]
+	return t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
 }
 
 // isValueExcluded reports whether the exact value v of t is excluded by the
 // negated value n of o, which may be a different field. For example,
 // notNamespaces can exclude a principal.
-func (pr ruleRelationProver) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleAlternative, n, v string) bool {
+func (pr ruleOverlapAnalyzer) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleAlternative, n, v string) bool {
 	r := pr.requestsForExactValue(t, v)
 	if r == nil {
 		return false
@@ -289,22 +291,22 @@ func (pr ruleRelationProver) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleAl
 
 // constraintsDisjoint reports whether no attribute value matches the positive
 // values of both t and o.
-func (pr ruleRelationProver) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.RuleAlternative) bool {
+func (pr ruleOverlapAnalyzer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.RuleAlternative) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
 			if r := pr.requestsForExactValue(t, v); r != nil {
 				return pr.countMatchingRequests(dnf.Constraint{
-					Name: o.Name, Attribute: o.Attribute, Values: []string{w},
+					FieldOrConditionName: o.FieldOrConditionName, Attribute: o.Attribute, Values: []string{w},
 				},
 					a, r) == 0
 			}
 			if r := pr.requestsForExactValue(o, w); r != nil {
 				return pr.countMatchingRequests(dnf.Constraint{
-					Name: t.Name, Attribute: t.Attribute, Values: []string{v},
+					FieldOrConditionName: t.FieldOrConditionName, Attribute: t.Attribute, Values: []string{v},
 				},
 					a, r) == 0
 			}
-			return sameValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+			return fieldsShareValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
 	})
 }
@@ -316,8 +318,8 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	if len(values) < 2 {
 		return
 	}
-	var index patternIndex
-	places := map[patternKey][]int{}
+	var index coveringPatternIndex
+	places := map[policyValueIndexKey][]int{}
 	for i, v := range values {
 		if own, ok := index.add(d, v); ok {
 			places[own] = append(places[own], i)
@@ -325,12 +327,12 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 	for i, v := range values {
 		by := len(values) // index of the first value that covers v
-		index.forEachCoveringKey(d, v, func(k patternKey) {
+		index.forEachBroaderPatternKey(d, v, func(k policyValueIndexKey) {
 			for _, j := range places[k] {
 				if j >= by {
 					break
 				}
-				if i != j && patternCovers(d, values[j], v) && (i > j || !patternCovers(d, v, values[j])) {
+				if i != j && patternSubsumes(d, values[j], v) && (i > j || !patternSubsumes(d, v, values[j])) {
 					by = j
 				}
 			}
@@ -353,23 +355,23 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 // restrictions.
 func (l *linter) checkSplitAllowPolicies() {
 	const listed = 5 // maximum findings per policy
-	only := map[*policyGroup]map[string][]*lintedPolicy{}
+	only := map[*sameScopePolicyGroup]map[string][]*lintedPolicy{}
 	for _, p := range l.policies {
-		mine := p.onlyFromOrToSection()
+		mine := p.soleRuleSectionName()
 		if !p.isAllow() || p.dryRun || mine == "" {
 			continue
 		}
 		theirs := map[string]string{"from": "to", "to": "from"}[mine]
 		reportCount := 0
-		for _, list := range l.enclosingPolicyGroups(p, p.actionKey) {
+		for _, list := range l.policyGroupsCoveringTargets(p, p.actionDryRunProviderKey) {
 			if only[list] == nil {
 				only[list] = map[string][]*lintedPolicy{}
 				for _, o := range list.policies {
-					only[list][o.onlyFromOrToSection()] = append(only[list][o.onlyFromOrToSection()], o)
+					only[list][o.soleRuleSectionName()] = append(only[list][o.soleRuleSectionName()], o)
 				}
 			}
 			for _, o := range only[list][theirs] {
-				if reportCount == listed || o.inputOrder >= p.inputOrder {
+				if reportCount == listed || o.positionInInput >= p.positionInInput {
 					break
 				}
 				if !p.isWithinScopeOf(o) {
@@ -378,8 +380,8 @@ func (l *linter) checkSplitAllowPolicies() {
 				reportCount++
 				l.reportFinding(p, "allow-policies-add-up", "spec.rules[0]",
 					fmt.Sprintf("a request only has to match one "+
-						"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(),
-						p.describePartialRule(theirs)),
+						"ALLOW policy: this one %s; %s %s", p.describeIncompleteRuleEffect(mine), o.name(),
+						p.describeIncompleteRuleEffect(theirs)),
 					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}
@@ -388,10 +390,10 @@ func (l *linter) checkSplitAllowPolicies() {
 
 // onlyFromOrToSection returns "from" or "to" if every rule of p has only that
 // section. Otherwise it returns "".
-func (p *lintedPolicy) onlyFromOrToSection() string {
+func (p *lintedPolicy) soleRuleSectionName() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {
-		switch has := ruleSections(r); {
+		switch has := presentRuleSectionNames(r); {
 		case has != "from" && has != "to", out != "" && out != has:
 			return ""
 		default:

@@ -16,8 +16,8 @@ import (
 
 // checkShadowing reports policy rules that can never affect a decision, because
 // other rules already match all of their requests.
-func (l *linter) checkShadowing() {
-	pr := newRuleRelationProver(l.targetForCompiling())
+func (l *linter) checkShadowedRules() {
+	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
 	type ruleRef struct {
 		p    *lintedPolicy
 		rule int
@@ -43,7 +43,7 @@ func (l *linter) checkShadowing() {
 		}
 	}
 	for _, at := range open {
-		if l.sampleSearchCount > maxSampleSearches {
+		if l.requestSampleCount > maxRequestSampleSearches {
 			break
 		}
 		l.checkPossiblyShadowed(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
@@ -57,9 +57,9 @@ func (l *linter) checkShadowing() {
 // can match, one for each combination of its "from" and "to" entries.
 func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
 	var out []*dnf.RuleAlternative
-	for i := range p.alternatives {
-		if p.alternatives[i].RuleIndex == rule {
-			out = append(out, &p.alternatives[i])
+	for i := range p.expandedRules {
+		if p.expandedRules[i].RuleIndex == rule {
+			out = append(out, &p.expandedRules[i])
 		}
 	}
 	return out
@@ -71,24 +71,24 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
 // same requests. If two rules make each other redundant, only the later one
 // gets a finding.
 func (l *linter) checkShadowedRule(
-	pr ruleRelationProver, index, rule int, ownAlternatives []*dnf.RuleAlternative,
+	pr ruleOverlapAnalyzer, index, rule int, ownAlternatives []*dnf.RuleAlternative,
 ) bool {
 	p := l.policies[index]
 	by, apart, others, opened := "", false, false, false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findCoveringCandidates(p, p.actionKey, a) {
-			o, j := b.policy, b.policy.inputOrder
+		for _, b := range l.findRulesThatMayShadow(p, p.actionDryRunProviderKey, a) {
+			o, j := b.policy, b.policy.positionInInput
 			later := j > index || j == index && b.RuleIndex > rule
-			if j == index && b.RuleIndex == rule || !pr.coversAlternative(b.RuleAlternative, a) ||
-				later && o.isWithinScopeOf(p) && pr.coversAlternative(a, b.RuleAlternative) {
+			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.RuleAlternative, a) ||
+				later && o.isWithinScopeOf(p) && pr.ruleSubsumes(a, b.RuleAlternative) {
 				continue
 			}
 			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
 				found = o.name() + " " + found
 			}
-			opened = opened || o != p && l.meshWideAllowAllRule(o) >= 0
-			apart, others = apart || l.inSeparateExamples(p, o), others || o != p
+			opened = opened || o != p && l.meshWideAllowAllRuleIndex(o) >= 0
+			apart, others = apart || l.areInDifferentExampleManifests(p, o), others || o != p
 			break
 		}
 		if found == "" {
@@ -128,15 +128,16 @@ const ifBothAppliedMessagePrefix = "If both policies are applied: "
 // inSeparateExamples reports whether the policies p and o are from different
 // examples in a repository of sample manifests. Such policies are not
 // necessarily applied to the same cluster.
-func (l *linter) inSeparateExamples(p, o *lintedPolicy) bool {
-	return l.separateExamples && filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
+func (l *linter) areInDifferentExampleManifests(p, o *lintedPolicy) bool {
+	return l.inputHasSeparateExamples &&
+		filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
 }
 
 // checkDenyCoversAllow adds a finding if DENY rules match every request that
 // the given ALLOW rule of p matches, and reports whether they do.
 // ownAlternatives lists the rule's combinations of "from" and "to" entries.
 func (l *linter) checkDenyCoversAllow(
-	pr ruleRelationProver, p *lintedPolicy, rule int, ownAlternatives []*dnf.RuleAlternative,
+	pr ruleOverlapAnalyzer, p *lintedPolicy, rule int, ownAlternatives []*dnf.RuleAlternative,
 ) bool {
 	if !p.isAllow() {
 		return false
@@ -144,10 +145,10 @@ func (l *linter) checkDenyCoversAllow(
 	by, apart := "", false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findCoveringCandidates(p, denyActionKey, a) {
-			if pr.coversAlternative(b.RuleAlternative, a) {
+		for _, b := range l.findRulesThatMayShadow(p, enforcedDenyGroupKey, a) {
+			if pr.ruleSubsumes(b.RuleAlternative, a) {
 				found, apart = fmt.Sprintf("%s rules[%d]", b.policy.name(), b.RuleIndex),
-					apart || l.inSeparateExamples(p, b.policy)
+					apart || l.areInDifferentExampleManifests(p, b.policy)
 				break
 			}
 		}
@@ -170,16 +171,16 @@ func (l *linter) checkDenyCoversAllow(
 // These constants limit the search for a request that shows that a rule has an
 // effect.
 const (
-	quickSampleSize         = 60   // requests; enough for most rules
-	fullSampleSize          = 3000 // requests
-	maxComparedAlternatives = 300  // per group of compared policies
+	quickRequestSampleSize      = 60   // requests; enough for most rules
+	fullRequestSampleSize       = 3000 // requests
+	maxComparedRuleAlternatives = 300  // per group of compared policies
 	// maxSampleSearches limits the number of request samples that are
 	// generated, at tens of milliseconds each. Rules that would need further
 	// samples are not checked.
-	maxSampleSearches = 150
+	maxRequestSampleSearches = 150
 	// maxCachedSamples limits the number of cached request samples. It is
 	// enough for one namespace, whose policies are adjacent in the input.
-	maxCachedSamples = 24
+	maxCachedRequestSamples = 24
 )
 
 // A requestSample holds test requests that the linter uses to find out whether
@@ -187,17 +188,17 @@ const (
 // principals, in policies that apply to the same target. The sample also holds
 // a matcher for each rule of those policies.
 type requestSample struct {
-	requests []*authz.Request
-	matchers []ruleMatcher
+	requests     []*authz.Request
+	ruleMatchers []ruleMatcher
 }
 
 // findCoveringCandidates returns, in input order, the rule alternatives that
 // may match every request that the alternative a of policy p matches. It
 // considers the policies that apply wherever p does and whose action key (see
 // actionKeyOf) equals the argument kind.
-func (l *linter) findCoveringCandidates(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []coveringCandidate {
-	var out []coveringCandidate
-	for _, peers := range l.enclosingPolicyGroups(p, kind) {
+func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []coveringRuleCandidate {
+	var out []coveringRuleCandidate
+	for _, peers := range l.policyGroupsCoveringTargets(p, kind) {
 		if peers.index == nil {
 			peers.index = newCoveringRuleIndex(peers.policies)
 		}
@@ -207,10 +208,12 @@ func (l *linter) findCoveringCandidates(p *lintedPolicy, kind string, a *dnf.Rul
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b coveringCandidate) int {
-		return cmp.Compare(a.policy.inputOrder, b.policy.inputOrder)
+	slices.SortStableFunc(out, func(a, b coveringRuleCandidate) int {
+		return cmp.Compare(a.policy.positionInInput, b.policy.positionInInput)
 	})
-	return slices.CompactFunc(out, func(a, b coveringCandidate) bool { return a.RuleAlternative == b.RuleAlternative })
+	return slices.CompactFunc(out, func(a, b coveringRuleCandidate) bool {
+		return a.RuleAlternative == b.RuleAlternative
+	})
 }
 
 type ruleMatcher struct {
@@ -223,28 +226,28 @@ type ruleMatcher struct {
 // that matches it also matches another rule. It ignores the other rules for
 // which isRedundant returns true.
 func (l *linter) checkPossiblyShadowed(
-	pr ruleRelationProver, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
+	pr ruleOverlapAnalyzer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {
 	if l.severityByRule["perhaps-shadowed"] == "" {
 		return
 	}
-	members := l.comparablePolicies(p)
+	members := l.policiesWithSameActionAndScope(p)
 	if members == nil || pr.isDisjointFromOtherRules(p, rule, members, isRedundant) {
 		return
 	}
 	// A small sample shows the effect of most rules. The others need a full
 	// search, and there is time for only a limited number of those.
-	c := l.sampleRequests(members, quickSampleSize)
+	c := l.sampleRequests(members, quickRequestSampleSize)
 	if c == nil {
 		return
 	}
-	if matters, _ := c.findExclusiveMatch(p, rule, isRedundant); matters {
+	if matters, _ := c.findRequestMatchingOnlyRule(p, rule, isRedundant); matters {
 		return
 	}
-	if c = l.sampleRequests(members, fullSampleSize); c == nil {
+	if c = l.sampleRequests(members, fullRequestSampleSize); c == nil {
 		return
 	}
-	if matters, matched := c.findExclusiveMatch(p, rule, isRedundant); !matters && matched > 0 {
+	if matters, matched := c.findRequestMatchingOnlyRule(p, rule, isRedundant); !matters && matched > 0 {
 		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
 			fmt.Sprintf("the rule may be redundant: "+
 				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
@@ -257,12 +260,12 @@ func (l *linter) checkPossiblyShadowed(
 // the given rule of p and no other rule, which proves that the rule has an
 // effect. If there is no such request, the second result is the number of test
 // requests that the rule matches.
-func (c *requestSample) findExclusiveMatch(
+func (c *requestSample) findRequestMatchingOnlyRule(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
 	for _, r := range c.requests {
 		ownAlternatives, others := false, false
-		for _, m := range c.matchers {
+		for _, m := range c.ruleMatchers {
 			if m.policy == p && m.ruleIndex == rule {
 				ownAlternatives = ownAlternatives || m.Match(r)
 			} else if !others && !isRedundant(m.policy, m.ruleIndex) {
@@ -282,13 +285,13 @@ func (c *requestSample) findExclusiveMatch(
 // isDisjointFromOtherRules reports whether the given rule of p provably has a
 // combination of "from" and "to" entries whose requests no other rule matches.
 // It compares the rule with those of the policies in the slice members.
-func (pr ruleRelationProver) isDisjointFromOtherRules(
+func (pr ruleOverlapAnalyzer) isDisjointFromOtherRules(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
 	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.RuleAlternative) bool {
 		for _, o := range members {
-			for i := range o.alternatives {
-				b := &o.alternatives[i]
+			for i := range o.expandedRules {
+				b := &o.expandedRules[i]
 				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) && !pr.alternativesDisjoint(a, b) {
 					return false
 				}
@@ -300,24 +303,24 @@ func (pr ruleRelationProver) isDisjointFromOtherRules(
 
 // alternativesDisjoint reports whether a and b require different values for
 // some attribute, which proves that no request matches both.
-func (pr ruleRelationProver) alternativesDisjoint(a, b *dnf.RuleAlternative) bool {
+func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bool {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
-		if !isSingleValued(t.Attribute) || len(t.Values) == 0 {
+		if !isSingleValuedAttribute(t.Attribute) || len(t.Values) == 0 {
 			continue
 		}
 		if pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
 			return len(o.Values) > 0 && allMatch(t.Values, func(v string) bool {
 				return allMatch(o.Values, func(w string) bool {
 					if t.Attribute.Kind == dnf.Source {
-						ownAlternatives, _, ok := parseClientValue(a, t, v)
-						theirs, _, known := parseClientValue(b, o, w)
+						ownAlternatives, _, ok := parseClientIdentityValue(a, t, v)
+						theirs, _, known := parseClientIdentityValue(b, o, w)
 						if ok && known && !strings.ContainsAny(ownAlternatives+theirs, "*{") &&
 							ownAlternatives != theirs {
 							return true
 						}
 					}
-					return sameValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+					return fieldsShareValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 				})
 			})
 		}) {
@@ -330,15 +333,15 @@ func (pr ruleRelationProver) alternativesDisjoint(a, b *dnf.RuleAlternative) boo
 // comparablePolicies returns the policies that have the same action as p and
 // apply wherever p does, including p. It returns nil if they have fewer than
 // two alternatives in total, or too many to compare.
-func (l *linter) comparablePolicies(p *lintedPolicy) []*lintedPolicy {
+func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
-	for _, peers := range l.enclosingPolicyGroups(p, p.actionKey) {
+	for _, peers := range l.policyGroupsCoveringTargets(p, p.actionDryRunProviderKey) {
 		for _, o := range peers.policies {
 			if !p.isWithinScopeOf(o) || slices.Contains(out, o) {
 				continue
 			}
-			if alternatives += len(o.alternatives); alternatives > maxComparedAlternatives {
+			if alternatives += len(o.expandedRules); alternatives > maxComparedRuleAlternatives {
 				// Return early, because this is called for each of possibly
 				// thousands of policies.
 				return nil
@@ -349,7 +352,7 @@ func (l *linter) comparablePolicies(p *lintedPolicy) []*lintedPolicy {
 	if alternatives < 2 {
 		return nil
 	}
-	slices.SortFunc(out, func(a, b *lintedPolicy) int { return cmp.Compare(a.inputOrder, b.inputOrder) })
+	slices.SortFunc(out, func(a, b *lintedPolicy) int { return cmp.Compare(a.positionInInput, b.positionInInput) })
 	return out
 }
 
@@ -363,38 +366,38 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSamp
 	var same []istio.Policy
 	for _, p := range members {
 		same = append(same, p.Policy.Policy)
-		indexes = strconv.AppendInt(append(indexes, ' '), int64(p.inputOrder), 10)
+		indexes = strconv.AppendInt(append(indexes, ' '), int64(p.positionInInput), 10)
 	}
 	key := string(indexes)
 	if known, ok := l.requestSampleCache[key]; ok {
 		return known
 	}
-	if len(l.requestSampleCache) > maxCachedSamples {
+	if len(l.requestSampleCache) > maxCachedRequestSamples {
 		clear(l.requestSampleCache)
 	}
-	if l.sampleSearchCount++; l.sampleSearchCount > maxSampleSearches {
+	if l.requestSampleCount++; l.requestSampleCount > maxRequestSampleSearches {
 		return nil
 	}
 	// The entry stays nil if the policies do not compile, which is reported
 	// elsewhere.
 	l.requestSampleCache[key] = nil
 	found, err := witness.Generate(same,
-		witness.Options{Target: l.targetForCompiling(), PathOptions: l.pathOptions, Limit: limit})
+		witness.Options{Target: l.placeholderCompileTarget(), PathOptions: l.pathNormalization, MaxRequests: limit})
 	if err != nil {
 		return nil
 	}
 	c := &requestSample{}
 	for i := range found.Queries {
-		if r, err := found.Queries[i].ToAuthzRequest(l.pathOptions); err == nil {
+		if r, err := found.Queries[i].ToAuthzRequest(l.pathNormalization); err == nil {
 			c.requests = append(c.requests, r)
 		}
 	}
 	for _, a := range dnf.ExpandRules(same) {
-		m, err := a.CompileMatcher(l.targetForCompiling())
+		m, err := a.CompileMatcher(l.placeholderCompileTarget())
 		if err != nil {
 			return nil
 		}
-		c.matchers = append(c.matchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
+		c.ruleMatchers = append(c.ruleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
 	}
 	l.requestSampleCache[key] = c
 	return c

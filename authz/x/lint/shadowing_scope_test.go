@@ -49,7 +49,7 @@ func TestSeparateExamplesDoNotShadow(t *testing.T) {
 		t.Fatal(err)
 	}
 	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
-		found := lint.Check(set, lint.Options{SeparateExamples: several})
+		found := lint.Check(set, lint.Options{InputHasSeparateExamples: several})
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
 		if i < 0 || found[i].Severity != want || found[i].Fix != "" {
 			t.Errorf("several %v: %v", several, found)

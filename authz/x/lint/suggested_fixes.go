@@ -25,11 +25,11 @@ import (
 type Edit struct {
 	// Field is the path of the value or rule to change, such as
 	// spec.rules[0].to[0].operation.paths[1].
-	Field string `json:"field"`
+	FieldPath string `json:"field"`
 	// Values replace the value at Field. If Values is empty, the value or rule
 	// is removed. If Field names a list without an index, Values are appended
 	// to the list.
-	Values []string `json:"values"`
+	ReplacementValues []string `json:"values"`
 }
 
 // String describes the edit as an instruction to the user.
@@ -37,16 +37,18 @@ func (e *Edit) String() string {
 	switch {
 	case e.removesRule():
 		return "remove the rule"
-	case len(e.Values) == 0:
+	case len(e.ReplacementValues) == 0:
 		return "remove it"
 	}
-	if !strings.HasSuffix(e.Field, "]") {
-		return "add " + quoteList(e.Values)
+	if !strings.HasSuffix(e.FieldPath, "]") {
+		return "add " + quoteList(e.ReplacementValues)
 	}
-	return "replace with " + strings.Join(e.Values, " and ")
+	return "replace with " + strings.Join(e.ReplacementValues, " and ")
 }
 
-func (e *Edit) removesRule() bool { return len(e.Values) == 0 && strings.Count(e.Field, ".") == 1 }
+func (e *Edit) removesRule() bool {
+	return len(e.ReplacementValues) == 0 && strings.Count(e.FieldPath, ".") == 1
+}
 
 // A proposedEdit is an edit that becomes the fix of a finding if it passes
 // verification.
@@ -66,7 +68,7 @@ const maxVerifiedFixes = 2000
 // false for the argument reported if no finding was added; proposeEdit then
 // does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
-	if reported && !l.verifyingFix {
+	if reported && !l.isVerifyingSuggestedFix {
 		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
 	}
 }
@@ -81,7 +83,7 @@ func (l *linter) attachVerifiedFixes() {
 	was := map[place]map[string]int{}
 	for i := range l.proposedEdits[:min(len(l.proposedEdits), maxVerifiedFixes)] {
 		o := &l.proposedEdits[i]
-		rule, ok := parseRuleIndex(o.Field)
+		rule, ok := parseRuleIndex(o.FieldPath)
 		if !ok {
 			continue
 		}
@@ -90,13 +92,13 @@ func (l *linter) attachVerifiedFixes() {
 			ok = (len(o.policy.Spec.GetRules()) > 1 || o.policy.isAllow()) && l.isRuleRedundant(o, rule)
 		} else {
 			at := place{o.policy, rule}
-			before := isolateRule(o.policy.Spec, rule)
+			before := specWithOnlyRule(o.policy.Spec, rule)
 			if was[at] == nil {
-				was[at] = l.countFindingsInIsolation(o.policy, before)
+				was[at] = l.countFindingsForPolicyAlone(o.policy, before)
 			}
-			lone := Edit{strings.Replace(o.Field, strconv.Itoa(rule), "0", 1), o.Values}
+			lone := Edit{strings.Replace(o.FieldPath, strconv.Itoa(rule), "0", 1), o.ReplacementValues}
 			after := lone.apply(before)
-			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsInIsolation(o.policy, after)) &&
+			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsForPolicyAlone(o.policy, after)) &&
 				l.editHasNoSideEffects(o, before, after)
 		}
 		if ok {
@@ -121,14 +123,16 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 // countFindingsInIsolation lints p by itself, with spec in place of its own,
 // and returns the number of findings per lint rule. Findings of severity Info
 // are not counted, except those of duplicate-value.
-func (l *linter) countFindingsInIsolation(p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
+func (l *linter) countFindingsForPolicyAlone(
+	p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy,
+) map[string]int {
 	object, as := *p.Policy, *p
 	object.Spec = spec
 	as.Policy, as.hasErrorFinding = &object, false
-	as.alternatives = dnf.ExpandRules([]istio.Policy{object.Policy})
+	as.expandedRules = dnf.ExpandRules([]istio.Policy{object.Policy})
 	one := *l
-	one.verifyingFix, one.findingObjects = true, nil
-	one.policies, one.findings, one.reportedRulePolicyPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
+	one.isVerifyingSuggestedFix, one.objectByFindingIndex = true, nil
+	one.policies, one.findings, one.reportedLintRulesByPolicy = []*lintedPolicy{&as}, nil, map[string]bool{}
 	one.checkValues()
 	one.checkRuleStructure()
 	one.checkTargetedServicePorts(&as)
@@ -152,12 +156,12 @@ func (l *linter) countFindingsInIsolation(p *lintedPolicy, spec *securityv1beta1
 // rule, no decision may change.
 func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	// Ignore errors in the values next to the edited one.
-	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") {
-		lone := Edit{o.Field, o.Values}
-		before, lone.Field = isolateValue(o.policy.Spec, o.Field)
+	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
+		lone := Edit{o.FieldPath, o.ReplacementValues}
+		before, lone.FieldPath = specWithOnlyValue(o.policy.Spec, o.FieldPath)
 		after = lone.apply(before)
 	}
-	target := l.targetForCompiling()
+	target := l.placeholderCompileTarget()
 	object := istio.Object{Kind: "Service", Namespace: o.policy.Namespace, Name: "any"}
 	target.Objects = []istio.Object{object}
 	var chains [2]authz.Chain
@@ -184,13 +188,13 @@ func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1
 		return false
 	}
 	found, err := witness.Generate(both, witness.Options{
-		Target: target, PathOptions: l.pathOptions, Limit: quickSampleSize * 5,
+		Target: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
 	})
 	if err != nil {
 		return false
 	}
 	for i := range found.Queries {
-		r, err := found.Queries[i].ToAuthzRequest(l.pathOptions)
+		r, err := found.Queries[i].ToAuthzRequest(l.pathNormalization)
 		if err != nil {
 			continue
 		}
@@ -220,25 +224,25 @@ var neverMatchingRule = &securityv1beta1.Rule{
 // no decision for a sample of requests, considering the other policies that
 // apply together with it.
 func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
-	members := l.comparablePolicies(o.policy)
+	members := l.policiesWithSameActionAndScope(o.policy)
 	if members == nil {
 		return false
 	}
-	c := l.sampleRequests(members, quickSampleSize*5)
+	c := l.sampleRequests(members, quickRequestSampleSize*5)
 	if c == nil {
 		return false
 	}
-	matters, _ := c.findExclusiveMatch(o.policy, rule, func(*lintedPolicy, int) bool { return false })
+	matters, _ := c.findRequestMatchingOnlyRule(o.policy, rule, func(*lintedPolicy, int) bool { return false })
 	return !matters
 }
 
 // oldAndNewValueMatchers returns matchers for the value that o corrects and for
 // its replacement. It returns false if they cannot be built.
 func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
-	list, at := cutTrailingIndex(o.Field)
+	list, at := cutTrailingIndex(o.FieldPath)
 	for _, t := range l.policyConstraints(o.policy) {
 		values := t.Values
-		if t.NotFieldPath == list {
+		if t.NotValuesFieldPath == list {
 			values = t.NotValues
 		} else if t.FieldPath != list {
 			continue
@@ -247,19 +251,19 @@ func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Mat
 			return old, corrected, false
 		}
 		var err error
-		with := o.Values
-		if t.Values, t.NotValues = values[at:at+1], nil; o.Field == list {
+		with := o.ReplacementValues
+		if t.Values, t.NotValues = values[at:at+1], nil; o.FieldPath == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
 		if old, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace,
-			l.targetForCompiling()); err != nil {
+			l.placeholderCompileTarget()); err != nil {
 			old = dnf.Matcher{} // istiod rejects the old value
 		}
 		if len(with) == 0 {
 			return old, old, true // no decision may change
 		}
 		t.Values = with
-		corrected, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.targetForCompiling())
+		corrected, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.placeholderCompileTarget())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false
@@ -286,7 +290,7 @@ func parseRuleIndex(field string) (int, bool) {
 }
 
 // isolateRule returns a shallow copy of s that contains only rule i.
-func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
+func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
 		ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
@@ -298,7 +302,9 @@ func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1
 // leads to the value. The exception is "when", which keeps all its conditions
 // because all of them must match. The second result is the value's field path
 // in the copy.
-func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
+func specWithOnlyValue(
+	s *securityv1beta1.AuthorizationPolicy, field string,
+) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)
 	m := out.ProtoReflect()
 	steps := strings.Split(strings.TrimPrefix(field, "spec."), ".")
@@ -341,7 +347,7 @@ func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1
 	// istio.SelectsNobody.
 	out.Selector = spec.GetSelector()
 	m := out.ProtoReflect()
-	steps := strings.Split(strings.TrimPrefix(e.Field, "spec."), ".")
+	steps := strings.Split(strings.TrimPrefix(e.FieldPath, "spec."), ".")
 	for i, step := range steps {
 		name, at := cutTrailingIndex(step)
 		field := m.Descriptor().Fields().ByJSONName(name)
@@ -354,7 +360,7 @@ func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1
 		}
 		list := m.Mutable(field).List()
 		if name == step { // append to the list
-			for _, v := range e.Values {
+			for _, v := range e.ReplacementValues {
 				list.Append(protoreflect.ValueOfString(v))
 			}
 			return out
@@ -371,7 +377,7 @@ func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1
 			rest = append(rest, list.Get(k))
 		}
 		list.Truncate(at)
-		for _, v := range e.Values {
+		for _, v := range e.ReplacementValues {
 			if !slices.ContainsFunc(rest, func(o protoreflect.Value) bool { return o.String() == v }) {
 				list.Append(protoreflect.ValueOfString(v))
 			}

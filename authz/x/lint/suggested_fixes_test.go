@@ -34,7 +34,7 @@ func TestFixesResolveFindings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, sections := fixture.Parse(string(raw))
+		_, sections := fixture.ParseSections(string(raw))
 		text := sections["bad"] + sections["policies"]
 		found := lintManifest(t, "bad.yaml", text)
 		for _, f := range found {
@@ -98,7 +98,7 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 		meta, _ := object["metadata"].(map[string]any)
 		if name := strings.TrimPrefix(f.Object, "AuthorizationPolicy "); object["kind"] == "AuthorizationPolicy" &&
 			meta["namespace"].(string)+"/"+meta["name"].(string) == name {
-			replaceAtPath(t, object, splitFieldPath(f.Edit.Field), f.Edit.Values)
+			replaceAtPath(t, object, splitFieldPath(f.Edit.FieldPath), f.Edit.ReplacementValues)
 			edited = true
 			b, err := yaml.Marshal(object)
 			if err != nil {
@@ -152,19 +152,19 @@ func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 // that change for any of its targets.
 func diffDecisions(t *testing.T, before, after string) []policydiff.DecisionChange {
 	t.Helper()
-	var sides [2]policydiff.ComparisonSide
+	var sides [2]policydiff.PolicyRevision
 	for i, text := range []string{before, after} {
 		s, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(text)}}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		sides[i] = policydiff.ComparisonSide{Set: s, PathOptions: pathnorm.Base}
+		sides[i] = policydiff.PolicyRevision{Manifests: s, PathOptions: pathnorm.Base}
 	}
 	var out []policydiff.DecisionChange
-	for _, o := range proxypath.Targets(sides[0].Set) {
+	for _, o := range proxypath.Targets(sides[0].Manifests) {
 		for i := range sides {
 			sides[i].Options = proxypath.Options{
-				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipNameCheck: true,
+				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipTargetNameCheck: true,
 			}
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{MaxRequests: 2000})

@@ -23,10 +23,10 @@ func (l *linter) checkValues() {
 				l.checkValue(t, policyFieldValue{p, v, field, not, others})
 			})
 			l.checkDuplicateValues(p, t.Attribute, t.Values, t.FieldPath)
-			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotFieldPath)
+			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
 			l.checkIPRanges(p, t.Attribute, t.Values, t.FieldPath)
-			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotFieldPath)
-			l.checkConstraint(p, t)
+			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
+			l.checkFieldValuesTogether(p, t)
 		}
 	}
 }
@@ -35,7 +35,7 @@ func (l *linter) checkValue(t dnf.Constraint, x policyFieldValue) {
 	if x.value == "" {
 		return // reported by checkIstiodAcceptsPolicies
 	}
-	switch t.Name {
+	switch t.FieldOrConditionName {
 	case "principals", "source.principal":
 		l.checkPrincipal(x)
 	case "namespaces", "source.namespace":
@@ -65,7 +65,7 @@ type policyFieldValue struct {
 	policy           *lintedPolicy
 	value            string
 	fieldPath        string
-	negated          bool // in a negative field such as notPaths
+	inNegativeField  bool // in a negative field such as notPaths
 	valuesInSameList []string
 }
 
@@ -85,7 +85,7 @@ func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, va
 // describeNeverMatchEffect returns the part of a lint message that states the
 // consequence for requests if the policy value x never matches.
 func (x policyFieldValue) describeNeverMatchEffect() string {
-	if x.negated {
+	if x.inNegativeField {
 		return "so the exception has no effect"
 	}
 	switch {

@@ -12,7 +12,7 @@ import (
 // An observedTrafficIndex holds the Pod addresses, ServiceEntry hosts and
 // CronJobs from the manifests, which are needed to identify the clients and
 // destinations of observed traffic.
-type observedTrafficIndex struct {
+type podAndHostLookupIndex struct {
 	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
 	serviceEntriesByHost map[string][]istio.Object
 	cronJobs             []CronJob
@@ -27,7 +27,7 @@ type CronJob struct {
 }
 
 // addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
-func (c *observedTrafficIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
+func (c *podAndHostLookupIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
 			c.cronJobs = append(c.cronJobs,
@@ -36,8 +36,8 @@ func (c *observedTrafficIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) 
 	}
 	// A pod on the host network shares its address, and a finished pod's
 	// address may have been reused.
-	status := o.node.memberValue("status")
-	if phase := status.stringField("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" ||
+	status := o.rootNode.memberValue("status")
+	if phase := status.stringField("phase"); o.Kind != "Pod" || w.podSpec.HostNetwork || phase == "Succeeded" ||
 		phase == "Failed" {
 		return
 	}
@@ -61,7 +61,7 @@ func (c *observedTrafficIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) 
 	}
 }
 
-func (c *observedTrafficIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
+func (c *podAndHostLookupIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
 	if c.serviceEntriesByHost == nil {
 		c.serviceEntriesByHost = map[string][]istio.Object{}
 	}
@@ -92,7 +92,7 @@ func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 // returns "" if the input has no such Pod, has several, or shows that it is not
 // in the mesh.
 func (s *Set) PrincipalForIP(address netip.Addr) string {
-	w := s.meshDetails.trafficIndex.podsByIP[address.Unmap()]
+	w := s.meshDetails.podAndHostIndex.podsByIP[address.Unmap()]
 	if w == nil || s.meshDetails.dataplaneMode(w) == istio.NotInMesh {
 		return ""
 	}
@@ -103,7 +103,7 @@ func (s *Set) PrincipalForIP(address netip.Addr) string {
 // the one in the given namespace is preferred. It returns false if there is
 // none or if the choice is ambiguous.
 func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
-	all := s.meshDetails.trafficIndex.serviceEntriesByHost[host]
+	all := s.meshDetails.podAndHostIndex.serviceEntriesByHost[host]
 	if len(all) > 1 {
 		all = slices.DeleteFunc(slices.Clone(all), func(o istio.Object) bool { return o.Namespace != namespace })
 	}
@@ -114,4 +114,4 @@ func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
 }
 
 // CronJobs returns the CronJobs of the input that are not suspended.
-func (s *Set) CronJobs() []CronJob { return s.meshDetails.trafficIndex.cronJobs }
+func (s *Set) CronJobs() []CronJob { return s.meshDetails.podAndHostIndex.cronJobs }

@@ -12,21 +12,21 @@ import (
 // reader in input order. For large directories, parsing takes much longer than
 // interpreting the result.
 type parseQueue struct {
-	reader       *manifestReader
-	pendingReads []func(*manifestReader)
+	reader                *manifestReader
+	queuedReaderCallbacks []func(*manifestReader)
 }
 
 // parseAheadLimit returns how many manifest files may be parsed in the
 // background before the manifestReader processes them. The limit keeps all CPUs
 // busy while a large file is being parsed, and keeps memory use low.
-func parseAheadLimit() int { return 16 * runtime.GOMAXPROCS(0) }
+func maxFilesParsedAhead() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.
 func (q *parseQueue) enqueue(f func(*manifestReader)) {
-	q.pendingReads = append(q.pendingReads, f)
-	if len(q.pendingReads) > parseAheadLimit() {
-		q.pendingReads[0](q.reader)
-		q.pendingReads = q.pendingReads[1:]
+	q.queuedReaderCallbacks = append(q.queuedReaderCallbacks, f)
+	if len(q.queuedReaderCallbacks) > maxFilesParsedAhead() {
+		q.queuedReaderCallbacks[0](q.reader)
+		q.queuedReaderCallbacks = q.queuedReaderCallbacks[1:]
 	}
 }
 
@@ -48,14 +48,14 @@ func (q *parseQueue) enqueueSource(read func() (SourceFile, error), fromDirector
 		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
 	}()
 	q.enqueue(func(r *manifestReader) {
-		r.fromDirectory = fromDirectory
+		r.fileFoundByDirectoryWalk = fromDirectory
 		(<-done)(r)
-		r.fromDirectory = false
+		r.fileFoundByDirectoryWalk = false
 	})
 }
 
-func (q *parseQueue) finish() (*Set, error) {
-	for _, f := range q.pendingReads {
+func (q *parseQueue) drainAndBuildSet() (*Set, error) {
+	for _, f := range q.queuedReaderCallbacks {
 		f(q.reader)
 	}
 	return q.reader.buildSet()
@@ -63,15 +63,15 @@ func (q *parseQueue) finish() (*Set, error) {
 
 // A parsedFile holds the documents of a file and the errors from parsing it.
 type parsedFile struct {
-	documents []parsedDocument
-	errors    Errors
-	text      []byte // UTF-8 content; nil if not decodable
+	documents   []parsedDocument
+	errors      Errors
+	utf8Content []byte // UTF-8 content; nil if not decodable
 }
 
 type parsedDocument struct {
 	location SourceLocation
 	*documentNode
-	span sourceSpan
+	sourceSpan sourceSpan
 }
 
 // parseSource parses s as a stream of JSON values or YAML documents.
@@ -80,14 +80,14 @@ func parseSource(s SourceFile) parsedFile {
 	if err != nil {
 		return parsedFile{errors: Errors{{SourceLocation: SourceLocation{File: s.Name}, Problem: err.Error()}}}
 	}
-	out := parsedFile{text: data}
+	out := parsedFile{utf8Content: data}
 	if looksLikeJSON(data) {
 		var p documentParser
 		values, err := p.parseJSON(data)
 		if err == nil {
 			for i, n := range values {
 				out.documents = append(out.documents, parsedDocument{
-					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, valueIndex: i, isJSON: true},
+					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, jsonStreamIndex: i, isJSON: true},
 				})
 			}
 			return out
@@ -106,16 +106,17 @@ func parseSource(s SourceFile) parsedFile {
 // readParsedFile reads the documents in p, which was parsed from s, and handles
 // its parse errors.
 func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
-	if r.maySkipCurrentFile() && bytes.Contains(p.text, []byte("#@")) && yttTemplatePattern.Match(p.text) {
-		r.skipFile(s.Name, p.text, "is a ytt template; pass the output of ytt instead")
+	if r.maySkipCurrentFile() && bytes.Contains(p.utf8Content, []byte("#@")) &&
+		yttTemplatePattern.Match(p.utf8Content) {
+		r.skipFile(s.Name, p.utf8Content, "is a ytt template; pass the output of ytt instead")
 		return
 	}
 	if len(p.errors) > 0 {
-		if p.text != nil && r.handleUnparsableFile(s.Name, p.text) {
+		if p.utf8Content != nil && r.handleUnparsableFile(s.Name, p.utf8Content) {
 			return
 		}
 		for _, e := range p.errors {
-			if mark := placeholderPattern.Find(p.text); mark != nil {
+			if mark := placeholderPattern.Find(p.utf8Content); mark != nil {
 				e.Problem += fmt.Sprintf("; the file has unresolved placeholders such as %s, so pass the rendered "+
 					"file instead", mark)
 			}
@@ -123,7 +124,7 @@ func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
 		r.errors = append(r.errors, p.errors...)
 	}
 	for _, d := range p.documents {
-		r.currentObjectSpan = d.span
+		r.currentObjectSpan = d.sourceSpan
 		r.readDocument(d.location, d.documentNode)
 	}
 }

@@ -21,13 +21,13 @@ type invalidObject struct {
 	istio.Object
 	isWaypoint bool
 	errors     Errors
-	text       []byte
+	objectText []byte
 }
 
 // maySkipCurrentFile reports whether the current file was found in a directory
 // whose unreadable parts may be skipped. See [Options.SkipUnreadableInput].
 func (r *manifestReader) maySkipCurrentFile() bool {
-	return r.fromDirectory && r.options.SkipUnreadableInput
+	return r.fileFoundByDirectoryWalk && r.options.SkipUnreadableInput
 }
 
 // deferObjectErrors holds back the errors of the invalid Kubernetes object n if
@@ -42,12 +42,12 @@ func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode)
 	wrong := slices.Clone(r.errors[firstErrorIndex:])
 	if !r.maySkipCurrentFile() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
 		return e.conflictingFile != ""
-	}) || mayAffectDecisions(n, wrong[0]) {
+	}) || omissionMayAffectAuthorization(n, wrong[0]) {
 		return
 	}
 	r.errors = r.errors[:firstErrorIndex]
 	o := istio.Object{
-		Group: r.kindHandlers[kind].group, Kind: kind, Namespace: r.namespaceOf(n),
+		Group: r.kindHandlers[kind].apiGroup, Kind: kind, Namespace: r.namespaceOf(n),
 		Name: n.memberValue("metadata").stringField("name"),
 	}
 	r.invalidObjects = append(r.invalidObjects, invalidObject{
@@ -59,7 +59,7 @@ func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode)
 // authorization decisions. That is the case if n is a policy, possibly with a
 // misspelled kind, or contains a MeshConfig that a cluster could accept.
 // firstErr is the object's first error.
-func mayAffectDecisions(n *documentNode, firstErr *Error) bool {
+func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 	kind, spec := n.stringField("kind"), n.memberValue("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
 		strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io") ||
@@ -93,19 +93,19 @@ func (r *manifestReader) resolveInvalidObjects() {
 			continue
 		}
 		firstErr := s.errors[0]
-		r.recordOmittedInput(firstErr.SourceLocation, cmp.Or(firstErr.Object, "document"),
+		r.recordNonManifestInput(firstErr.SourceLocation, cmp.Or(firstErr.Object, "document"),
 			"is invalid: "+strings.TrimPrefix(firstErr.FieldPath+": ", ": ")+firstErr.Problem)
 		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" &&
-			(h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
+			(h.apiGroup == "" || h.apiGroup == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.resultSet.InvalidObjects = append(r.resultSet.InvalidObjects, firstErr)
 			r.resultSet.meshDetails.invalidObjects[s.Object] = firstErr
 			k := SkippedInput{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
-			if meshTopologyPattern.Match(s.text) {
+			if meshTopologyPattern.Match(s.objectText) {
 				k.Impact = ImpactTopology
 			}
-			r.recordSkippedInput(k, s.text)
+			r.recordSkippedInput(k, s.objectText)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (r *manifestReader) resolveInvalidObjects() {
 func (r *manifestReader) readDeferredEnvoyConfigs() {
 	for _, d := range r.deferredEnvoyConfigs {
 		if len(r.resultSet.Policies) > 0 {
-			r.recordOmittedInput(d.location, "document",
+			r.recordNonManifestInput(d.location, "document",
 				"is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {
 			r.readEnvoyConfig(d.location, d.documentNode)

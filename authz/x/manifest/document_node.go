@@ -10,21 +10,21 @@ import (
 // formats are parsed into nodes so that the rest of the package handles only
 // one representation.
 type documentNode struct { // 80 bytes; large inputs have millions
-	line          int
-	kind          nodeKind
-	isBlockScalar bool   // the text starts on the next line
-	hasComment    bool   // list item preceded by a comment
-	scalarText    string // string value, or JSON number or boolean
-	members       []objectMember
-	listItems     []*documentNode
+	line                int
+	kind                nodeKind
+	isBlockScalar       bool   // the text starts on the next line
+	hasPrecedingComment bool   // list item preceded by a comment
+	scalarText          string // string value, or JSON number or boolean
+	objectMembers       []objectMember
+	listItems           []*documentNode
 }
 
 // originalText returns the number or boolean n as it was spelled in the
 // manifest. If that spelling differs from the JSON form, the parser keeps it in
 // n.members[0].name.
 func (n *documentNode) originalText() string {
-	if (n.kind == kindNumber || n.kind == kindBool) && len(n.members) > 0 {
-		return n.members[0].name
+	if (n.kind == kindNumber || n.kind == kindBool) && len(n.objectMembers) > 0 {
+		return n.objectMembers[0].name
 	}
 	return n.scalarText
 }
@@ -56,9 +56,9 @@ func (n *documentNode) memberValue(name string) *documentNode {
 	if n == nil {
 		return nil
 	}
-	for i := range n.members {
-		if n.members[i].name == name {
-			return n.members[i].value
+	for i := range n.objectMembers {
+		if n.objectMembers[i].name == name {
+			return n.objectMembers[i].value
 		}
 	}
 	return nil
@@ -85,12 +85,12 @@ func (n *documentNode) stringField(name string) string {
 // A path has the form spec.rules[0].to or
 // metadata.labels[app.kubernetes.io/name].
 func (n *documentNode) lineOfPath(path string) int {
-	line, _ := n.findLine(path)
+	line, _ := n.findLineOfPath(path)
 	return line
 }
 
 // findLine is like lineOfPath but also reports whether the whole path exists.
-func (n *documentNode) findLine(path string) (line int, exists bool) {
+func (n *documentNode) findLineOfPath(path string) (line int, exists bool) {
 	line = n.line
 	for n != nil && path != "" {
 		var step string
@@ -108,7 +108,7 @@ func (n *documentNode) findLine(path string) (line int, exists bool) {
 			step, path = path[:end], path[end:]
 		}
 		path = strings.TrimPrefix(path, ".")
-		next, at := n.childAndLine(step)
+		next, at := n.childAndLineNumber(step)
 		if next != nil {
 			line = at
 		}
@@ -122,22 +122,22 @@ func (n *documentNode) findLine(path string) (line int, exists bool) {
 func (n *documentNode) valueAtPath(path string) *documentNode {
 	for _, step := range strings.FieldsFunc(path, func(c rune) bool { return c == '.' || c == '[' || c == ']' }) {
 		if n != nil {
-			n, _ = n.childAndLine(step)
+			n, _ = n.childAndLineNumber(step)
 		}
 	}
 	return n
 }
 
-func (n *documentNode) childAndLine(step string) (*documentNode, int) {
+func (n *documentNode) childAndLineNumber(step string) (*documentNode, int) {
 	if n.kind == kindList {
 		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(n.listItems) {
 			return n.listItems[i], n.listItems[i].line
 		}
 		return nil, 0
 	}
-	for i := range n.members {
-		if n.members[i].name == step {
-			return n.members[i].value, n.members[i].line
+	for i := range n.objectMembers {
+		if n.objectMembers[i].name == step {
+			return n.objectMembers[i].value, n.objectMembers[i].line
 		}
 	}
 	return nil, 0
@@ -154,12 +154,12 @@ func (n *documentNode) appendJSON(b []byte) []byte {
 		return append(b, n.scalarText...)
 	case kindObject:
 		b = append(b, '{')
-		for i := range n.members {
+		for i := range n.objectMembers {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			b = append(appendJSONString(b, n.members[i].name), ':')
-			b = n.members[i].value.appendJSON(b)
+			b = append(appendJSONString(b, n.objectMembers[i].name), ':')
+			b = n.objectMembers[i].value.appendJSON(b)
 		}
 		return append(b, '}')
 	case kindList:

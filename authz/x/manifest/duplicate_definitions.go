@@ -30,7 +30,7 @@ type DefinitionConflict struct {
 	Object                            istio.Object
 	FirstDefinition, SecondDefinition SourceLocation
 	// Consequence describes how the conflict is handled.
-	Consequence string
+	HandlingDescription string
 }
 
 func (t DefinitionConflict) String() string {
@@ -39,9 +39,9 @@ func (t DefinitionConflict) String() string {
 }
 
 // An objectDefinition records where an object was first defined.
-type objectDefinition struct {
+type firstObjectDefinition struct {
 	SourceLocation
-	index int // in the Set's list; policies and Gateways only
+	indexInSet int // in the Set's list; policies and Gateways only
 }
 
 const msgPassOnlyAppliedManifests = "pass only the manifests that are applied together"
@@ -53,7 +53,7 @@ func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first in
 	if o.firstDefinition == nil {
 		return false
 	}
-	if isIdentical(o.firstDefinition.index) {
+	if isIdentical(o.firstDefinition.indexInSet) {
 		r.recordIgnoredInput(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
 		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
@@ -91,7 +91,7 @@ func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 
 // meshLabels returns the labels of a Namespace that determine how it takes part
 // in the mesh.
-func meshLabels(all labels) labels {
+func meshRelevantNamespaceLabels(all labels) labels {
 	out := maps.Clone(all)
 	maps.DeleteFunc(out, func(name, _ string) bool { return !strings.HasPrefix(name, "istio") })
 	return out
@@ -103,12 +103,13 @@ func meshLabels(all labels) labels {
 func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	name := o.Metadata.Name
 	if o.firstDefinition == nil ||
-		maps.Equal(meshLabels(r.resultSet.meshDetails.namespaceLabels[name]), meshLabels(o.Metadata.Labels)) {
+		maps.Equal(meshRelevantNamespaceLabels(r.resultSet.meshDetails.namespaceLabels[name]),
+			meshRelevantNamespaceLabels(o.Metadata.Labels)) {
 		return true
 	}
 	if !r.resultSet.meshDetails.conflictingNamespaces[name] {
 		r.resultSet.meshDetails.conflictingNamespaces[name] = true
-		r.resultSet.Conflicts = append(r.resultSet.Conflicts, DefinitionConflict{
+		r.resultSet.DefinitionConflicts = append(r.resultSet.DefinitionConflicts, DefinitionConflict{
 			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
 			"its labels are treated as unknown",
 		})
@@ -136,7 +137,7 @@ func (r *manifestReader) resolveServices() {
 				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
 			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
-				r.resultSet.Conflicts = append(r.resultSet.Conflicts, DefinitionConflict{
+				r.resultSet.DefinitionConflicts = append(r.resultSet.DefinitionConflicts, DefinitionConflict{
 					s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
 				})
 			}
@@ -144,10 +145,10 @@ func (r *manifestReader) resolveServices() {
 		}
 		first[s.Object] = placed{s, len(m.Services)}
 		if value, own := s.labels[labelIngressUseWaypoint]; own {
-			r.resultSet.meshDetails.ingressUseWaypoint[s.Object] = value
+			r.resultSet.meshDetails.ingressUseWaypointLabels[s.Object] = value
 		}
 		for port, to := range s.targetPorts {
-			r.resultSet.meshDetails.portMappings[portKey{s.Object, port}] = to
+			r.resultSet.meshDetails.portMappings[objectPortKey{s.Object, port}] = to
 		}
 		m.Services = append(m.Services, s.Service)
 	}
@@ -163,12 +164,12 @@ func (r *manifestReader) resolveWorkloads() {
 	for i := range r.resultSet.meshDetails.workloads {
 		w := &r.resultSet.meshDetails.workloads[i]
 		key := w.Namespace + "/" + w.Name
-		if w.hasOwner && versions[key] != nil {
+		if w.hasOwnerReferences && versions[key] != nil {
 			continue
 		}
 		w.Waypoint = r.resultSet.meshDetails.resolveWaypoint(w.Namespace, w.Labels)
 		if w.Mode = r.resultSet.meshDetails.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
-			r.resultSet.meshDetails.isClassicGateway(w.Labels) {
+			r.resultSet.meshDetails.isIstioGatewayPod(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}
 		known := false
@@ -182,7 +183,7 @@ func (r *manifestReader) resolveWorkloads() {
 		case 0:
 			places[key] = w.location
 		case 1:
-			r.resultSet.Conflicts = append(r.resultSet.Conflicts,
+			r.resultSet.DefinitionConflicts = append(r.resultSet.DefinitionConflicts,
 				DefinitionConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
 					"its pods may match either " +
 						"definition"})
@@ -194,7 +195,7 @@ func (r *manifestReader) resolveWorkloads() {
 
 // conflictError returns an error if o has conflicting definitions.
 func (s *Set) conflictError(o istio.Object) error {
-	for _, t := range s.Conflicts {
+	for _, t := range s.DefinitionConflicts {
 		if t.Object == o {
 			return fmt.Errorf("%s: %s", t, msgPassOnlyAppliedManifests)
 		}

@@ -33,7 +33,7 @@ type FilterChain struct {
 	// manager.
 	PathOptions pathnorm.Options
 	// Place is the location of the chain in the input.
-	Place SourceLocation
+	Location SourceLocation
 }
 
 // A Filter is a network or HTTP filter of a [Chain].
@@ -44,9 +44,9 @@ type Filter struct {
 	// For an RBAC filter, exactly one of HTTPRBAC and NetworkRBAC is set.
 	HTTPRBAC    *httpv3.RBAC
 	NetworkRBAC *networkv3.RBAC
-	Place       SourceLocation
+	Location    SourceLocation
 	// config is the filter's typed configuration, not yet decoded.
-	config *documentNode
+	undecodedTypedConfig *documentNode
 }
 
 // String returns the listener name and the chain name.
@@ -67,7 +67,7 @@ func (c *FilterChain) HasRBAC() bool {
 func (c *FilterChain) Compile() (authz.Chain, error) {
 	if c.HasPerRouteRBAC {
 		return nil, fmt.Errorf("%s: chain %s: per-route RBAC configuration (RBACPerRoute) is not supported by this "+
-			"command", c.Place, c)
+			"command", c.Location, c)
 	}
 	var out authz.Chain
 	for i := range c.Filters {
@@ -83,7 +83,7 @@ func (c *FilterChain) Compile() (authz.Chain, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s: chain %s: filter %s: %w", f.Place, c, f.Name, err)
+			return nil, fmt.Errorf("%s: chain %s: filter %s: %w", f.Location, c, f.Name, err)
 		}
 		out = append(out, authz.Stage{Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.providerName()})
 	}
@@ -138,19 +138,19 @@ func isFilter(n *documentNode) bool {
 		return false
 	}
 	url := n.stringField("@type")
-	return n.protoField("typed_config") != nil || strings.HasSuffix(url, "/"+typeHTTPRBAC) ||
+	return n.memberByProtoName("typed_config") != nil || strings.HasSuffix(url, "/"+typeHTTPRBAC) ||
 		strings.HasSuffix(url, "/"+typeNetworkRBAC)
 }
 
 func isListener(n *documentNode) bool {
-	return n.memberValue("kind") == nil && (n.protoField("filter_chains") != nil ||
+	return n.memberValue("kind") == nil && (n.memberByProtoName("filter_chains") != nil ||
 		strings.HasSuffix(n.stringField("@type"), "/envoy.config.listener.v3.Listener") ||
-		n.protoField("listener_filters") != nil || n.protoField("default_filter_chain") != nil)
+		n.memberByProtoName("listener_filters") != nil || n.memberByProtoName("default_filter_chain") != nil)
 }
 
 // protoField returns the member with the given snake_case name or its camelCase
 // JSON equivalent. Envoy writes the former and istioctl the latter.
-func (n *documentNode) protoField(name string) *documentNode {
+func (n *documentNode) memberByProtoName(name string) *documentNode {
 	if v := n.memberValue(name); v != nil {
 		return v
 	}
@@ -161,15 +161,15 @@ func (n *documentNode) protoField(name string) *documentNode {
 	return n.memberValue(strings.Join(parts, ""))
 }
 
-func (n *documentNode) protoList(name string) []*documentNode {
-	if v := n.protoField(name); v != nil {
+func (n *documentNode) listByProtoName(name string) []*documentNode {
+	if v := n.memberByProtoName(name); v != nil {
 		return v.listItems
 	}
 	return nil
 }
 
-func (n *documentNode) protoString(name string) string {
-	if v := n.protoField(name); v != nil && v.kind == kindString {
+func (n *documentNode) stringByProtoName(name string) string {
+	if v := n.memberByProtoName(name); v != nil && v.kind == kindString {
 		return v.scalarText
 	}
 	return ""
@@ -177,30 +177,31 @@ func (n *documentNode) protoString(name string) string {
 
 // containsType reports whether n contains, at any depth, a message of the named
 // protobuf type.
-func (n *documentNode) containsType(name string) bool {
+func (n *documentNode) containsProtobufType(name string) bool {
 	if n == nil {
 		return false
 	}
-	if strings.HasSuffix(n.stringField("@type"), "/"+name) || strings.HasSuffix(n.protoString("type_url"), "/"+name) {
+	if strings.HasSuffix(n.stringField("@type"), "/"+name) ||
+		strings.HasSuffix(n.stringByProtoName("type_url"), "/"+name) {
 		return true
 	}
-	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsType(name) }) ||
-		slices.ContainsFunc(n.members, func(m objectMember) bool { return m.value.containsType(name) })
+	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsProtobufType(name) }) ||
+		slices.ContainsFunc(n.objectMembers, func(m objectMember) bool { return m.value.containsProtobufType(name) })
 }
 
 // An envoyConfigReader collects the filter chains of one document.
 type envoyConfigReader struct {
 	objectDecoder
-	documentPlace SourceLocation
-	chains        []FilterChain
+	documentLocation SourceLocation
+	chains           []FilterChain
 }
 
 func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
-	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentPlace: at}
+	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentLocation: at}
 	switch {
 	case n.kind == kindList && isFilter(n.listItems[0]):
 		e.readChain("", 0, &documentNode{
-			line: n.line, kind: kindObject, members: []objectMember{{"filters", n.line, n}},
+			line: n.line, kind: kindObject, objectMembers: []objectMember{{"filters", n.line, n}},
 		})
 	case n.kind == kindList:
 		for i, l := range n.listItems {
@@ -215,16 +216,16 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 	case isFilter(n):
 		e.readChain("", 0, &documentNode{
 			line: n.line, kind: kindObject,
-			members: []objectMember{
+			objectMembers: []objectMember{
 				{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}},
 			},
 		})
 	case n.memberValue("configs") != nil:
-		for _, c := range n.protoList("configs") {
+		for _, c := range n.listByProtoName("configs") {
 			e.readDumpSection(c)
 		}
 	case n.memberValue("resources") != nil:
-		for _, l := range n.protoList("resources") {
+		for _, l := range n.listByProtoName("resources") {
 			if isListener(l) {
 				e.readListener(l)
 			}
@@ -244,13 +245,13 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 // no active one.
 func (e *envoyConfigReader) readDumpSection(c *documentNode) {
 	if strings.HasSuffix(c.stringField("@type"), ".ListenersConfigDump") {
-		for _, l := range c.protoList("static_listeners") {
+		for _, l := range c.listByProtoName("static_listeners") {
 			e.readListener(l.memberValue("listener"))
 		}
-		for _, l := range c.protoList("dynamic_listeners") {
-			state := l.protoField("active_state")
+		for _, l := range c.listByProtoName("dynamic_listeners") {
+			state := l.memberByProtoName("active_state")
 			if state == nil {
-				state = l.protoField("warming_state")
+				state = l.memberByProtoName("warming_state")
 			}
 			e.readListener(state.memberValue("listener"))
 		}
@@ -263,32 +264,33 @@ func (e *envoyConfigReader) readListener(l *documentNode) {
 	if l == nil {
 		return
 	}
-	all := l.protoList("filter_chains")
-	if c := l.protoField("default_filter_chain"); c != nil {
+	all := l.listByProtoName("filter_chains")
+	if c := l.memberByProtoName("default_filter_chain"); c != nil {
 		all = append(all, c)
 	}
 	for i, c := range all {
-		e.readChain(l.protoString("name"), i, c)
+		e.readChain(l.stringByProtoName("name"), i, c)
 	}
 }
 
 func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
 	chain := FilterChain{
-		ListenerName: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)), Place: e.placeOf(c),
+		ListenerName: listener, Name: cmp.Or(c.stringByProtoName("name"), fmt.Sprintf("#%d", i)),
+		Location: e.locationOfNode(c),
 	}
-	e.readFilters(&chain, c.protoList("filters"))
+	e.readFilters(&chain, c.listByProtoName("filters"))
 	e.chains = append(e.chains, chain)
 }
 
-func (e *envoyConfigReader) placeOf(n *documentNode) SourceLocation {
-	p := e.documentPlace
+func (e *envoyConfigReader) locationOfNode(n *documentNode) SourceLocation {
+	p := e.documentLocation
 	p.Line = n.line
 	return p
 }
 
 func (e *envoyConfigReader) addError(n *documentNode, field, format string, args ...any) {
 	e.objectDecoder.errs = append(e.objectDecoder.errs, &Error{
-		SourceLocation: e.placeOf(n), FieldPath: field, Problem: fmt.Sprintf(format, args...),
+		SourceLocation: e.locationOfNode(n), FieldPath: field, Problem: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -301,27 +303,32 @@ const (
 
 func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentNode) {
 	for _, n := range filters {
-		f := Filter{Name: n.protoString("name"), Place: e.placeOf(n), config: n.protoField("typed_config")}
-		if n.stringField("@type") != "" { // n is only the typed configuration
-			f.config = n
+		f := Filter{
+			Name: n.stringByProtoName("name"), Location: e.locationOfNode(n),
+			undecodedTypedConfig: n.memberByProtoName("typed_config"),
 		}
-		if f.config != nil {
-			url := cmp.Or(f.config.protoString("type_url"), f.config.stringField("@type"))
+		if n.stringField("@type") != "" { // n is only the typed configuration
+			f.undecodedTypedConfig = n
+		}
+		if f.undecodedTypedConfig != nil {
+			url := cmp.Or(f.undecodedTypedConfig.stringByProtoName("type_url"),
+				f.undecodedTypedConfig.stringField("@type"))
 			f.TypeName = url[strings.LastIndexByte(url, '/')+1:]
 		}
 		at := fmt.Sprintf("chain %s, filter %s", chain, f.Name)
 		switch f.TypeName {
 		case typeHTTPRBAC:
 			f.HTTPRBAC, chain.IsHTTP = &httpv3.RBAC{}, true
-			e.decodeFilterConfig(at, f.config, f.HTTPRBAC)
+			e.decodeFilterConfig(at, f.undecodedTypedConfig, f.HTTPRBAC)
 		case typeNetworkRBAC:
 			f.NetworkRBAC = &networkv3.RBAC{}
-			e.decodeFilterConfig(at, f.config, f.NetworkRBAC)
+			e.decodeFilterConfig(at, f.undecodedTypedConfig, f.NetworkRBAC)
 		case typeHTTPConnectionManager:
-			chain.IsHTTP, chain.PathOptions, chain.HasPerRouteRBAC = true, pathNormalizationFromHCM(f.config),
-				f.config.containsType(typeRBACPerRoute)
+			chain.IsHTTP, chain.PathOptions, chain.HasPerRouteRBAC = true,
+				pathNormalizationFromHCM(f.undecodedTypedConfig),
+				f.undecodedTypedConfig.containsProtobufType(typeRBACPerRoute)
 			chain.Filters = append(chain.Filters, f)
-			e.readFilters(chain, f.config.protoList("http_filters"))
+			e.readFilters(chain, f.undecodedTypedConfig.listByProtoName("http_filters"))
 			continue
 		}
 		chain.Filters = append(chain.Filters, f)
@@ -333,10 +340,10 @@ func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentN
 // stricter.
 func (e *envoyConfigReader) decodeFilterConfig(at string, n *documentNode, into proto.Message) {
 	plain := *n
-	plain.members = nil
-	for _, m := range n.members {
+	plain.objectMembers = nil
+	for _, m := range n.objectMembers {
 		if m.name != "@type" {
-			plain.members = append(plain.members, m)
+			plain.objectMembers = append(plain.objectMembers, m)
 		}
 	}
 	if err := protojson.Unmarshal(plain.toJSON(), into); err != nil {
@@ -346,13 +353,13 @@ func (e *envoyConfigReader) decodeFilterConfig(at string, n *documentNode, into 
 
 func pathNormalizationFromHCM(hcm *documentNode) pathnorm.Options {
 	is := func(name string) bool {
-		v := hcm.protoField(name)
+		v := hcm.memberByProtoName(name)
 		if v != nil && v.kind == kindObject { // a BoolValue may be written as an object
 			v = v.memberValue("value")
 		}
 		return v != nil && v.scalarText == "true"
 	}
-	escaped := hcm.protoString("path_with_escaped_slashes_action")
+	escaped := hcm.stringByProtoName("path_with_escaped_slashes_action")
 	return pathnorm.Options{
 		Normalize: is("normalize_path"), MergeSlashes: is("merge_slashes"),
 		UnescapeSlashes: strings.HasPrefix(escaped, "UNESCAPE") || strings.HasPrefix(escaped, "REJECT"),

@@ -15,7 +15,7 @@ import (
 // sections and a "-- result --" section with the expected errors or a
 // description of the Set. A "-- case: ... --" line starts the next case.
 func TestReadFixtures(t *testing.T) {
-	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
+	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		var out strings.Builder
 		var sources []SourceFile
 		skipping := false
@@ -93,9 +93,9 @@ func describeSet(s *Set) string {
 	}
 	for i := range s.FilterChains {
 		c := &s.FilterChains[i]
-		line("%s: chain %s http %v path %+v", c.Place, c, c.IsHTTP, c.PathOptions)
+		line("%s: chain %s http %v path %+v", c.Location, c, c.IsHTTP, c.PathOptions)
 		for _, f := range c.Filters {
-			line("  %d %s %s rbac %v", f.Place.Line, f.Name, f.TypeName, f.HTTPRBAC != nil || f.NetworkRBAC != nil)
+			line("  %d %s %s rbac %v", f.Location.Line, f.Name, f.TypeName, f.HTTPRBAC != nil || f.NetworkRBAC != nil)
 		}
 		if _, err := c.Compile(); err != nil {
 			line("  %v", err)

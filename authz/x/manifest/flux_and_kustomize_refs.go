@@ -17,7 +17,7 @@ const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
 // A fluxTarget is a directory that Flux applies, together with its
 // targetNamespace.
-type fluxTarget struct{ dir, namespace string }
+type fluxKustomizationDir struct{ dir, namespace string }
 
 // absPath returns path as an absolute path, which is the key under which the
 // walker tracks it.
@@ -42,7 +42,7 @@ func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 // followReferences adds to the input all files and directories that are
 // referenced by the kustomizations and Flux Kustomizations found so far. The
 // lists w.foundFiles and w.unbuiltKustomizationDirs grow while it runs.
-func (w *inputFileWalker) followReferences(root string) {
+func (w *inputFileWalker) followKustomizeAndFluxReferences(root string) {
 	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
 		if files < len(w.foundFiles) {
 			name := w.foundFiles[files].name
@@ -94,7 +94,8 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
 			k := SkippedInput{
-				File: file, Line: d.location.Line, scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
+				File: file, Line: d.location.Line,
+				policyScopes: []skippedPolicyScope{{namespace: textUnlessPlaceholder(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
 					" is not in this repository",
 			}
@@ -115,7 +116,7 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 			}
 			continue
 		}
-		app := fluxTarget{w.absPath(target), namespace}
+		app := fluxKustomizationDir{w.absPath(target), namespace}
 		if w.fluxTargets[app] || w.isExcludedOrInExcludedDir(target) || w.isExcluded(target+kustomizeOutputSuffix) {
 			continue
 		}
@@ -157,13 +158,13 @@ func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 // setting wins.
 func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
-	visited := map[fluxTarget]bool{}
+	visited := map[fluxKustomizationDir]bool{}
 	var visit func(path, namespace string)
 	visit = func(path, namespace string) {
-		if visited[fluxTarget{path, namespace}] {
+		if visited[fluxKustomizationDir{path, namespace}] {
 			return
 		}
-		visited[fluxTarget{path, namespace}] = true
+		visited[fluxKustomizationDir{path, namespace}] = true
 		if !w.walkedDirs[path] {
 			namespaces[path] = append(namespaces[path], namespace)
 			return
@@ -228,16 +229,17 @@ func withNamespace(n *documentNode, namespace string) *documentNode {
 	if namespace == "" || metadata == nil || metadata.kind != kindObject {
 		return n
 	}
-	return withMember(n, "metadata",
-		withMember(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
+	return copyWithMember(n, "metadata",
+		copyWithMember(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
 }
 
 // withMember returns a copy of the object n in which the named member is set to
 // value.
-func withMember(n *documentNode, name string, value *documentNode) *documentNode {
+func copyWithMember(n *documentNode, name string, value *documentNode) *documentNode {
 	out := *n
-	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool { return m.name == name })
-	out.members = append(out.members, objectMember{name, value.line, value})
+	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers),
+		func(m objectMember) bool { return m.name == name })
+	out.objectMembers = append(out.objectMembers, objectMember{name, value.line, value})
 	return &out
 }
 
@@ -249,15 +251,15 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 	if !w.reader.options.SkipUnreadableInput {
 		return false
 	}
-	for _, field := range append([]string{"replacements", "transformers"}, patchFields...) {
+	for _, field := range append([]string{"replacements", "transformers"}, kustomizationPatchFields...) {
 		for _, patch := range k.memberValue(field).elements() {
 			skip := SkippedInput{
 				File: file, Line: patch.line, Impact: ImpactPolicy, kustomizationDir: dir,
-				scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
-				Reason: "is a patch for a policy and was not applied; pass the output of `flux build` instead",
+				policyScopes: []skippedPolicyScope{{namespace: textUnlessPlaceholder(namespace)}},
+				Reason:       "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
 			text := patch.toJSON()
-			if path := filepath.Join(dir, patchFile(patch)); dir != "" {
+			if path := filepath.Join(dir, patchEntryFilePath(patch)); dir != "" {
 				skip.Reason = "is a patch for a policy and was not applied; pass the output of `kubectl kustomize " +
 					dir + "`, or use --variant " + dir + " if all its resources are local"
 				if data := readFileWithinLimit(path); data != nil {
@@ -290,7 +292,7 @@ func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *docume
 			continue
 		}
 		skip := SkippedInput{
-			File: file, Line: e.line, scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
+			File: file, Line: e.line, policyScopes: []skippedPolicyScope{{namespace: textUnlessPlaceholder(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				dir + "` instead",
 		}

@@ -40,7 +40,7 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 		}
 		return !g.IsWaypoint()
 	}
-	return s.meshDetails.isClassicGateway(podLabels)
+	return s.meshDetails.isIstioGatewayPod(podLabels)
 }
 
 // GatewayLabels returns the labels of the pods that istiod creates for a
@@ -65,11 +65,11 @@ func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool 
 	})
 }
 
-func (m *meshState) isClassicGateway(podLabels labels) bool {
+func (m *parsedMeshResources) isIstioGatewayPod(podLabels labels) bool {
 	return slices.Contains(istioGatewayLabelValues, podLabels["istio"]) ||
 		strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) ||
 		isGatewayName(podLabels["app.kubernetes.io/name"]) ||
-		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.classicGatewaySelectors, func(selector labels) bool {
+		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.istioGatewaySelectors, func(selector labels) bool {
 		return matchesSelector(selector, podLabels)
 	})
 }

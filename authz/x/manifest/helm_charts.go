@@ -27,7 +27,7 @@ var (
 // policies in an unrendered Helm template, as far as they are literal values.
 // It parses the template with its {{ }} actions removed, and returns nil if
 // that fails.
-func (r *manifestReader) templatePolicyScopes(text []byte) []skippedPolicyScope {
+func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []skippedPolicyScope {
 	if yttTemplatePattern.Match(text) {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (r *manifestReader) templatePolicyScopes(text []byte) []skippedPolicyScope 
 		if bytes.Contains(text, []byte("{{")) && scope.action != "" {
 			scope.action = "ALLOW" // The action field may be conditional.
 		}
-		scope.namespace = literalOrEmpty(cmp.Or(r.namespaceOverride, scope.namespace))
+		scope.namespace = textUnlessPlaceholder(cmp.Or(r.namespaceOverride, scope.namespace))
 		scopes = append(scopes, scope)
 	}
 	return scopes
@@ -85,7 +85,7 @@ func chartHelpersAndValues(file string, template []byte) []byte {
 			inputs = append(inputs, text...)
 			continue
 		}
-		for _, m := range values.members {
+		for _, m := range values.objectMembers {
 			if keys[m.name] {
 				inputs = m.value.appendJSON(append(inputs, m.name...))
 			}
@@ -157,7 +157,7 @@ func isNonIstiodChartValues(file string, n *documentNode) bool {
 		return !installsIstiod(chart.stringField("name"))
 	}
 	name := filepath.Base(filepath.Dir(file)) + "/" + filepath.Base(file)
-	return !slices.ContainsFunc(mesh.members, isMeshConfigField) ||
+	return !slices.ContainsFunc(mesh.objectMembers, isMeshConfigField) ||
 		!strings.Contains(name, "istiod") && strings.Contains(name, "ztunnel")
 }
 
@@ -168,12 +168,12 @@ var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio
 // skipEmbeddedPolicies looks for policies in the values that the Helm release o
 // passes to its chart. Such policies are not evaluated, so it adds them to
 // Set.SkippedInputs.
-func (r *manifestReader) skipEmbeddedPolicies(o *kubeObject) {
+func (r *manifestReader) skipPoliciesInHelmValues(o *kubeObject) {
 	if o.Spec == nil || !r.options.SkipUnreadableInput {
 		return
 	}
 	if text := o.Spec.toJSON(); embeddedPolicyPattern.Match(text) {
-		at := r.originOf(o).FieldLocation("")
+		at := r.objectOriginOf(o).FieldLocation("")
 		r.recordSkippedInput(SkippedInput{
 			File: at.File, Line: at.Line, Impact: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",

@@ -16,10 +16,10 @@ import (
 // An InputVariant is a subset of the input manifests that has only one
 // definition of each object, such as one overlay or environment of a
 // repository.
-type InputVariant struct {
+type ManifestVariant struct {
 	// Dir is the directory or file that identifies the variant. It is empty if
 	// the input has no conflicting definitions.
-	Dir string
+	OverlayPath string
 	// IsBuiltOverlay is true if the variant is the output of the kustomization
 	// in Dir.
 	IsBuiltOverlay bool
@@ -28,25 +28,25 @@ type InputVariant struct {
 
 // maxVariants limits how many overlays or environments of a repository
 // LoadVariants loads. Each of them requires reading the manifests again.
-const maxVariants = 30
+const maxLoadedOverlays = 30
 
 // LoadVariants is like [Load] but accepts an input with conflicting definitions
 // of policies, Gateways or MeshConfigs. It returns one Set per variant, such
 // that every definition is in at least one of them. If dir is not empty, it
 // returns only the variant in that directory. It is an error if there are more
 // than 30 variants or if one file has conflicting definitions.
-func LoadVariants(paths []string, o Options, dir string) ([]InputVariant, error) {
-	if overlay := findOverlay(paths, dir); overlay != "" && o.Kustomize != nil {
+func LoadVariants(paths []string, o Options, dir string) ([]ManifestVariant, error) {
+	if overlay := findOverlay(paths, dir); overlay != "" && o.BuildKustomization != nil {
 		set, err := loadOverlay(paths, o, overlay)
-		return []InputVariant{{overlay, true, set}}, err
+		return []ManifestVariant{{overlay, true, set}}, err
 	}
 	all, err := loadConflictingVariants(paths, o, dir)
-	if err != nil || !o.BuildOverlays || o.Kustomize == nil || dir != "" {
+	if err != nil || !o.BuildOverlays || o.BuildKustomization == nil || dir != "" {
 		return all, err
 	}
 	done := map[string]bool{}
 	for _, v := range all {
-		for _, overlay := range v.policyOverlays {
+		for _, overlay := range v.unbuiltOverlaysPatchingPolicies {
 			// Load already builds a directory that was named explicitly, if it
 			// can.
 			if done[overlay] || slices.Contains(paths, overlay) {
@@ -55,8 +55,8 @@ func LoadVariants(paths []string, o Options, dir string) ([]InputVariant, error)
 			done[overlay] = true
 			// Otherwise the overlay stays in UnbuiltKustomizations, about which
 			// users are warned.
-			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.policyOverlays) == 0 {
-				all = append(all, InputVariant{overlay, true, set})
+			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.unbuiltOverlaysPatchingPolicies) == 0 {
+				all = append(all, ManifestVariant{overlay, true, set})
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func LoadVariants(paths []string, o Options, dir string) ([]InputVariant, error)
 	covered := map[string]bool{}
 	for _, v := range all {
 		if v.IsBuiltOverlay {
-			maps.Copy(covered, loadKustomizeSources(v.Dir).visitedDirs)
+			maps.Copy(covered, loadKustomizeSources(v.OverlayPath).visitedDirs)
 		}
 	}
 	for _, v := range all {
@@ -86,7 +86,7 @@ func findOverlay(paths []string, dir string) string {
 			if dir == "" || err != nil || !filepath.IsLocal(within) {
 				continue
 			}
-			if merged, others := policyPatches(overlay); len(merged)+len(others) > 0 {
+			if merged, others := readKustomizationPolicyPatches(overlay); len(merged)+len(others) > 0 {
 				return filepath.Clean(overlay)
 			}
 		}
@@ -105,11 +105,11 @@ func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
 	return Load(append(others, overlay), o)
 }
 
-func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVariant, error) {
+func loadConflictingVariants(paths []string, o Options, dir string) ([]ManifestVariant, error) {
 	set, err := Load(paths, o)
 	v := variantLoader{conflictingDirPairs: map[[2]string]bool{}}
 	if err == nil { // no conflicts, so there is one variant
-		return []InputVariant{{Set: set}}, nil
+		return []ManifestVariant{{Set: set}}, nil
 	}
 	if !v.recordConflicts(err) {
 		return nil, err
@@ -117,11 +117,11 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVari
 	if o.Cache == nil {
 		o.Cache = NewParseCache()
 	}
-	var out []InputVariant
+	var out []ManifestVariant
 	done := map[string]bool{}
 	for {
 		variantDir := dir // if dir is set, the loop runs once
-		for _, f := range v.dirs {
+		for _, f := range v.conflictingDirs {
 			if dir == "" && !done[f] {
 				variantDir = f
 				break
@@ -133,14 +133,14 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVari
 		// Also match by path suffix, so that one name works for two checkouts
 		// of a repository.
 		if variantDir = filepath.Clean(variantDir); dir != "" {
-			if i := slices.IndexFunc(v.dirs, func(f string) bool {
+			if i := slices.IndexFunc(v.conflictingDirs, func(f string) bool {
 				return strings.HasSuffix(f, string(filepath.Separator)+variantDir)
 			}); i >= 0 {
-				variantDir = v.dirs[i]
+				variantDir = v.conflictingDirs[i]
 			}
 		}
-		if !slices.Contains(v.dirs, variantDir) {
-			return nil, &UnknownVariantError{variantDir, slices.Sorted(slices.Values(v.dirs))}
+		if !slices.Contains(v.conflictingDirs, variantDir) {
+			return nil, &UnknownVariantError{variantDir, slices.Sorted(slices.Values(v.conflictingDirs))}
 		}
 		set, taken, err := v.load(paths, o, variantDir)
 		if err != nil {
@@ -149,7 +149,7 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVari
 		for _, f := range taken {
 			done[f] = true
 		}
-		if out = append(out, InputVariant{Dir: variantDir, Set: set}); len(out) > maxVariants {
+		if out = append(out, ManifestVariant{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
 				"resources; run the command on each directory separately")
 		}
@@ -172,7 +172,7 @@ func (e *UnknownVariantError) Error() string {
 // A variantLoader tracks which directories have conflicting definitions and
 // loads compatible combinations of them.
 type variantLoader struct {
-	dirs                []string // in input order
+	conflictingDirs     []string // in input order
 	conflictingDirPairs map[[2]string]bool
 }
 
@@ -188,10 +188,10 @@ func (v *variantLoader) recordConflicts(err error) bool {
 		if e.conflictingFile == "" || e.conflictingFile == e.File {
 			return false
 		}
-		a, b := divergingPrefixes(e.conflictingFile, e.File)
+		a, b := pathsUpToFirstDifference(e.conflictingFile, e.File)
 		for _, f := range []string{a, b} {
-			if !slices.Contains(v.dirs, f) {
-				v.dirs = append(v.dirs, f)
+			if !slices.Contains(v.conflictingDirs, f) {
+				v.conflictingDirs = append(v.conflictingDirs, f)
 			}
 		}
 		v.conflictingDirPairs[[2]string{a, b}], v.conflictingDirPairs[[2]string{b, a}] = true, true
@@ -201,7 +201,7 @@ func (v *variantLoader) recordConflicts(err error) bool {
 
 // divergingPrefixes returns the paths a and b up to and including the first
 // element in which they differ.
-func divergingPrefixes(a, b string) (string, string) {
+func pathsUpToFirstDifference(a, b string) (string, string) {
 	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
 		strings.Split(filepath.Clean(b), string(filepath.Separator))
 	n := 0
@@ -218,7 +218,7 @@ func divergingPrefixes(a, b string) (string, string) {
 func (v *variantLoader) load(paths []string, o Options, variantDir string) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}
-		for _, f := range v.dirs {
+		for _, f := range v.conflictingDirs {
 			switch {
 			case f == variantDir:
 			case slices.ContainsFunc(taken, func(t string) bool { return v.conflictingDirPairs[[2]string{t, f}] }):
@@ -232,7 +232,8 @@ func (v *variantLoader) load(paths []string, o Options, variantDir string) (*Set
 		known := len(v.conflictingDirPairs)
 		set, err := Load(paths, with)
 		if err == nil {
-			set.MatchedExcludes = slices.DeleteFunc(set.MatchedExcludes, func(f string) bool { return left[f] })
+			set.MatchedExcludePatterns = slices.DeleteFunc(set.MatchedExcludePatterns,
+				func(f string) bool { return left[f] })
 			return set, taken, nil
 		}
 		// Without a new conflict, the variants cannot be separated.

@@ -13,8 +13,8 @@ import (
 // A kindHandler describes a supported Kubernetes kind and reads the body of its
 // objects after the header has been decoded.
 type kindHandler struct {
-	group               string   // API group
-	versions            []string // supported API versions
+	apiGroup            string   // API group
+	supportedVersions   []string // supported API versions
 	clusterScoped       bool     // objects have no namespace
 	extraTopLevelFields []string // other than metadata, spec and status
 	readObject          func(r *manifestReader, o *kubeObject)
@@ -83,8 +83,8 @@ type kubeObject struct {
 	objectEnvelope
 	objectDecoder
 	location        SourceLocation
-	node            *documentNode
-	firstDefinition *objectDefinition // earlier object with the same name
+	rootNode        *documentNode
+	firstDefinition *firstObjectDefinition // earlier object with the same name
 }
 
 // String returns the kind, namespace and name of o for use in messages.
@@ -96,15 +96,15 @@ func (o *kubeObject) String() string {
 	return strings.TrimSpace(o.Kind + " " + name)
 }
 
-func (r *manifestReader) originOf(o *kubeObject) objectOrigin {
-	return objectOrigin{o.location, r.currentObjectSpan, r.reparser, r.findProvenance(o)}
+func (r *manifestReader) objectOriginOf(o *kubeObject) objectOrigin {
+	return objectOrigin{o.location, r.currentObjectSpan, r.lineNumberReparser, r.findProvenance(o)}
 }
 
 // readObject reads the Kubernetes object n. The parameters kind and version are
 // the defaults for an item of a typed list that omits them.
 func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, version string) {
 	n = withNamespace(n, r.namespaceOverride)
-	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.fieldCache}, location: at, node: n}
+	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.structFieldCache}, location: at, rootNode: n}
 	o.Kind, o.APIVersion = kind, version
 	if !isPolicyKind(kind) {
 		defer r.deferObjectErrors(len(r.errors), n)
@@ -115,13 +115,13 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	if v := n.stringField("apiVersion"); v != "" {
 		o.APIVersion = v
 	}
-	h, known := r.handlerOf(o)
+	h, known := r.kindHandlerFor(o)
 	if !known {
-		r.collectErrors(at, o.readNameAndDescribe(n), &o.objectDecoder)
+		r.collectErrors(at, o.readNameAndFormatObject(n), &o.objectDecoder)
 		return
 	}
 	rest := *n
-	rest.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
+	rest.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m objectMember) bool {
 		return slices.Contains(h.extraTopLevelFields, m.name)
 	})
 	o.decode("", &rest, &o.objectEnvelope)
@@ -137,10 +137,10 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	}
 	if o.Metadata.Name != "" && o.isRelevantToPolicies() {
 		key := o.String()
-		if first, ok := r.firstDefinitions[key]; ok {
+		if first, ok := r.firstDefinitionByObject[key]; ok {
 			o.firstDefinition = &first
 		} else {
-			r.firstDefinitions[key] = objectDefinition{o.location, r.resultSet.nextIndexForKind(o.Kind)}
+			r.firstDefinitionByObject[key] = firstObjectDefinition{o.location, r.resultSet.nextIndexForKind(o.Kind)}
 		}
 	}
 	if isPolicyKind(o.Kind) {
@@ -150,7 +150,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 		o.reportPlaceholders("spec", o.Spec)
 		if r.maySkipCurrentFile() && len(o.errs) > before {
 			r.skipPolicy(o, o.errs[before].Problem)
-			delete(r.firstDefinitions, o.String())
+			delete(r.firstDefinitionByObject, o.String())
 			return
 		}
 	}
@@ -158,7 +158,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	h.readObject(r, o)
 	// A Job only sends requests, so no policy depends on it.
 	if len(o.errs) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) {
-		r.recordOmittedInput(at, o.String(), "is invalid: "+o.errs[0].Problem)
+		r.recordNonManifestInput(at, o.String(), "is invalid: "+o.errs[0].Problem)
 		return
 	}
 	r.collectErrors(at, o.String(), &o.objectDecoder)
@@ -187,8 +187,8 @@ func (o *kubeObject) reportPlaceholders(path string, n *documentNode) {
 		o.objectDecoder.addErrorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
 			placeholderPattern.FindString(n.scalarText))
 	}
-	for i := range n.members {
-		o.reportPlaceholders(path+"."+n.members[i].name, n.members[i].value)
+	for i := range n.objectMembers {
+		o.reportPlaceholders(path+"."+n.objectMembers[i].name, n.objectMembers[i].value)
 	}
 	for i, item := range n.listItems {
 		o.reportPlaceholders(listItemPath(path, i), item)
@@ -201,7 +201,9 @@ func (n *documentNode) isFreeOfPlaceholders() bool {
 	return n == nil ||
 		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") ||
 			!placeholderPattern.MatchString(n.scalarText)) &&
-			!slices.ContainsFunc(n.members, func(m objectMember) bool { return !m.value.isFreeOfPlaceholders() }) &&
+			!slices.ContainsFunc(n.objectMembers, func(m objectMember) bool {
+				return !m.value.isFreeOfPlaceholders()
+			}) &&
 			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isFreeOfPlaceholders() })
 }
 
@@ -213,7 +215,7 @@ func isPolicyKind(kind string) bool {
 // security.istio.io.
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
-func (o *kubeObject) readNameAndDescribe(n *documentNode) string {
+func (o *kubeObject) readNameAndFormatObject(n *documentNode) string {
 	o.Metadata.Name, o.Metadata.Namespace = n.memberValue("metadata").stringField("name"),
 		n.memberValue("metadata").stringField("namespace")
 	return o.String()
@@ -222,7 +224,7 @@ func (o *kubeObject) readNameAndDescribe(n *documentNode) string {
 // handlerOf returns the handler for o's kind, or false if o is not read as one
 // of the supported kinds. A supported kind with a misspelled name or an
 // unsupported version is reported as an error instead of being ignored.
-func (r *manifestReader) handlerOf(o *kubeObject) (kindHandler, bool) {
+func (r *manifestReader) kindHandlerFor(o *kubeObject) (kindHandler, bool) {
 	group, version, ok := strings.Cut(o.APIVersion, "/")
 	if !ok {
 		group, version = "", o.APIVersion
@@ -233,11 +235,11 @@ func (r *manifestReader) handlerOf(o *kubeObject) (kindHandler, bool) {
 		SuggestName(group, []string{"security.istio.io"}) == ""
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
-		r.recordIgnoredInput(o.location, o.readNameAndDescribe(o.node), "is not needed by this command")
+		r.recordIgnoredInput(o.location, o.readNameAndFormatObject(o.rootNode), "is not needed by this command")
 		return h, false
-	case known && h.group == group && slices.Contains(h.versions, version):
+	case known && h.apiGroup == group && slices.Contains(h.supportedVersions, version):
 		return h, true
-	case known && h.group == group || !foreignGroup && isPolicyKind(o.Kind):
+	case known && h.apiGroup == group || !foreignGroup && isPolicyKind(o.Kind):
 		o.objectDecoder.addErrorAt("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind,
 			h.apiVersions())
 		return h, false
@@ -248,26 +250,26 @@ func (r *manifestReader) handlerOf(o *kubeObject) (kindHandler, bool) {
 		return h, false
 	}
 	for kind, meant := range r.kindHandlers {
-		if meant.group == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
+		if meant.apiGroup == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
 			o.objectDecoder.addErrorAt("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
 			return h, false
 		}
 	}
 	if group == "security.istio.io" { // Only PeerAuthentication gets here.
-		r.readPeerAuthentication(o.location, o.node)
+		r.readPeerAuthentication(o.location, o.rootNode)
 		return h, false
 	}
 	if read := routingKindReaders[group+"/"+o.Kind]; read != nil {
-		read(r, o.location, o.node)
+		read(r, o.location, o.rootNode)
 	}
-	r.recordIgnoredInput(o.location, o.readNameAndDescribe(o.node), "does not affect authorization")
+	r.recordIgnoredInput(o.location, o.readNameAndFormatObject(o.rootNode), "does not affect authorization")
 	return h, false
 }
 
 func (h kindHandler) apiVersions() string {
 	var all []string
-	for _, v := range h.versions {
-		all = append(all, strings.TrimPrefix(h.group+"/"+v, "/"))
+	for _, v := range h.supportedVersions {
+		all = append(all, strings.TrimPrefix(h.apiGroup+"/"+v, "/"))
 	}
 	return strings.Join(all, ", ")
 }
@@ -282,7 +284,7 @@ func (r *manifestReader) readPolicy(o *kubeObject) {
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
 	}
 	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.resultSet.Policies[first].Policy, &p) }) {
-		r.resultSet.Policies = append(r.resultSet.Policies, Policy{Policy: p, objectOrigin: r.originOf(o)})
+		r.resultSet.Policies = append(r.resultSet.Policies, Policy{Policy: p, objectOrigin: r.objectOriginOf(o)})
 	}
 }
 
@@ -295,7 +297,7 @@ func (r *manifestReader) readAuthentication(o *kubeObject) {
 		r.resultSet.Authentications = append(r.resultSet.Authentications, RequestAuthentication{
 			RequestAuthentication: istio.RequestAuthentication{
 				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
-			}, objectOrigin: r.originOf(o),
+			}, objectOrigin: r.objectOriginOf(o),
 		})
 	}
 }

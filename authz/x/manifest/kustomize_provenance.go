@@ -14,17 +14,17 @@ import (
 // kustomizeSources holds the policies and patches in the files that a
 // kustomization includes, directly or through other kustomizations.
 type kustomizeSources struct {
-	objects map[string][]*parsedDocument // by kind/name
-	patches map[string][]*parsedDocument // by kind/name, in application order
+	objectsByKindAndName map[string][]*parsedDocument // by kind/name
+	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
 	// opaquePatches holds the locations of policy patches that are inline in a
 	// kustomization or are lists of JSON patch operations.
-	opaquePatches []SourceLocation
-	visitedDirs   map[string]bool
+	nonMergePatchLocations []SourceLocation
+	visitedDirs            map[string]bool
 }
 
 func loadKustomizeSources(dir string) *kustomizeSources {
 	w := &kustomizeSources{
-		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{},
+		objectsByKindAndName: map[string][]*parsedDocument{}, patchesByKindAndName: map[string][]*parsedDocument{},
 		visitedDirs: map[string]bool{},
 	}
 	w.addDir(dir)
@@ -45,15 +45,15 @@ func (w *kustomizeSources) addDir(dir string) {
 				continue
 			}
 			for _, d := range policiesInFile(path) {
-				w.objects[d.kindAndName()] = append(w.objects[d.kindAndName()], d)
+				w.objectsByKindAndName[d.kindAndName()] = append(w.objectsByKindAndName[d.kindAndName()], d)
 			}
 		}
 	}
-	merged, others := policyPatches(dir)
+	merged, others := readKustomizationPolicyPatches(dir)
 	for _, d := range merged {
-		w.patches[d.kindAndName()] = append(w.patches[d.kindAndName()], d)
+		w.patchesByKindAndName[d.kindAndName()] = append(w.patchesByKindAndName[d.kindAndName()], d)
 	}
-	w.opaquePatches = append(w.opaquePatches, others...)
+	w.nonMergePatchLocations = append(w.nonMergePatchLocations, others...)
 }
 
 func (d *parsedDocument) kindAndName() string {
@@ -81,11 +81,11 @@ func policiesInFile(path string) []*parsedDocument {
 
 // policyPatches returns the policy patches of the kustomization in dir: the
 // documents of its merge patch files, and the locations of all other patches.
-func policyPatches(dir string) (merged []*parsedDocument, others []SourceLocation) {
+func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, others []SourceLocation) {
 	n, file := findKustomization(dir)
-	for _, field := range patchFields {
+	for _, field := range kustomizationPatchFields {
 		for _, patch := range n.memberValue(field).elements() {
-			path, at := patchFile(patch), SourceLocation{File: file, DocumentNumber: 1, Line: patch.line}
+			path, at := patchEntryFilePath(patch), SourceLocation{File: file, DocumentNumber: 1, Line: patch.line}
 			var found []*parsedDocument
 			if path != "" {
 				found = policiesInFile(filepath.Join(dir, path))
@@ -106,9 +106,9 @@ func policyPatches(dir string) (merged []*parsedDocument, others []SourceLocatio
 // A kustomizeProvenance records the sources from which a kustomization built
 // one policy.
 type kustomizeProvenance struct {
-	builtPolicy    *documentNode
-	baseAndPatches []*parsedDocument // the base object, then its patches
-	opaquePatches  []SourceLocation
+	builtPolicy            *documentNode
+	baseAndPatches         []*parsedDocument // the base object, then its patches
+	nonMergePatchLocations []SourceLocation
 }
 
 // findProvenance finds the source object from which o was built. It matches by
@@ -118,11 +118,11 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 	if r.kustomizeSources == nil {
 		return nil
 	}
-	all := r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name]
+	all := r.kustomizeSources.objectsByKindAndName[o.Kind+"/"+o.Metadata.Name]
 	// Try the longest substring first.
 	for size := len(o.Metadata.Name) - 1; all == nil && size > 0; size-- {
 		for from := 0; from+size <= len(o.Metadata.Name); from++ {
-			all = append(all, r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name[from:from+size]]...)
+			all = append(all, r.kustomizeSources.objectsByKindAndName[o.Kind+"/"+o.Metadata.Name[from:from+size]]...)
 		}
 	}
 	if all == nil {
@@ -133,7 +133,7 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 		func(d *parsedDocument) bool {
 			return d.memberValue("metadata").stringField("namespace") == o.Metadata.Namespace
 		},
-		func(d *parsedDocument) bool { return sameValue(d.memberValue("spec"), o.Spec) },
+		func(d *parsedDocument) bool { return documentNodesEqual(d.memberValue("spec"), o.Spec) },
 	} {
 		if some := slices.DeleteFunc(slices.Clone(all),
 			func(d *parsedDocument) bool { return !like(d) }); len(some) > 0 {
@@ -141,8 +141,8 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 		}
 	}
 	return &kustomizeProvenance{
-		o.node, append(all[:1:1], r.kustomizeSources.patches[all[0].kindAndName()]...),
-		r.kustomizeSources.opaquePatches,
+		o.rootNode, append(all[:1:1], r.kustomizeSources.patchesByKindAndName[all[0].kindAndName()]...),
+		r.kustomizeSources.nonMergePatchLocations,
 	}
 }
 
@@ -155,12 +155,12 @@ func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
 	built, by := w.builtPolicy.valueAtPath(field), w.baseAndPatches[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")
 	for _, d := range slices.Backward(w.baseAndPatches) {
-		if !found && sameValue(d.valueAtPath(field), built) {
+		if !found && documentNodesEqual(d.valueAtPath(field), built) {
 			by, found = d, true
 		}
 	}
-	if !found && len(w.opaquePatches) > 0 {
-		return w.opaquePatches[len(w.opaquePatches)-1]
+	if !found && len(w.nonMergePatchLocations) > 0 {
+		return w.nonMergePatchLocations[len(w.nonMergePatchLocations)-1]
 	}
 	return by.fieldLocation(field)
 }
@@ -173,15 +173,15 @@ func (d *parsedDocument) fieldLocation(field string) SourceLocation {
 
 // sameValue reports whether a and b are equal, ignoring the order of object
 // members, which kustomize sorts.
-func sameValue(a, b *documentNode) bool {
+func documentNodesEqual(a, b *documentNode) bool {
 	switch {
 	case a == nil || b == nil || a.kind != b.kind:
 		return a == b
 	case a.kind == kindObject:
-		return len(a.members) == len(b.members) &&
-			!slices.ContainsFunc(a.members, func(m objectMember) bool {
-				return !sameValue(m.value, b.memberValue(m.name))
+		return len(a.objectMembers) == len(b.objectMembers) &&
+			!slices.ContainsFunc(a.objectMembers, func(m objectMember) bool {
+				return !documentNodesEqual(m.value, b.memberValue(m.name))
 			})
 	}
-	return a.scalarText == b.scalarText && slices.EqualFunc(a.listItems, b.listItems, sameValue)
+	return a.scalarText == b.scalarText && slices.EqualFunc(a.listItems, b.listItems, documentNodesEqual)
 }

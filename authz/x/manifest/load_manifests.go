@@ -33,7 +33,7 @@ type Options struct {
 	// Kustomize builds the kustomization in a directory that was passed to
 	// Load. If Kustomize is nil or returns an error, the directory's files are
 	// read unmodified.
-	Kustomize func(folder string) ([]byte, error)
+	BuildKustomization func(folder string) ([]byte, error)
 	// SkipUnreadableInput makes Load skip unreadable input that it finds in
 	// directories, even if that input could change a decision. Such input is
 	// listed in [Set.SkippedInputs], which the caller must report. If
@@ -61,7 +61,7 @@ type SourceFile struct {
 	Data []byte // retained; must not be modified
 	// FromDirectory indicates that the file was found in a directory and not
 	// named explicitly, so it may be unrelated to policies.
-	FromDirectory bool
+	FoundByDirectoryWalk bool
 }
 
 // Load reads the given files and directories, and standard input for the path
@@ -71,9 +71,10 @@ func Load(paths []string, o Options) (*Set, error) {
 	w := inputFileWalker{
 		parseQueue: parseQueue{reader: newManifestReader(o)}, visitedRealDirs: map[string]bool{},
 		patchFiles:      map[string]bool{},
-		excludePatterns: o.Exclude, matchedExcludes: map[string]bool{}, runKustomize: o.Kustomize,
+		excludePatterns: o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
 	}
-	w.walkedDirs, w.knownFiles, w.fluxTargets = map[string]bool{}, map[string]bool{}, map[fluxTarget]bool{}
+	w.walkedDirs, w.seenFilesByAbsPath, w.fluxTargets = map[string]bool{}, map[string]bool{},
+		map[fluxKustomizationDir]bool{}
 	var err error
 	if w.workDir, err = os.Getwd(); err != nil {
 		return nil, Errors{{SourceLocation: SourceLocation{File: "."}, Problem: errorWithoutPath(err)}}
@@ -85,9 +86,9 @@ func Load(paths []string, o Options) (*Set, error) {
 	for _, path := range paths {
 		w.walkPath(path, o.Stdin)
 	}
-	set, err := w.finish()
+	set, err := w.drainAndBuildSet()
 	if set != nil {
-		set.MatchedExcludes = slices.Sorted(maps.Keys(w.matchedExcludes))
+		set.MatchedExcludePatterns = slices.Sorted(maps.Keys(w.matchedExcludePatterns))
 	}
 	return set, err
 }
@@ -96,9 +97,9 @@ func Load(paths []string, o Options) (*Set, error) {
 func Read(sources []SourceFile, o Options) (*Set, error) {
 	q := parseQueue{reader: newManifestReader(o)}
 	for _, s := range sources {
-		q.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FromDirectory)
+		q.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FoundByDirectoryWalk)
 	}
-	return q.finish()
+	return q.drainAndBuildSet()
 }
 
 // An inputFileWalker finds the input files under the paths passed to Load.
@@ -110,17 +111,17 @@ type inputFileWalker struct {
 	fileCount       int   // files found so far
 	totalBytes      int64 // size of the input so far
 
-	foundFiles      []foundFile     // under the current input path
-	patchFiles      map[string]bool // listed as patches in kustomizations
-	excludePatterns []string
-	matchedExcludes map[string]bool // patterns that matched something
+	foundFiles             []foundFile     // under the current input path
+	patchFiles             map[string]bool // listed as patches in kustomizations
+	excludePatterns        []string
+	matchedExcludePatterns map[string]bool // patterns that matched something
 
 	runKustomize func(folder string) ([]byte, error)
 
-	workDir                  string
-	walkedDirs, knownFiles   map[string]bool     // keyed by absolute path
-	unbuiltKustomizationDirs []string            // directories that were not built
-	fluxTargets              map[fluxTarget]bool // applied by Flux Kustomizations
+	workDir                        string
+	walkedDirs, seenFilesByAbsPath map[string]bool               // keyed by absolute path
+	unbuiltKustomizationDirs       []string                      // directories that were not built
+	fluxTargets                    map[fluxKustomizationDir]bool // applied by Flux Kustomizations
 }
 
 // A foundFile is a file that is read only after all kustomizations under the
@@ -138,7 +139,7 @@ func (w *inputFileWalker) isExcluded(name string) bool {
 		clean := filepath.Clean(pattern)
 		for _, against := range []string{filepath.Clean(name), filepath.Base(name)} {
 			if is, err := filepath.Match(clean, against); clean == against || err == nil && is {
-				w.matchedExcludes[pattern], out = true, true
+				w.matchedExcludePatterns[pattern], out = true, true
 			}
 		}
 	}
@@ -156,7 +157,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 			w.enqueueError("standard input", err.Error())
 			return
 		}
-		if !w.reserveInputBytes("standard input", int64(len(data))) {
+		if !w.countTowardInputSizeLimit("standard input", int64(len(data))) {
 			return
 		}
 		w.enqueueSource(func() (SourceFile, error) {
@@ -183,7 +184,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 			}
 			w.enqueueError(path, "no manifests found (*.yaml, *.yml, *.json)")
 		}
-	case w.reserveInputBytes(path, info.Size()):
+	case w.countTowardInputSizeLimit(path, info.Size()):
 		w.readFile(path, false)
 		w.followFluxKustomizations(filepath.Dir(path), path, filepath.Dir(path), readFileWithinLimit(path))
 		w.readFoundFiles(filepath.Dir(path))
@@ -193,8 +194,8 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 // addFoundFile adds a file to the list that readFoundFiles reads, unless the
 // file is already known.
 func (w *inputFileWalker) addFoundFile(name string, size int64) {
-	if w.fileCount++; !w.knownFiles[w.absPath(name)] {
-		w.knownFiles[w.absPath(name)] = true
+	if w.fileCount++; !w.seenFilesByAbsPath[w.absPath(name)] {
+		w.seenFilesByAbsPath[w.absPath(name)] = true
 		w.foundFiles = append(w.foundFiles, foundFile{name, size})
 	}
 }
@@ -205,13 +206,13 @@ func (w *inputFileWalker) addFoundFile(name string, size int64) {
 func (w *inputFileWalker) readFoundFiles(root string) {
 	var applied map[string][]string
 	if w.reader.options.SkipUnreadableInput {
-		w.followReferences(root)
+		w.followKustomizeAndFluxReferences(root)
 		applied = w.namespacesOfFiles()
 	}
 	for _, f := range w.foundFiles {
 		if w.patchFiles[filepath.Clean(f.name)] {
 			w.enqueue(func(r *manifestReader) {
-				r.recordOmittedInput(SourceLocation{File: f.name}, "file", "is a kustomize patch")
+				r.recordNonManifestInput(SourceLocation{File: f.name}, "file", "is a kustomize patch")
 			})
 			continue
 		}
@@ -221,7 +222,7 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 			w.recordUnlistedPolicyFile(f.name)
 		}
 		for _, namespace := range namespaces {
-			if w.reserveInputBytes(f.name, f.size) {
+			if w.countTowardInputSizeLimit(f.name, f.size) {
 				w.enqueue(func(r *manifestReader) { r.namespaceOverride = namespace })
 				w.readFile(f.name, true)
 			}
@@ -234,7 +235,7 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 // reserveInputBytes adds the size of a manifest file to the total size of all
 // files, before the file is read. It returns false if the total exceeds
 // maxInputBytes, and records an error the first time that happens.
-func (w *inputFileWalker) reserveInputBytes(file string, size int64) bool {
+func (w *inputFileWalker) countTowardInputSizeLimit(file string, size int64) bool {
 	before := w.totalBytes
 	w.totalBytes += size
 	if w.totalBytes > maxInputBytes && before <= maxInputBytes {
@@ -286,7 +287,9 @@ func (w *inputFileWalker) walkDir(path string) {
 		case w.reader.options.SkipUnreadableInput && isTemplateFile(name) &&
 			hasPolicies(bytes.ReplaceAll(readFileWithinLimit(name), []byte("  "), nil)):
 			w.fileCount++
-			w.enqueue(func(r *manifestReader) { r.skipFile(name, readFileWithinLimit(name), reasonGeneratedPolicies) })
+			w.enqueue(func(r *manifestReader) {
+				r.skipFile(name, readFileWithinLimit(name), skipReasonUnsupportedExtension)
+			})
 		default:
 			w.enqueue(func(r *manifestReader) {
 				r.recordIgnoredInput(SourceLocation{File: name}, "file",
@@ -330,18 +333,18 @@ type manifestReader struct {
 	errors       Errors
 	// fromDirectory is true if the current file was found in a directory, so it
 	// may be unrelated to policies.
-	fromDirectory      bool
-	firstDefinitions   map[string]objectDefinition // by kind, namespace and name
-	meshConfigLocation SourceLocation
+	fileFoundByDirectoryWalk bool
+	firstDefinitionByObject  map[string]firstObjectDefinition // by kind, namespace and name
+	meshConfigLocation       SourceLocation
 	// kustomizeSources holds the source files of the kustomization whose output
 	// is being read, if any.
 	kustomizeSources     *kustomizeSources
 	currentObjectSpan    sourceSpan // of the object being read
-	reparser             *sourceReparser
+	lineNumberReparser   *sourceReparser
 	invalidObjects       []invalidObject
 	inputPaths           map[string]bool  // paths passed to Load
 	deferredEnvoyConfigs []parsedDocument // Envoy configs found in subdirectories
-	fieldCache           structFieldCache
+	structFieldCache     structFieldCache
 
 	// namespaceOverride is the namespace that a kustomization sets for the
 	// current file.
@@ -355,17 +358,17 @@ const defaultNamespace = "default"
 func newManifestReader(o Options) *manifestReader {
 	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
 	r := &manifestReader{
-		options: o, kindHandlers: newKindHandlers(), firstDefinitions: map[string]objectDefinition{},
-		reparser:   &sourceReparser{},
-		fieldCache: structFieldCache{},
+		options: o, kindHandlers: newKindHandlers(), firstDefinitionByObject: map[string]firstObjectDefinition{},
+		lineNumberReparser: &sourceReparser{},
+		structFieldCache:   structFieldCache{},
 	}
 	r.placeholderValues = map[string][]string{}
 	r.resultSet.objectsWithoutNamespace = map[string]bool{}
-	r.resultSet.meshDetails = meshState{
+	r.resultSet.meshDetails = parsedMeshResources{
 		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
-		portMappings:       map[portKey]string{},
-		ingressUseWaypoint: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
-		routes: map[istio.Object][]*RewriteRoute{}, routeMatchesByParent: map[string]*[]routeMatch{},
+		portMappings:             map[objectPortKey]string{},
+		ingressUseWaypointLabels: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
+		rewriteRoutesByService: map[istio.Object][]*RewriteRoute{}, routeMatchesByParent: map[string]*[]routeMatch{},
 		gatewayPodLabels: map[istio.Object]labels{}, invalidObjects: map[istio.Object]*Error{},
 	}
 	return r
@@ -382,8 +385,8 @@ func (r *manifestReader) recordIgnoredInput(at SourceLocation, subject, reason s
 // recordOmittedInput records a file or document that was found in a directory
 // but cannot be read as a manifest, such as the configuration of another tool.
 // It adds an entry to Set.IgnoredInputs and increments Set.OmittedInputCount.
-func (r *manifestReader) recordOmittedInput(at SourceLocation, subject, reason string) {
-	r.resultSet.OmittedInputCount++
+func (r *manifestReader) recordNonManifestInput(at SourceLocation, subject, reason string) {
+	r.resultSet.NonManifestInputCount++
 	r.recordIgnoredInput(at, subject, reason)
 }
 
@@ -413,11 +416,12 @@ var yttTemplatePattern = regexp.MustCompile(`(?m)[:-] +#@ [\w.]+[(.]|^ *#@ ?(loa
 
 // The reasons for skipping a file.
 const (
-	reasonHelmTemplate      = "is a Helm template; pass the output of `helm template` instead"
-	reasonPlaceholders      = "has unresolved placeholders; pass the rendered file instead"
-	reasonGeneratedPolicies = "has policies but is not a .yaml, .yml or .json file; pass the rendered manifests instead"
-	reasonEmbeddedPolicies  = "has policies inside another tool's settings; pass the rendered manifests instead"
-	reasonInvalidYAML       = "is not valid YAML or JSON"
+	skipReasonHelmTemplate         = "is a Helm template; pass the output of `helm template` instead"
+	skipReasonPlaceholders         = "has unresolved placeholders; pass the rendered file instead"
+	skipReasonUnsupportedExtension = "has policies but is not a .yaml, .yml or .json file; pass the rendered " +
+		"manifests instead"
+	skipReasonEmbeddedPolicies = "has policies inside another tool's settings; pass the rendered manifests instead"
+	skipReasonInvalidYAML      = "is not valid YAML or JSON"
 )
 
 // meshConfigPattern matches unparsed text that may configure istiod.
@@ -432,26 +436,26 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	places := func(m [][]byte) bool { return r.kindHandlers[string(m[1])].affectsEnforcement }
 	switch {
 	case template && r.maySkipCurrentFile():
-		r.skipFile(file, data, reasonHelmTemplate)
+		r.skipFile(file, data, skipReasonHelmTemplate)
 	case r.maySkipCurrentFile() && hasPolicies(data) && placeholderPattern.Match(data):
-		r.skipFile(file, data, reasonPlaceholders)
-	case hasPolicies(data) || !r.fromDirectory:
+		r.skipFile(file, data, skipReasonPlaceholders)
+	case hasPolicies(data) || !r.fileFoundByDirectoryWalk:
 		if template {
-			r.addFileError(file, reasonHelmTemplate)
+			r.addFileError(file, skipReasonHelmTemplate)
 		}
 		return template
 	case template:
-		r.recordOmittedInput(SourceLocation{File: file}, "file", reasonHelmTemplate)
+		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonHelmTemplate)
 	case meshConfigPattern.Match(data),
 		!r.maySkipCurrentFile() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
 		return false
 	case r.maySkipCurrentFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
-		r.recordOmittedInput(SourceLocation{File: file}, "file", reasonInvalidYAML)
+		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
 		r.recordSkippedInput(SkippedInput{
-			File: file, Impact: ImpactUnknown, Reason: "has a Flux Kustomization but " + reasonInvalidYAML,
+			File: file, Impact: ImpactUnknown, Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
 		}, data)
 	default:
-		r.skipFile(file, data, reasonInvalidYAML)
+		r.skipFile(file, data, skipReasonInvalidYAML)
 	}
 	return true
 }
@@ -475,18 +479,18 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 		r.deferredEnvoyConfigs = append(r.deferredEnvoyConfigs, parsedDocument{location: at, documentNode: n})
 	case isEnvoyConfig(n):
 		r.readEnvoyConfig(at, n)
-	case r.fromDirectory && isNonIstiodChartValues(at.File, n):
-		r.recordOmittedInput(at, "document", "has the values of a chart that does not install istiod")
-	case r.fromDirectory && r.isOtherToolConfig(n, kind):
+	case r.fileFoundByDirectoryWalk && isNonIstiodChartValues(at.File, n):
+		r.recordNonManifestInput(at, "document", "has the values of a chart that does not install istiod")
+	case r.fileFoundByDirectoryWalk && r.isOtherToolConfig(n, kind):
 		if text := n.toJSON(); r.maySkipCurrentFile() && embeddedPolicyPattern.Match(text) && hasPolicies(text) {
 			r.recordSkippedInput(SkippedInput{
-				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonEmbeddedPolicies,
+				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
 			}, text)
 		}
-		r.recordOmittedInput(at, "document", "is not a Kubernetes resource")
-	case r.fromDirectory && isPatchFragment(n, kind),
+		r.recordNonManifestInput(at, "document", "is not a Kubernetes resource")
+	case r.fileFoundByDirectoryWalk && isPatchFragment(n, kind),
 		kind == "Gateway" && n.memberValue("spec") == nil && isPatchFragment(n, kind):
-		r.recordOmittedInput(at, "document", "is a patch for a "+kind)
+		r.recordNonManifestInput(at, "document", "is a patch for a "+kind)
 		if isSecurityKind(kind) {
 			r.recordSkippedInput(SkippedInput{
 				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: "is a patch for a policy",
@@ -504,8 +508,8 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 		p := &objectDecoder{root: n}
 		r.readMeshConfig(p, "", n, at)
 		r.collectErrors(at, "MeshConfig", p)
-	case kind != "" && n.memberValue("apiVersion") == nil && r.fromDirectory && !isPolicyKind(kind):
-		r.recordOmittedInput(at, kind, "has no apiVersion, so it cannot be applied")
+	case kind != "" && n.memberValue("apiVersion") == nil && r.fileFoundByDirectoryWalk && !isPolicyKind(kind):
+		r.recordNonManifestInput(at, kind, "has no apiVersion, so it cannot be applied")
 	case kind != "" && n.memberValue("apiVersion") == nil:
 		r.errors = append(r.errors, &Error{SourceLocation: at, Object: kind, Problem: "apiVersion is missing"})
 	case kind == "":
@@ -560,7 +564,7 @@ func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind strin
 	}
 	for i, one := range items.listItems {
 		place := at
-		r.currentObjectSpan.itemNumber = i + 1
+		r.currentObjectSpan.listItemNumber = i + 1
 		place.Line = one.line
 		if one.kind != kindObject {
 			r.errors = append(r.errors, &Error{

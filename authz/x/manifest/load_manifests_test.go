@@ -179,7 +179,8 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		"notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x",
 		"svc.yaml":     "{{ if .x }}\nkind: Service\n{{ end }}",
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // kubectl would reject this
-	if set, err := Load([]string{dir}, Options{}); err != nil || set.OmittedInputCount != 5 || len(set.Policies) != 1 {
+	if set, err := Load([]string{dir}, Options{}); err != nil || set.NonManifestInputCount != 5 ||
+		len(set.Policies) != 1 {
 		t.Errorf("%+v %v", set, err)
 	}
 	for name, text := range map[string]string{
@@ -220,11 +221,11 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 ||
-		set.OmittedInputCount != 6 ||
-		strings.Join(set.MatchedExcludes, " ") != "old" {
+	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.DefinitionConflicts) != 1 ||
+		set.NonManifestInputCount != 6 ||
+		strings.Join(set.MatchedExcludePatterns, " ") != "old" {
 		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
-			len(set.Mesh.Workloads), set.Conflicts, set.OmittedInputCount, set.MatchedExcludes)
+			len(set.Mesh.Workloads), set.DefinitionConflicts, set.NonManifestInputCount, set.MatchedExcludePatterns)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {
@@ -263,7 +264,7 @@ func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 // not built, because reading the files preserves their locations.
 func TestKustomizationIsBuilt(t *testing.T) {
 	built := 0
-	o := Options{Kustomize: func(string) ([]byte, error) { built++; return []byte(policyNamed("built")), nil }}
+	o := Options{BuildKustomization: func(string) ([]byte, error) { built++; return []byte(policyNamed("built")), nil }}
 	for kustomization, want := range map[string]string{
 		"resources: [p.yaml]": "p", "resources: [p.yaml]\nnamePrefix: x-": "built", "resources: [../base]": "built",
 	} {

@@ -29,7 +29,7 @@ type Set struct {
 	// OmittedInputCount is the number of entries in IgnoredInputs that were
 	// found in a directory but are not usable Kubernetes objects, such as Helm
 	// templates and the files of other tools.
-	OmittedInputCount int
+	NonManifestInputCount int
 	// SkippedInputs lists the relevant input that could not be evaluated.
 	SkippedInputs []SkippedInput
 	// InvalidObjects holds the errors of the Services, Gateways, Namespaces and
@@ -38,24 +38,24 @@ type Set struct {
 	InvalidObjects Errors
 	// Conflicts lists the Namespaces, Services and workloads that have
 	// conflicting definitions in the input.
-	Conflicts []DefinitionConflict
+	DefinitionConflicts []DefinitionConflict
 	// MatchedExcludes lists the entries of Options.Exclude that matched a file
 	// or directory.
-	MatchedExcludes []string
+	MatchedExcludePatterns []string
 	// UnbuiltKustomizations lists the directories whose kustomization modifies
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
 	UnbuiltKustomizations []string
 	// policyOverlays lists the unbuilt kustomizations that patch policies.
-	policyOverlays []string
+	unbuiltOverlaysPatchingPolicies []string
 
 	peerAuthentications map[string][]peerAuthentication // by namespace
 	podAnnotations      map[istio.Object]labels         // by workload
 
 	objectsWithoutNamespace map[string]bool // see HasObjectWithoutNamespace
 
-	lazyIndex   manifestSetIndex
-	meshDetails meshState // details that Mesh does not hold
+	lookupIndex manifestSetIndex
+	meshDetails parsedMeshResources // details that Mesh does not hold
 }
 
 // A Policy is an AuthorizationPolicy together with its location in the input.
@@ -75,23 +75,23 @@ type RequestAuthentication struct {
 // reason.
 type IgnoredInput struct {
 	SourceLocation
-	Subject string // such as "ConfigMap shop/settings"
-	Reason  string
+	ObjectOrFileName string // such as "ConfigMap shop/settings"
+	Reason           string
 }
 
 func (i IgnoredInput) String() string {
-	return fmt.Sprintf("%s: %s: %s", i.SourceLocation, i.Subject, i.Reason)
+	return fmt.Sprintf("%s: %s: %s", i.SourceLocation, i.ObjectOrFileName, i.Reason)
 }
 
 // An objectOrigin records where an object was read from, so that the lines of
 // its fields can be found.
 type objectOrigin struct {
-	location SourceLocation
-	span     sourceSpan
-	reparser *sourceReparser // nil if the object was not read from input
+	location           SourceLocation
+	sourceSpan         sourceSpan
+	lineNumberReparser *sourceReparser // nil if the object was not read from input
 	// provenance identifies the source files of the object if a kustomization
 	// built it. Otherwise it is nil.
-	provenance *kustomizeProvenance
+	kustomizeProvenance *kustomizeProvenance
 }
 
 // FieldLocation returns the location of a field, such as
@@ -99,12 +99,12 @@ type objectOrigin struct {
 // metadata.annotations[istio.io/dry-run]. If the field is absent, it returns
 // the location of the nearest enclosing field.
 func (o objectOrigin) FieldLocation(field string) SourceLocation {
-	if o.provenance != nil {
-		return o.provenance.baseAndPatches[0].fieldLocation(field)
+	if o.kustomizeProvenance != nil {
+		return o.kustomizeProvenance.baseAndPatches[0].fieldLocation(field)
 	}
 	p := o.location
-	if field != "" && o.reparser != nil {
-		p.Line = o.reparser.reparse(&o.span).lineOfPath(field)
+	if field != "" && o.lineNumberReparser != nil {
+		p.Line = o.lineNumberReparser.reparse(&o.sourceSpan).lineOfPath(field)
 	}
 	return p
 }
@@ -113,32 +113,32 @@ func (o objectOrigin) FieldLocation(field string) SourceLocation {
 // field. It is the same as FieldLocation unless a kustomize patch set the
 // field's value, in which case it is the location of the patch.
 func (o objectOrigin) LocationToEdit(field string) SourceLocation {
-	if o.provenance != nil {
-		return o.provenance.locationToEdit(field)
+	if o.kustomizeProvenance != nil {
+		return o.kustomizeProvenance.locationToEdit(field)
 	}
 	return o.FieldLocation(field)
 }
 
 // HasField reports whether field is present in the object's source.
 func (o objectOrigin) HasField(field string) bool {
-	if o.reparser == nil {
+	if o.lineNumberReparser == nil {
 		return false
 	}
-	_, exists := o.reparser.reparse(&o.span).findLine(field)
+	_, exists := o.lineNumberReparser.reparse(&o.sourceSpan).findLineOfPath(field)
 	return exists
 }
 
 // HasComment reports whether a comment directly precedes a list item, such as
 // spec.rules[1].
-func (o objectOrigin) HasComment(field string) bool {
-	if o.reparser == nil {
+func (o objectOrigin) HasCommentBeforeItem(field string) bool {
+	if o.lineNumberReparser == nil {
 		return false
 	}
-	n := o.reparser.reparse(&o.span).valueAtPath(field)
-	if o.provenance != nil { // kustomize drops comments
-		n = o.provenance.baseAndPatches[0].valueAtPath(field)
+	n := o.lineNumberReparser.reparse(&o.sourceSpan).valueAtPath(field)
+	if o.kustomizeProvenance != nil { // kustomize drops comments
+		n = o.kustomizeProvenance.baseAndPatches[0].valueAtPath(field)
 	}
-	return n != nil && n.hasComment
+	return n != nil && n.hasPrecedingComment
 }
 
 // IstioPolicies returns the policies in the form that package istio accepts.
@@ -162,7 +162,7 @@ func (s *Set) IstioAuthentications() []istio.RequestAuthentication {
 
 // LocateErrors converts an error from package istio to [Errors], adding the
 // locations of the fields that it names.
-func (s *Set) LocateErrors(err error) error {
+func (s *Set) AddSourceLocationsToErrors(err error) error {
 	var out Errors
 	for _, one := range flattenErrors(err) {
 		e := &Error{Problem: one.Error()}

@@ -31,31 +31,31 @@ type labels = map[string]string
 // from the manifests. They are kept here until the labels of all namespaces are
 // known, because a Namespace may appear after its contents. It also keeps the
 // details for which istio.Mesh has no fields.
-type meshState struct {
+type parsedMeshResources struct {
 	namespaceLabels       map[string]labels
 	conflictingNamespaces map[string]bool // defined with different labels
 	services              []parsedService
 	workloads             []parsedWorkload
-	portMappings          map[portKey]string
+	portMappings          map[objectPortKey]string
 	// ingressUseWaypoint holds the value of the istio.io/ingress-use-waypoint
 	// label of each Service that has it.
-	ingressUseWaypoint      map[istio.Object]string
-	serviceAddresses        map[istio.Object]netip.Addr
-	classicGatewaySelectors []labels                         // pod labels of classic gateways
-	routes                  map[istio.Object][]*RewriteRoute // by destination Service
+	ingressUseWaypointLabels map[istio.Object]string
+	serviceAddresses         map[istio.Object]netip.Addr
+	istioGatewaySelectors    []labels                         // pod labels of classic gateways
+	rewriteRoutesByService   map[istio.Object][]*RewriteRoute // by destination Service
 	// HTTPRoute matches by parents and hosts.
 	routeMatchesByParent map[string]*[]routeMatch
 	invalidObjects       map[istio.Object]*Error // see Set.InvalidObjects
-	trafficIndex         observedTrafficIndex
+	podAndHostIndex      podAndHostLookupIndex
 	gatewayPodLabels     map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
 // A portKey identifies a named container port of a workload or a numbered port
 // of a Service. In meshState.portMappings it maps to a port number or, for a
 // Service, possibly to the name of a container port.
-type portKey struct {
-	owner istio.Object
-	port  string
+type objectPortKey struct {
+	workloadOrService istio.Object
+	portNameOrNumber  string
 }
 
 type parsedService struct {
@@ -67,10 +67,10 @@ type parsedService struct {
 
 type parsedWorkload struct {
 	istio.Workload
-	location    SourceLocation
-	annotations labels
-	pod         podSpec
-	hasOwner    bool // has ownerReferences
+	location           SourceLocation
+	annotations        labels
+	podSpec            podSpec
+	hasOwnerReferences bool // has ownerReferences
 }
 
 func (r *manifestReader) readNamespace(o *kubeObject) {
@@ -124,7 +124,7 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 		},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
-	r.resultSet.meshDetails.trafficIndex.addServiceEntryHosts(s.Object, spec.GetHosts())
+	r.resultSet.meshDetails.podAndHostIndex.addServiceEntryHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
 		if ip, err := netip.ParseAddr(a); err == nil && !r.resultSet.meshDetails.serviceAddresses[s.Object].IsValid() {
@@ -203,13 +203,13 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
-		r.resultSet.meshDetails.classicGatewaySelectors = append(r.resultSet.meshDetails.classicGatewaySelectors,
+		r.resultSet.meshDetails.istioGatewaySelectors = append(r.resultSet.meshDetails.istioGatewaySelectors,
 			meta.Labels)
 	}
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		for _, p := range c.Ports.elements() {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
-				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name},
+				at, to := objectPortKey{workloadObject(meta.Namespace, meta.Name), name},
 					p.memberValue("containerPort").scalarText
 				if other, again := r.resultSet.meshDetails.portMappings[at]; again && other != to {
 					to = "" // ambiguous
@@ -224,7 +224,7 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 		}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
 	})
-	r.resultSet.meshDetails.trafficIndex.addPodOrCronJob(o,
+	r.resultSet.meshDetails.podAndHostIndex.addPodOrCronJob(o,
 		r.resultSet.meshDetails.workloads[len(r.resultSet.meshDetails.workloads)-1])
 }
 
@@ -267,11 +267,11 @@ func workloadObject(namespace, name string) istio.Object {
 // PodPort returns the port on the pods of w to which the given Service port
 // routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
-	to, ok := s.meshDetails.portMappings[portKey{service, strconv.Itoa(int(port))}]
+	to, ok := s.meshDetails.portMappings[objectPortKey{service, strconv.Itoa(int(port))}]
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.meshDetails.portMappings[portKey{workloadObject(w.Namespace, w.Name), to}]; ok {
+	if name, ok := s.meshDetails.portMappings[objectPortKey{workloadObject(w.Namespace, w.Name), to}]; ok {
 		to = name
 	}
 	n, err := strconv.ParseUint(to, 10, 16)
@@ -308,7 +308,7 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 // through its waypoint. They do so only if the istio.io/ingress-use-waypoint
 // label on the Service or its Namespace enables it.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
-	value, own := s.meshDetails.ingressUseWaypoint[service]
+	value, own := s.meshDetails.ingressUseWaypointLabels[service]
 	if !own {
 		value = s.meshDetails.namespaceLabels[service.Namespace][labelIngressUseWaypoint]
 	}
@@ -329,7 +329,7 @@ func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known
 	return s.meshDetails.resolveWaypoint(namespace, nil), s.meshDetails.hasNamespace(namespace)
 }
 
-func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object {
+func (m *parsedMeshResources) resolveWaypoint(namespace string, own labels) *istio.Object {
 	from := own
 	if _, ok := own[labelUseWaypoint]; !ok {
 		from = m.namespaceLabels[namespace]
@@ -348,14 +348,14 @@ func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object 
 // istio-proxy container or from the labels that the injector uses. A sidecar
 // takes precedence over ambient mode, because ztunnel ignores pods that have
 // one.
-func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
+func (m *parsedMeshResources) dataplaneMode(w *parsedWorkload) istio.Mode {
 	ns := m.namespaceLabels[w.Namespace]
-	for _, c := range slices.Concat(w.pod.Containers, w.pod.InitContainers) {
+	for _, c := range slices.Concat(w.podSpec.Containers, w.podSpec.InitContainers) {
 		if c.Name == "istio-proxy" {
 			return istio.HasSidecar
 		}
 	}
-	if w.pod.HostNetwork {
+	if w.podSpec.HostNetwork {
 		return istio.NotInMesh
 	}
 	inject := cmp.Or(w.Labels[labelInject], w.annotations[labelInject])
@@ -380,7 +380,7 @@ func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
 
 // hasNamespace reports whether the input defines the Namespace. If it does not,
 // the settings that depend on the Namespace's labels are unknown.
-func (m *meshState) hasNamespace(namespace string) bool {
+func (m *parsedMeshResources) hasNamespace(namespace string) bool {
 	_, ok := m.namespaceLabels[namespace]
 	return ok
 }

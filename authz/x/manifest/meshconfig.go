@@ -15,7 +15,7 @@ import (
 // isMeshConfig reports whether the keys of the document n identify it as a
 // MeshConfig or as Helm values that contain one.
 func isMeshConfig(n *documentNode) bool {
-	return n.memberValue("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshConfigField)
+	return n.memberValue("meshConfig") != nil || slices.ContainsFunc(n.objectMembers, isMeshConfigField)
 }
 
 // hasMostlyMeshConfigFields is a stricter form of isMeshConfig for files that
@@ -24,12 +24,12 @@ func isMeshConfig(n *documentNode) bool {
 // MeshConfig.
 func hasMostlyMeshConfigFields(n *documentNode) bool {
 	count := 0
-	for _, m := range n.members {
+	for _, m := range n.objectMembers {
 		if isMeshConfigField(m) {
 			count++
 		}
 	}
-	return n.memberValue("meshConfig") != nil || 2*count > len(n.members)
+	return n.memberValue("meshConfig") != nil || 2*count > len(n.objectMembers)
 }
 
 func isMeshConfigField(m objectMember) bool {
@@ -44,8 +44,8 @@ func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPr
 // readConfigMap reads the MeshConfig from istiod's ConfigMap, which is named
 // istio or istio-<revision>.
 func (r *manifestReader) readConfigMap(o *kubeObject) {
-	r.recordPlaceholderValues(o.node.memberValue("data"))
-	mesh := o.node.memberValue("data").memberValue("mesh")
+	r.recordPlaceholderValues(o.rootNode.memberValue("data"))
+	mesh := o.rootNode.memberValue("data").memberValue("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
 		r.recordIgnoredInput(o.location, o.String(), "does not contain a MeshConfig")
 		return
@@ -76,7 +76,7 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 // an IstioOperator, the Sail operator's Istio resource, or a Flux or Argo CD
 // release of the Helm chart. All other fields are ignored.
 func (r *manifestReader) readInstallConfig(o *kubeObject) {
-	r.skipEmbeddedPolicies(o)
+	r.skipPoliciesInHelmValues(o)
 	if !installsIstiod(chartNameOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
 		r.recordIgnoredInput(o.location, o.String(), "does not install istiod")
 		return
@@ -96,7 +96,7 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 	if inner := n.memberValue("meshConfig"); inner != nil {
 		path, n = "meshConfig", inner
 	}
-	if r.fromDirectory {
+	if r.fileFoundByDirectoryWalk {
 		n = r.dropIrrelevantInvalidFields(path, n, at)
 	}
 	config := &meshconfig.MeshConfig{}
@@ -122,9 +122,9 @@ var policyRelevantFields = []string{
 // can contain MeshConfigs for many Istio releases.
 func (r *manifestReader) dropIrrelevantInvalidFields(path string, n *documentNode, at SourceLocation) *documentNode {
 	out := *n
-	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
+	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m objectMember) bool {
 		one := objectDecoder{root: n}
-		one.decodeProto(path, &documentNode{line: m.line, kind: kindObject, members: []objectMember{m}},
+		one.decodeProto(path, &documentNode{line: m.line, kind: kindObject, objectMembers: []objectMember{m}},
 			&meshconfig.MeshConfig{}, true)
 		left := len(one.errs) > 0 && SuggestName(m.name, policyRelevantFields) == ""
 		if left {

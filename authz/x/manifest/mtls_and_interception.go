@@ -26,10 +26,10 @@ type MTLSSetting struct {
 
 // peerAuthentication holds the mutual TLS settings of a PeerAuthentication.
 type peerAuthentication struct {
-	name      string
-	selector  labels
-	mode      string
-	portModes map[string]string
+	name           string
+	selector       labels
+	mtlsMode       string
+	mtlsModeByPort map[string]string
 }
 
 func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNode) {
@@ -37,20 +37,20 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 	p := peerAuthentication{
 		name: "PeerAuthentication " + namespace + "/" + n.memberValue("metadata").stringField("name") + " (" +
 			at.String() + ")",
-		selector:  stringMap(spec.memberValue("selector").memberValue("matchLabels")),
-		mode:      spec.memberValue("mtls").stringField("mode"),
-		portModes: map[string]string{},
+		selector:       stringMap(spec.memberValue("selector").memberValue("matchLabels")),
+		mtlsMode:       spec.memberValue("mtls").stringField("mode"),
+		mtlsModeByPort: map[string]string{},
 	}
-	if literalOrEmpty(namespace) == "" && r.options.SkipUnreadableInput {
+	if textUnlessPlaceholder(namespace) == "" && r.options.SkipUnreadableInput {
 		r.recordSkippedInput(SkippedInput{
-			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonPlaceholders,
+			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonPlaceholders,
 		}, n.toJSON())
 		return
 	}
 	// Istio ignores port-level settings without a selector.
 	if ports := spec.memberValue("portLevelMtls"); ports != nil && len(p.selector) > 0 {
-		for _, m := range ports.members {
-			p.portModes[m.name] = m.value.stringField("mode")
+		for _, m := range ports.objectMembers {
+			p.mtlsModeByPort[m.name] = m.value.stringField("mode")
 		}
 	}
 	if r.resultSet.peerAuthentications == nil {
@@ -72,7 +72,7 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 		var next []MTLSSetting
 		for _, p := range s.peerAuthentications[level.namespace] {
 			if len(p.selector) > 0 == level.selects && matchesSelector(p.selector, w.Labels) {
-				next = append(next, p.possibleModes(port, modes)...)
+				next = append(next, p.possibleMTLSModes(port, modes)...)
 			}
 		}
 		if next != nil {
@@ -86,7 +86,7 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 // possibleModes returns the mutual TLS modes that may be in effect on the given
 // port under the PeerAuthentication p. The argument inherited holds the modes
 // from the enclosing namespace-wide or mesh-wide setting.
-func (p *peerAuthentication) possibleModes(port uint16, inherited []MTLSSetting) []MTLSSetting {
+func (p *peerAuthentication) possibleMTLSModes(port uint16, inherited []MTLSSetting) []MTLSSetting {
 	resolve := func(mode string, inherited []MTLSSetting) []MTLSSetting {
 		switch mode {
 		case "", "UNSET":
@@ -97,12 +97,12 @@ func (p *peerAuthentication) possibleModes(port uint16, inherited []MTLSSetting)
 		// The value is a placeholder or a typo, so any mode is possible.
 		return []MTLSSetting{{MTLSPermissive, p.name}, {MTLSStrict, p.name}, {MTLSDisable, p.name}}
 	}
-	own := resolve(p.mode, inherited)
+	own := resolve(p.mtlsMode, inherited)
 	if port != 0 {
-		return resolve(p.portModes[strconv.Itoa(int(port))], own)
+		return resolve(p.mtlsModeByPort[strconv.Itoa(int(port))], own)
 	}
 	all := slices.Clone(own)
-	for _, mode := range p.portModes {
+	for _, mode := range p.mtlsModeByPort {
 		all = append(all, resolve(mode, own)...)
 	}
 	return all

@@ -36,13 +36,13 @@ func (s *Set) HasKindInNamespace(kind, namespace string) bool {
 
 // HasWorkloadPolicies reports whether any policy has no targetRefs and
 // therefore applies to pods.
-func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicies) > 0 }
+func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicyIndexesByNamespace) > 0 }
 
 // HasNamespace reports whether the input defines the named namespace or has a
 // workload, policy or target in it.
 func (s *Set) HasNamespace(name string) bool {
 	return s.meshDetails.hasNamespace(name) ||
-		len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicies[name]) > 0 ||
+		len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicyIndexesByNamespace[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 

@@ -10,14 +10,14 @@ import (
 // identical, such as two revisions of a repository. Its contents are shared by
 // the resulting Sets and must not be modified.
 type ParseCache struct {
-	mu           sync.Mutex
-	files        map[string]parsedFile // keyed by file content
-	decodedSpecs map[*documentNode]proto.Message
+	mu                   sync.Mutex
+	parsedFilesByContent map[string]parsedFile // keyed by file content
+	decodedSpecs         map[*documentNode]proto.Message
 }
 
 // NewParseCache returns an empty ParseCache.
 func NewParseCache() *ParseCache {
-	return &ParseCache{files: map[string]parsedFile{}, decodedSpecs: map[*documentNode]proto.Message{}}
+	return &ParseCache{parsedFilesByContent: map[string]parsedFile{}, decodedSpecs: map[*documentNode]proto.Message{}}
 }
 
 // parse parses s, or returns the cached result for a file with the same content
@@ -27,7 +27,7 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 		return parseSource(s)
 	}
 	c.mu.Lock()
-	known, ok := c.files[string(s.Data)]
+	known, ok := c.parsedFilesByContent[string(s.Data)]
 	c.mu.Unlock()
 	if ok {
 		out := parsedFile{documents: make([]parsedDocument, len(known.documents))}
@@ -40,7 +40,7 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 	out := parseSource(s)
 	if len(out.errors) == 0 { // errors also depend on the file name
 		c.mu.Lock()
-		c.files[string(s.Data)] = parsedFile{documents: out.documents}
+		c.parsedFilesByContent[string(s.Data)] = parsedFile{documents: out.documents}
 		c.mu.Unlock()
 	}
 	return out
@@ -59,7 +59,7 @@ func cachedSpec[M proto.Message](c *ParseCache, n *documentNode, msg M, decode f
 		return known
 	}
 	if decode(msg) {
-		c.decodedSpecs[n], n.members = msg, nil
+		c.decodedSpecs[n], n.objectMembers = msg, nil
 	}
 	return msg
 }

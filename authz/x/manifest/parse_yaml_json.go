@@ -22,10 +22,10 @@ const maxAliasExpansions = 100_000
 // A documentParser converts YAML or JSON text to nodes and reports errors to a
 // callback.
 type documentParser struct {
-	lineOffset          int          // lines in the file before the document
-	activeAnchors       []*yaml.Node // anchors currently being expanded
-	aliasExpansionCount int          // values created by alias expansion
-	onError             func(line int, problem string)
+	lineOffset           int          // lines in the file before the document
+	anchorsBeingExpanded []*yaml.Node // anchors currently being expanded
+	aliasExpansionCount  int          // values created by alias expansion
+	onError              func(line int, problem string)
 }
 
 func (p *documentParser) reportError(line int, format string, args ...any) {
@@ -150,7 +150,7 @@ func splitYAMLError(err error) (line int, problem string) {
 // convertYAMLNode converts y to a node, resolving aliases, merge keys and
 // scalar types.
 func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
-	if len(p.activeAnchors) > 0 {
+	if len(p.anchorsBeingExpanded) > 0 {
 		if p.aliasExpansionCount++; p.aliasExpansionCount == maxAliasExpansions {
 			p.reportError(p.lineOffset+y.Line, "YAML aliases expand to more than %d values", maxAliasExpansions)
 		}
@@ -161,12 +161,12 @@ func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
 	n := &documentNode{line: p.lineOffset + y.Line}
 	switch y.Kind {
 	case yaml.AliasNode:
-		if slices.Contains(p.activeAnchors, y.Alias) {
+		if slices.Contains(p.anchorsBeingExpanded, y.Alias) {
 			p.reportError(n.line, "alias *%s refers to itself", y.Value)
 			return n
 		}
-		p.activeAnchors = append(p.activeAnchors, y.Alias)
-		defer func() { p.activeAnchors = p.activeAnchors[:len(p.activeAnchors)-1] }()
+		p.anchorsBeingExpanded = append(p.anchorsBeingExpanded, y.Alias)
+		defer func() { p.anchorsBeingExpanded = p.anchorsBeingExpanded[:len(p.anchorsBeingExpanded)-1] }()
 		return p.convertYAMLNode(y.Alias)
 	case yaml.MappingNode:
 		n.kind = kindObject
@@ -175,7 +175,7 @@ func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
 		n.kind, n.listItems = kindList, make([]*documentNode, 0, len(y.Content))
 		for _, item := range y.Content {
 			one := p.convertYAMLNode(item)
-			one.hasComment = item.HeadComment != "" ||
+			one.hasPrecedingComment = item.HeadComment != "" ||
 				item.Kind == yaml.MappingNode && len(item.Content) > 0 && item.Content[0].HeadComment != ""
 			n.listItems = append(n.listItems, one)
 		}
@@ -191,7 +191,7 @@ const maxLinearSearchMembers = 16
 
 func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
 	var merged []objectMember
-	n.members = make([]objectMember, 0, len(y.Content)/2)
+	n.objectMembers = make([]objectMember, 0, len(y.Content)/2)
 	has := func(name string) bool { return n.memberValue(name) != nil }
 	if len(y.Content) > 2*maxLinearSearchMembers {
 		known := make(map[string]bool, len(y.Content)/2)
@@ -209,7 +209,7 @@ func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
 			p.reportError(line, "keys must be strings")
 			continue
 		case key.ShortTag() == "!!merge":
-			merged = append(merged, p.mergedMembers(value)...)
+			merged = append(merged, p.membersFromYAMLMergeKey(value)...)
 			continue
 		case key.ShortTag() == "!!bool" || isYAML11Bool(key):
 			p.reportError(line, "Kubernetes parses the key %s as a boolean; put it in quotes", key.Value)
@@ -219,29 +219,29 @@ func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
 			p.reportError(line, "duplicate key %s", strconv.Quote(key.Value))
 			continue
 		}
-		n.members = append(n.members, objectMember{key.Value, line, p.convertYAMLNode(value)})
+		n.objectMembers = append(n.objectMembers, objectMember{key.Value, line, p.convertYAMLNode(value)})
 	}
 	// The object's own members take precedence over merged ones.
 	for _, m := range merged {
 		if !has(m.name) {
-			n.members = append(n.members, m)
+			n.objectMembers = append(n.objectMembers, m)
 		}
 	}
 }
 
-func (p *documentParser) mergedMembers(value *yaml.Node) []objectMember {
+func (p *documentParser) membersFromYAMLMergeKey(value *yaml.Node) []objectMember {
 	n := p.convertYAMLNode(value)
 	if n.kind == kindList {
 		var all []objectMember
 		for _, item := range n.listItems {
-			all = append(all, item.members...)
+			all = append(all, item.objectMembers...)
 		}
 		return all
 	}
 	if n.kind != kindObject {
 		p.reportError(n.line, "the merge key << requires an object, not %s", n.kind)
 	}
-	return n.members
+	return n.objectMembers
 }
 
 // isYAML11Bool reports whether y is a YAML 1.1 boolean such as yes or off.
@@ -260,7 +260,7 @@ func isYAML11Bool(y *yaml.Node) bool {
 func (p *documentParser) convertScalar(n *documentNode, y *yaml.Node) {
 	defer func() {
 		if (n.kind == kindNumber || n.kind == kindBool) && n.scalarText != y.Value {
-			n.members = []objectMember{{name: y.Value, value: &documentNode{}}}
+			n.objectMembers = []objectMember{{name: y.Value, value: &documentNode{}}}
 		}
 	}()
 	if isYAML11Bool(y) {
@@ -354,16 +354,16 @@ func (e *jsonError) Error() string { return e.problem }
 
 type jsonReader struct {
 	*json.Decoder
-	data   []byte
-	line   int
-	offset int // lines are counted up to this byte
+	data                  []byte
+	line                  int
+	lineCountedUpToOffset int // lines are counted up to this byte
 }
 
 // currentLine returns the line number of the most recently read token.
 func (r *jsonReader) currentLine() int {
 	end := min(int(r.InputOffset()), len(r.data))
-	r.line += bytes.Count(r.data[r.offset:end], []byte("\n"))
-	r.offset = end
+	r.line += bytes.Count(r.data[r.lineCountedUpToOffset:end], []byte("\n"))
+	r.lineCountedUpToOffset = end
 	return r.line
 }
 
@@ -425,7 +425,7 @@ func (r *jsonReader) readObject(n *documentNode) error {
 			return &jsonError{m.line, fmt.Sprintf("duplicate key %q", m.name)}
 		}
 		seen[m.name] = true
-		n.members = append(n.members, m)
+		n.objectMembers = append(n.objectMembers, m)
 	}
 }
 

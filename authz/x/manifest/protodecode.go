@@ -48,7 +48,7 @@ func (p *objectDecoder) checkMessage(path string, n *documentNode, m protoreflec
 	if !p.expectKind(path, n, kindObject) {
 		return
 	}
-	for _, member := range n.members {
+	for _, member := range n.objectMembers {
 		at := strings.TrimPrefix(path+"."+member.name, ".")
 		f := m.Fields().ByJSONName(member.name)
 		if f == nil && lenient {
@@ -73,7 +73,7 @@ func (p *objectDecoder) checkField(path string, n *documentNode, f protoreflect.
 	case n.kind == kindNull:
 	case f.IsMap():
 		if p.expectKind(path, n, kindObject) {
-			for _, m := range n.members {
+			for _, m := range n.objectMembers {
 				p.checkValue(path+"["+m.name+"]", m.value, f.MapValue(), lenient)
 			}
 		}

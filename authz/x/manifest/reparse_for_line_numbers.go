@@ -5,13 +5,13 @@ import "sync"
 // A sourceSpan identifies the source text of an object, so that the object can
 // be parsed again.
 type sourceSpan struct {
-	data       []byte
-	lineOffset int  // lines in the file before data
-	isJSON     bool // data is a JSON stream, not YAML
-	valueIndex int  // index in the JSON stream
+	data            []byte
+	lineOffset      int  // lines in the file before data
+	isJSON          bool // data is a JSON stream, not YAML
+	jsonStreamIndex int  // index in the JSON stream
 	// itemNumber is the object's 1-based position in a List, or 0 if the object
 	// is the document itself.
-	itemNumber int
+	listItemNumber int
 }
 
 // A sourceReparser parses an object's source again when a caller needs the line
@@ -27,18 +27,18 @@ type sourceReparser struct {
 func (a *sourceReparser) reparse(p *sourceSpan) *documentNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.cachedRoot == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.valueIndex != p.valueIndex {
+	if a.cachedRoot == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.jsonStreamIndex != p.jsonStreamIndex {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
 		a.cachedSpan, a.cachedRoot = *p, &documentNode{}
 		if !p.isJSON {
 			a.cachedRoot = parser.parseYAML(p.data)
 		} else if values, err := parser.parseJSON(p.data); err == nil {
-			a.cachedRoot = values[p.valueIndex]
+			a.cachedRoot = values[p.jsonStreamIndex]
 		}
 	}
-	if p.itemNumber > 0 {
-		return a.cachedRoot.memberValue("items").listItems[p.itemNumber-1]
+	if p.listItemNumber > 0 {
+		return a.cachedRoot.memberValue("items").listItems[p.listItemNumber-1]
 	}
 	return a.cachedRoot
 }

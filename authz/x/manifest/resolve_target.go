@@ -43,7 +43,7 @@ type Target struct {
 	// Object is the Service, ServiceEntry or Gateway.
 	Object istio.Object
 	// Notes describes the assumptions that were made to resolve the target.
-	Notes []string
+	AssumptionNotes []string
 }
 
 const gatewayGroup = "gateway.networking.k8s.io"
@@ -76,7 +76,7 @@ func (s *Set) ResolveTarget(c TargetOptions) (Target, error) {
 			return t, err
 		}
 	}
-	t.Notes = append(t.Notes, s.SetExtensionProviders(&t)...)
+	t.AssumptionNotes = append(t.AssumptionNotes, s.SetExtensionProviders(&t)...)
 	return t, nil
 }
 
@@ -215,7 +215,7 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 	}
 	if len(parts) != 3 || slices.Contains(parts, "") {
 		return istio.Object{},
-			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, targetSuggestion(name))
+			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, didYouMeanTargetSuffix(name))
 	}
 	o := istio.Object{Namespace: parts[1], Name: parts[2]}
 	switch strings.ToLower(parts[0]) {
@@ -227,7 +227,7 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 		o.Group, o.Kind = gatewayGroup, "Gateway"
 	default:
 		return o, fmt.Errorf("invalid target %q: waypoints do not enforce policies for kind %s; use a Service, "+
-			"ServiceEntry or Gateway%s", name, parts[0], targetSuggestion(name))
+			"ServiceEntry or Gateway%s", name, parts[0], didYouMeanTargetSuffix(name))
 	}
 	return o, nil
 }
@@ -235,7 +235,7 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 // targetSuggestion returns a message suffix that suggests a valid target for
 // the invalid name. It interprets name as a Service's namespace and name, its
 // host name, or only its name.
-func targetSuggestion(name string) string {
+func didYouMeanTargetSuffix(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
 	case slices.Contains(parts, "") || strings.EqualFold(parts[0], "GatewayClass"):
@@ -298,7 +298,7 @@ func (s *Set) IsInTargetRefs(o istio.Object) bool {
 
 // An AttachmentSpec is the spec of an AuthorizationPolicy or
 // RequestAuthentication, reduced to the fields that select its targets.
-type AttachmentSpec interface {
+type PolicyAttachmentSpec interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
@@ -306,7 +306,7 @@ type AttachmentSpec interface {
 
 // IsTargetedBy reports whether a policy or RequestAuthentication with the given
 // namespace and spec refers to t or selects t's workload.
-func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
+func (t *Target) IsTargetedBy(namespace string, spec PolicyAttachmentSpec) bool {
 	all := TargetRefsIn(namespace, spec)
 	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
 		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) &&
@@ -325,7 +325,7 @@ func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsIn(p.Namespac
 
 // TargetRefsIn returns the objects that the targetRefs of spec refer to in
 // namespace. The older targetRef field is used only if targetRefs is empty.
-func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
+func TargetRefsIn(namespace string, spec PolicyAttachmentSpec) []istio.Object {
 	all := spec.GetTargetRefs()
 	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {
 		all = []*typev1beta1.PolicyTargetReference{ref}
@@ -420,9 +420,10 @@ func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, erro
 	missing := t.Object.Kind + " " + t.Object.Namespace + "/" + t.Object.Name
 	if svc := s.findService(t.Object); svc != nil {
 		if svc.Waypoint == nil && !svc.WaypointUnknown {
-			t.Notes = append(t.Notes, fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
-				"for it; add this label to the resource or its Namespace: %s",
-				ObjectName(t.Object), labelUseWaypoint))
+			t.AssumptionNotes = append(t.AssumptionNotes,
+				fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
+					"for it; add this label to the resource or its Namespace: %s",
+					ObjectName(t.Object), labelUseWaypoint))
 			return istio.Object{}, nil
 		}
 		if svc.Waypoint != nil {
@@ -430,19 +431,21 @@ func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, erro
 		}
 		missing = "Namespace " + svc.Namespace
 	} else if w, _ := s.NamespaceWaypoint(t.Object.Namespace); w != nil {
-		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses its Namespace's waypoint %s/%s, because %s is "+
-			"not in the input; override with --waypoint",
-			ObjectName(t.Object), w.Namespace, w.Name, missing))
+		t.AssumptionNotes = append(t.AssumptionNotes,
+			fmt.Sprintf("assuming that %s uses its Namespace's waypoint %s/%s, because %s is "+
+				"not in the input; override with --waypoint",
+				ObjectName(t.Object), w.Namespace, w.Name, missing))
 		return istio.Object{Namespace: w.Namespace, Name: w.Name}, nil
 	}
-	all := s.index().waypoints()
+	all := s.index().cachedWaypoints()
 	switch len(all) {
 	case 0:
 		return istio.Object{}, nil // no policy can apply through a waypoint
 	case 1:
-		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses waypoint %s/%s, because %s is not in the input; "+
-			"override with --waypoint",
-			ObjectName(t.Object), all[0].Namespace, all[0].Name, missing))
+		t.AssumptionNotes = append(t.AssumptionNotes,
+			fmt.Sprintf("assuming that %s uses waypoint %s/%s, because %s is not in the input; "+
+				"override with --waypoint",
+				ObjectName(t.Object), all[0].Namespace, all[0].Name, missing))
 		return all[0], nil
 	}
 	const listed = 30 // about one screen

@@ -14,15 +14,15 @@ import (
 // not affect policies.
 var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n *documentNode){
 	"networking.istio.io/VirtualService":  (*manifestReader).readVirtualService,
-	"networking.istio.io/Gateway":         (*manifestReader).readClassicGateway,
+	"networking.istio.io/Gateway":         (*manifestReader).readIstioGateway,
 	"gateway.networking.k8s.io/HTTPRoute": (*manifestReader).readHTTPRoute,
 }
 
 // readClassicGateway reads an Istio Gateway object, which selects gateway pods
 // by label.
-func (r *manifestReader) readClassicGateway(_ SourceLocation, n *documentNode) {
+func (r *manifestReader) readIstioGateway(_ SourceLocation, n *documentNode) {
 	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
-		r.resultSet.meshDetails.classicGatewaySelectors = append(r.resultSet.meshDetails.classicGatewaySelectors,
+		r.resultSet.meshDetails.istioGatewaySelectors = append(r.resultSet.meshDetails.istioGatewaySelectors,
 			selector)
 	}
 }
@@ -30,7 +30,7 @@ func (r *manifestReader) readClassicGateway(_ SourceLocation, n *documentNode) {
 func stringMap(n *documentNode) map[string]string {
 	out := map[string]string{}
 	if n != nil {
-		for _, m := range n.members {
+		for _, m := range n.objectMembers {
 			if m.value != nil && m.value.kind == kindString {
 				out[m.name] = m.value.scalarText
 			}
@@ -81,11 +81,11 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 		}
 		route := RewriteRoute{
 			Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hosts")),
-			newHost:  rewrite.stringField("authority"),
-			Gateways: gateways, matches: matches, competingMatches: competing,
+			rewrittenHost: rewrite.stringField("authority"),
+			Gateways:      gateways, matches: matches, siblingRouteMatches: competing,
 		}
 		route.Line = rewrite.line
-		route.rewrite.prefix = rewrite.stringField("uri")
+		route.rewrite.prefixReplacement = rewrite.stringField("uri")
 		if regex := rewrite.memberValue("uriRegexRewrite"); regex != nil {
 			route.rewrite.pattern, _ = regexp.Compile(
 				regex.stringField("match")) //nolint:errcheck // an invalid pattern rewrites nothing
@@ -113,18 +113,18 @@ func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch
 			path: parseStringMatch(m.memberValue("uri")), method: parseStringMatch(m.memberValue("method")),
 			host: parseStringMatch(m.memberValue("authority")), precedenceRank: [6]int{precedingCount + i},
 		}
-		for _, field := range m.members {
+		for _, field := range m.objectMembers {
 			switch field.name {
 			case "uri", "method", "authority", "name", "statPrefix":
 			case "ignoreUriCase":
 				match.path.ignoreCase = field.value.scalarText == "true"
 			case "headers", "withoutHeaders":
-				for _, h := range field.value.members {
+				for _, h := range field.value.objectMembers {
 					match.headers = append(match.headers,
 						headerOrParamMatch{h.name, parseStringMatch(h.value), field.name == "withoutHeaders"})
 				}
 			case "queryParams":
-				for _, p := range field.value.members {
+				for _, p := range field.value.objectMembers {
 					match.queryParams = append(match.queryParams,
 						headerOrParamMatch{name: p.name, stringMatch: parseStringMatch(p.value)})
 				}
@@ -144,7 +144,7 @@ var backreferencePattern = regexp.MustCompile(`\\(\d)`)
 // rewrites nothing. If mesh is true and the route also has gateways, a separate
 // copy is stored for traffic within the mesh.
 func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
-	if len(one.Destinations) == 0 || one.newHost == "" && one.rewrite == (pathRewrite{}) {
+	if len(one.Destinations) == 0 || one.rewrittenHost == "" && one.rewrite == (pathRewrite{}) {
 		return
 	}
 	forMesh := one
@@ -153,9 +153,11 @@ func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
 		if slices.Contains(one.Destinations[:i], to) {
 			continue
 		}
-		r.resultSet.meshDetails.routes[to] = append(r.resultSet.meshDetails.routes[to], &one)
+		r.resultSet.meshDetails.rewriteRoutesByService[to] = append(r.resultSet.meshDetails.rewriteRoutesByService[to],
+			&one)
 		if mesh && len(one.Gateways) > 0 {
-			r.resultSet.meshDetails.routes[to] = append(r.resultSet.meshDetails.routes[to], &forMesh)
+			r.resultSet.meshDetails.rewriteRoutesByService[to] = append(
+				r.resultSet.meshDetails.rewriteRoutesByService[to], &forMesh)
 		}
 	}
 }
@@ -223,15 +225,16 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 			}
 			route := RewriteRoute{
 				Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hostnames")),
-				newHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches,
-				competingMatches: competing,
+				rewrittenHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches,
+				siblingRouteMatches: competing,
 			}
 			route.Line = filter.line
 			route.rewrite = pathRewrite{
-				fullPath: rewrite.memberValue("path").stringField("replaceFullPath"),
-				prefix:   rewrite.memberValue("path").stringField("replacePrefixMatch"), segmentPrefix: true,
+				fullPathReplacement:   rewrite.memberValue("path").stringField("replaceFullPath"),
+				prefixReplacement:     rewrite.memberValue("path").stringField("replacePrefixMatch"),
+				replacesWholeSegments: true,
 			}
-			if route.rewrite.fullPath+route.rewrite.prefix == "" {
+			if route.rewrite.fullPathReplacement+route.rewrite.prefixReplacement == "" {
 				route.rewrite = pathRewrite{}
 			}
 			for _, to := range rule.memberValue("backendRefs").elements() {
@@ -298,5 +301,5 @@ func parsePathMatch(n *documentNode) stringMatch {
 	case "RegularExpression":
 		return stringMatch{regex: compileAnchoredRegexp(value)}
 	}
-	return stringMatch{prefix: value, segmentPrefix: true}
+	return stringMatch{prefix: value, prefixEndsAtSegment: true}
 }

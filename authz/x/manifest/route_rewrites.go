@@ -25,13 +25,13 @@ type RewriteRoute struct {
 	// Destinations lists the Services to which the route sends requests.
 	Destinations []istio.Object
 
-	hosts   []string
-	matches []routeMatch // at least one must match
-	rewrite pathRewrite
-	newHost string // "" keeps the original host
+	hosts         []string
+	matches       []routeMatch // at least one must match
+	rewrite       pathRewrite
+	rewrittenHost string // "" keeps the original host
 	// competingMatches holds the matches of all rules among which the proxy
 	// chooses, including rules that rewrite nothing.
-	competingMatches *[]routeMatch
+	siblingRouteMatches *[]routeMatch
 }
 
 // A routeMatch holds the conditions of a route match that can be evaluated from
@@ -78,10 +78,10 @@ func (m *routeMatch) matchesRequest(q *query.Query) bool {
 
 // A stringMatch is a condition on a string. The zero value matches any string.
 type stringMatch struct {
-	exact, prefix string
-	regex         *regexp.Regexp // must match the whole string
-	ignoreCase    bool
-	segmentPrefix bool // prefix must end at a path segment
+	exact, prefix       string
+	regex               *regexp.Regexp // must match the whole string
+	ignoreCase          bool
+	prefixEndsAtSegment bool // prefix must end at a path segment
 }
 
 func (t *stringMatch) matches(s string) bool {
@@ -91,11 +91,11 @@ func (t *stringMatch) matches(s string) bool {
 		return same(s, t.exact)
 	case t.prefix != "":
 		prefix := t.prefix
-		if t.segmentPrefix {
+		if t.prefixEndsAtSegment {
 			prefix = strings.TrimSuffix(prefix, "/")
 		}
 		return len(s) >= len(prefix) && same(s[:len(prefix)], prefix) &&
-			(!t.segmentPrefix || len(s) == len(prefix) || s[len(prefix)] == '/')
+			(!t.prefixEndsAtSegment || len(s) == len(prefix) || s[len(prefix)] == '/')
 	case t.regex != nil:
 		return t.regex.MatchString(s)
 	}
@@ -107,10 +107,10 @@ func (t *stringMatch) matches(s string) bool {
 type pathRewrite struct {
 	// prefix replaces the matched part of the path. fullPath replaces the whole
 	// path.
-	prefix, fullPath string
-	pattern          *regexp.Regexp
-	substitution     string
-	segmentPrefix    bool // prefix replaces whole path segments
+	prefixReplacement, fullPathReplacement string
+	pattern                                *regexp.Regexp
+	substitution                           string
+	replacesWholeSegments                  bool // prefix replaces whole path segments
 }
 
 // apply returns path after the rewrite. The argument matchedCondition is the
@@ -119,16 +119,16 @@ func (p *pathRewrite) apply(path string, matchedCondition *stringMatch) string {
 	path, params, hasQuery := strings.Cut(path, "?")
 	matched := cmp.Or(matchedCondition.prefix, "/")
 	switch {
-	case p.fullPath != "":
-		path = p.fullPath
-	case p.prefix != "" && (matchedCondition.exact != "" || matchedCondition.regex != nil):
-		path = p.prefix
-	case p.prefix != "" && p.segmentPrefix:
-		path = cmp.Or(strings.TrimSuffix(p.prefix, "/")+path[len(strings.TrimSuffix(matched, "/")):], "/")
-	case p.prefix != "":
+	case p.fullPathReplacement != "":
+		path = p.fullPathReplacement
+	case p.prefixReplacement != "" && (matchedCondition.exact != "" || matchedCondition.regex != nil):
+		path = p.prefixReplacement
+	case p.prefixReplacement != "" && p.replacesWholeSegments:
+		path = cmp.Or(strings.TrimSuffix(p.prefixReplacement, "/")+path[len(strings.TrimSuffix(matched, "/")):], "/")
+	case p.prefixReplacement != "":
 		// As with Envoy's prefix_rewrite, replacing /v1 with / turns /v1/a into
 		// //a.
-		path = p.prefix + path[min(len(matched), len(path)):]
+		path = p.prefixReplacement + path[min(len(matched), len(path)):]
 	case p.pattern != nil:
 		path = p.pattern.ReplaceAllString(path, p.substitution)
 	}
@@ -152,12 +152,12 @@ func (r *RewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool)
 			matchedCondition = m
 		}
 	}
-	if matchedCondition == nil || slices.ContainsFunc(*r.competingMatches, func(m routeMatch) bool {
+	if matchedCondition == nil || slices.ContainsFunc(*r.siblingRouteMatches, func(m routeMatch) bool {
 		return !m.hasUnknownConditions && m.precedes(matchedCondition) && m.matchesRequest(q)
 	}) {
 		return q.Host, q.Path, false
 	}
-	host, path = cmp.Or(r.newHost, q.Host), r.rewrite.apply(cmp.Or(q.Path, "/"), &matchedCondition.path)
+	host, path = cmp.Or(r.rewrittenHost, q.Host), r.rewrite.apply(cmp.Or(q.Path, "/"), &matchedCondition.path)
 	return host, path, host != q.Host || path != cmp.Or(q.Path, "/")
 }
 
@@ -168,16 +168,16 @@ func (m *routeMatch) precedes(other *routeMatch) bool {
 // GuessPreRewriteRequests inverts the route's rewrite. It returns requests that
 // a client might send so that the destination receives q. They are guesses,
 // which the caller must verify.
-func (r *RewriteRoute) GuessPreRewriteRequests(q query.Query) []query.Query {
+func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
 		m, from := &r.matches[i], q
-		switch rest, rewritten := strings.CutPrefix(q.Path, r.rewrite.prefix); {
+		switch rest, rewritten := strings.CutPrefix(q.Path, r.rewrite.prefixReplacement); {
 		case m.path.exact != "":
 			from.Path = m.path.exact
-		case r.rewrite.prefix != "" && rewritten && r.rewrite.segmentPrefix:
+		case r.rewrite.prefixReplacement != "" && rewritten && r.rewrite.replacesWholeSegments:
 			from.Path = strings.TrimSuffix(m.path.prefix, "/") + "/" + strings.TrimPrefix(rest, "/")
-		case r.rewrite.prefix != "" && rewritten:
+		case r.rewrite.prefixReplacement != "" && rewritten:
 			from.Path = cmp.Or(m.path.prefix, "/") + rest
 		case !m.path.matches(q.Path):
 			from.Path = strings.TrimSuffix(m.path.prefix, "/") + q.Path
@@ -200,11 +200,12 @@ func (r *RewriteRoute) GuessPreRewriteRequests(q query.Query) []query.Query {
 
 // Digest returns a string that is equal for routes with the same behavior,
 // regardless of where they are defined.
-func (r *RewriteRoute) Digest() string {
+func (r *RewriteRoute) BehaviorKey() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, r.Gateways, r.hosts, r.newHost, r.rewrite.prefix, r.rewrite.fullPath, r.rewrite.pattern,
+	fmt.Fprintln(&b, r.Gateways, r.hosts, r.rewrittenHost, r.rewrite.prefixReplacement, r.rewrite.fullPathReplacement,
+		r.rewrite.pattern,
 		r.rewrite.substitution)
-	for _, m := range slices.Concat(r.matches, *r.competingMatches) {
+	for _, m := range slices.Concat(r.matches, *r.siblingRouteMatches) {
 		fmt.Fprint(&b, m.hasUnknownConditions, m.precedenceRank)
 		for _, t := range slices.Concat([]headerOrParamMatch{
 			{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host},
@@ -230,13 +231,13 @@ func matchesHost(pattern, name string) bool {
 // RewriteRoutesTo returns the routes that rewrite requests to the given
 // Service.
 func (s *Set) RewriteRoutesTo(service istio.Object) []*RewriteRoute {
-	return s.meshDetails.routes[service]
+	return s.meshDetails.rewriteRoutesByService[service]
 }
 
 // HasGatewayRoutes reports whether some route rewrites requests at a gateway
 // that is not a Gateway in the input.
 func (s *Set) HasGatewayRoutes() bool {
-	for _, all := range s.meshDetails.routes {
+	for _, all := range s.meshDetails.rewriteRoutesByService {
 		for _, r := range all {
 			for _, g := range r.Gateways {
 				if namespace, name, _ := strings.Cut(g, "/"); s.Gateway(namespace, name) == nil {

@@ -11,20 +11,20 @@ import (
 // A manifestSetIndex holds lookup tables for a Set, so that the cost of a
 // lookup does not grow with the size of the input. It is built on first use.
 type manifestSetIndex struct {
-	once                 sync.Once
-	services             map[istio.Object]int
-	policies             map[string]int
-	policiesByScope      map[AttachmentScope][]int
-	workloadPolicies     map[string][]int // those without targetRefs, by namespace
-	workloadsByNamespace map[string][]int
-	workloadsByLabel     map[labelKey][]int
-	servicesBySelector   map[labelKey][]int
-	gateways             map[string]int
-	authentications      map[string][]int // by namespace
+	once                             sync.Once
+	serviceIndexByObject             map[istio.Object]int
+	policyIndexByName                map[string]int
+	policiesByScope                  map[AttachmentScope][]int
+	workloadPolicyIndexesByNamespace map[string][]int // those without targetRefs, by namespace
+	workloadsByNamespace             map[string][]int
+	workloadsByLabel                 map[labelKey][]int
+	servicesBySelector               map[labelKey][]int
+	gatewayIndexByName               map[string]int
+	authenticationIndexesByNamespace map[string][]int // by namespace
 	// hasGatewayTargetRefs is true if any policy targets a Gateway.
 	hasGatewayTargetRefs bool
 	referencedTargets    []istio.Object        // from targetRefs, in policy order
-	waypoints            func() []istio.Object // memoizes Set.findWaypoints
+	cachedWaypoints      func() []istio.Object // memoizes Set.findWaypoints
 }
 
 // A labelKey identifies a label name and value within a namespace.
@@ -33,7 +33,7 @@ type labelKey struct{ namespace, name, value string }
 // smallestLabelMatchList looks up each of the given labels in indexesByLabel
 // and returns the shortest resulting list of object indexes. Every object that
 // has all of the labels is in that list.
-func smallestLabelMatchList(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
+func shortestIndexListForLabels(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
 		list := indexesByLabel[labelKey{namespace, name, value}]
@@ -48,16 +48,17 @@ func smallestLabelMatchList(indexesByLabel map[labelKey][]int, namespace string,
 }
 
 func (s *Set) index() *manifestSetIndex {
-	x := &s.lazyIndex
+	x := &s.lookupIndex
 	x.once.Do(func() {
-		x.services, x.policies = map[istio.Object]int{}, map[string]int{}
-		x.policiesByScope, x.workloadPolicies, x.workloadsByNamespace = map[AttachmentScope][]int{}, map[string][]int{},
+		x.serviceIndexByObject, x.policyIndexByName = map[istio.Object]int{}, map[string]int{}
+		x.policiesByScope, x.workloadPolicyIndexesByNamespace, x.workloadsByNamespace = map[AttachmentScope][]int{},
+			map[string][]int{},
 			map[string][]int{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
-			x.services[s.Mesh.Services[i].Object] = i
+			x.serviceIndexByObject[s.Mesh.Services[i].Object] = i
 		}
 		for i := len(s.Policies) - 1; i >= 0; i-- {
-			x.policies[s.Policies[i].Namespace+"/"+s.Policies[i].Name] = i
+			x.policyIndexByName[s.Policies[i].Namespace+"/"+s.Policies[i].Name] = i
 		}
 		for i := range s.Policies {
 			p := &s.Policies[i].Policy
@@ -73,7 +74,8 @@ func (s *Set) index() *manifestSetIndex {
 				}
 			}
 			if len(refs) == 0 {
-				x.workloadPolicies[p.Namespace] = append(x.workloadPolicies[p.Namespace], i)
+				x.workloadPolicyIndexesByNamespace[p.Namespace] = append(
+					x.workloadPolicyIndexesByNamespace[p.Namespace], i)
 				indexesByLabel := AttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
 					indexesByLabel.SelectorLabel = max(indexesByLabel.SelectorLabel, k+"="+v)
@@ -81,16 +83,16 @@ func (s *Set) index() *manifestSetIndex {
 				x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 			}
 		}
-		x.authentications = map[string][]int{}
+		x.authenticationIndexesByNamespace = map[string][]int{}
 		for i := range s.Authentications {
-			x.authentications[s.Authentications[i].Namespace] = append(
-				x.authentications[s.Authentications[i].Namespace], i)
+			x.authenticationIndexesByNamespace[s.Authentications[i].Namespace] = append(
+				x.authenticationIndexesByNamespace[s.Authentications[i].Namespace], i)
 		}
-		x.gateways = map[string]int{}
+		x.gatewayIndexByName = map[string]int{}
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
-			x.gateways[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
+			x.gatewayIndexByName[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
 		}
-		x.workloadsByLabel, x.servicesBySelector, x.waypoints = map[labelKey][]int{}, map[labelKey][]int{},
+		x.workloadsByLabel, x.servicesBySelector, x.cachedWaypoints = map[labelKey][]int{}, map[labelKey][]int{},
 			sync.OnceValue(s.findWaypoints)
 		enter := func(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
@@ -113,7 +115,7 @@ func (s *Set) index() *manifestSetIndex {
 // findService returns the Service or ServiceEntry o, or nil if it is not in the
 // input.
 func (s *Set) findService(o istio.Object) *istio.Service {
-	if i, ok := s.index().services[o]; ok {
+	if i, ok := s.index().serviceIndexByObject[o]; ok {
 		return &s.Mesh.Services[i]
 	}
 	return nil
@@ -126,7 +128,7 @@ func (s *Set) Service(o istio.Object) *istio.Service { return s.findService(o) }
 // Policy returns the named AuthorizationPolicy, or nil if it is not in the
 // input.
 func (s *Set) Policy(namespace, name string) *Policy {
-	if i, ok := s.index().policies[namespace+"/"+name]; ok {
+	if i, ok := s.index().policyIndexByName[namespace+"/"+name]; ok {
 		return &s.Policies[i]
 	}
 	return nil
@@ -134,7 +136,7 @@ func (s *Set) Policy(namespace, name string) *Policy {
 
 // Gateway returns the named Gateway, or nil if it is not in the input.
 func (s *Set) Gateway(namespace, name string) *istio.Gateway {
-	if i, ok := s.index().gateways[namespace+"/"+name]; ok {
+	if i, ok := s.index().gatewayIndexByName[namespace+"/"+name]; ok {
 		return &s.Mesh.Gateways[i]
 	}
 	return nil
@@ -147,9 +149,9 @@ func (s *Set) HasGatewayTargetRefs() bool { return s.index().hasGatewayTargetRef
 // SelectorPolicies returns the policies with a non-empty selector that can
 // apply to pods in namespace, including those in the root namespace.
 func (s *Set) SelectorPolicies(namespace string) []*Policy {
-	indexes := s.index().workloadPolicies[namespace]
+	indexes := s.index().workloadPolicyIndexesByNamespace[namespace]
 	if root := s.RootNamespace(); root != namespace {
-		indexes = slices.Concat(indexes, s.index().workloadPolicies[root])
+		indexes = slices.Concat(indexes, s.index().workloadPolicyIndexesByNamespace[root])
 	}
 	var out []*Policy
 	for _, i := range indexes {
@@ -176,7 +178,7 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 		return s.Workloads(namespace)
 	}
 	var out []*istio.Workload
-	for _, i := range smallestLabelMatchList(s.index().workloadsByLabel, namespace, labels) {
+	for _, i := range shortestIndexListForLabels(s.index().workloadsByLabel, namespace, labels) {
 		if w := &s.Mesh.Workloads[i]; matchesSelector(labels, w.Labels) {
 			out = append(out, w)
 		}
@@ -193,7 +195,7 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 			return one.Namespace == namespace && len(one.Selector) > 0
 		})
 	}
-	return slices.ContainsFunc(smallestLabelMatchList(s.index().servicesBySelector, namespace, labels),
+	return slices.ContainsFunc(shortestIndexListForLabels(s.index().servicesBySelector, namespace, labels),
 		func(i int) bool {
 			return matchesSelector(labels, s.Mesh.Services[i].Selector)
 		})
@@ -202,7 +204,7 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 // namespacedGatewayRefsSince is Istio 1.25, the first release in which a policy
 // that targets a Gateway must be in the Gateway's namespace. Older releases
 // match the Gateway by name only.
-const namespacedGatewayRefsSince istio.Version = 25 << 8
+const minVersionForNamespacedGatewayRefs istio.Version = 25 << 8
 
 // PoliciesFor returns the policies that may apply to t, in input order. These
 // are the policies that target t or its waypoint and, if t is a workload's
@@ -220,7 +222,7 @@ func (s *Set) PoliciesFor(t *istio.Target) []istio.Policy {
 // s.Policies.
 func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	var indexes []int
-	if t.Version != istio.Newest && t.Version < namespacedGatewayRefsSince {
+	if t.Version != istio.Newest && t.Version < minVersionForNamespacedGatewayRefs {
 		for i := range s.Policies {
 			indexes = append(indexes, i)
 		}
@@ -295,7 +297,7 @@ func (s *Set) AuthenticationsFor(t *Target) []*RequestAuthentication {
 	slices.Sort(namespaces)
 	var indexes []int
 	for _, namespace := range slices.Compact(namespaces) {
-		indexes = append(indexes, s.index().authentications[namespace]...)
+		indexes = append(indexes, s.index().authenticationIndexesByNamespace[namespace]...)
 	}
 	slices.Sort(indexes)
 	var out []*RequestAuthentication

@@ -14,12 +14,12 @@ import (
 
 // A SkipImpact classifies a manifest that could not be evaluated, such as a
 // Helm template, by how it could change authorization decisions.
-type SkipImpact uint8
+type SkippedInputImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
 const (
 	// ImpactNone means that the input shows no sign of affecting a decision.
-	ImpactNone SkipImpact = iota
+	ImpactNone SkippedInputImpact = iota
 	// ImpactTopology means that the input can change which proxies enforce
 	// which policies.
 	ImpactTopology
@@ -38,18 +38,18 @@ type SkippedInput struct {
 	// Line starts at 1. It is 0 if the whole file was skipped.
 	Line int `json:"line,omitempty"`
 	// Reason completes a sentence whose subject is the file.
-	Reason string     `json:"reason"`
-	Impact SkipImpact `json:"-"`
+	Reason string             `json:"reason"`
+	Impact SkippedInputImpact `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
 
 	// scopes has one entry per skipped policy. If it is empty, the policies can
 	// apply to any target.
-	scopes []skippedPolicyScope
+	policyScopes []skippedPolicyScope
 	// objects lists the Services, Gateways and Namespaces that the skipped
 	// input may define.
-	objects []istio.Object
+	possiblyDefinedObjects []istio.Object
 	// placeholderNames lists the names of the ${...} placeholders in the
 	// skipped input.
 	placeholderNames []string
@@ -71,8 +71,8 @@ func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k
 
 // OnlyDenies reports whether the manifest that could not be evaluated can only
 // cause more requests to be denied, and never more to be allowed.
-func (k *SkippedInput) OnlyDenies() bool {
-	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool {
+func (k *SkippedInput) CanOnlyDenyMore() bool {
+	return len(k.policyScopes) > 0 && !slices.ContainsFunc(k.policyScopes, func(s skippedPolicyScope) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
 }
@@ -80,8 +80,8 @@ func (k *SkippedInput) OnlyDenies() bool {
 // OnlyAddsPolicies reports whether the skipped input consists of complete
 // policies, as opposed to patches that may modify the policies that were read.
 func (k *SkippedInput) OnlyAddsPolicies() bool {
-	return len(k.scopes) > 0 &&
-		!slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool { return s.action == "" })
+	return len(k.policyScopes) > 0 &&
+		!slices.ContainsFunc(k.policyScopes, func(s skippedPolicyScope) bool { return s.action == "" })
 }
 
 // SkippedInputAffects reports whether k, a manifest that could not be
@@ -90,7 +90,7 @@ func (k *SkippedInput) OnlyAddsPolicies() bool {
 // one that the target's labels select.
 func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
 	if k.Impact < ImpactUnknown {
-		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
+		return slices.ContainsFunc(k.possiblyDefinedObjects, func(o istio.Object) bool {
 			if o.Kind == "Namespace" {
 				return o.Name == target.Namespace && !s.meshDetails.hasNamespace(o.Name)
 			}
@@ -108,14 +108,14 @@ func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint
 			namespaces = append(namespaces, w.Namespace)
 		}
 	}
-	return len(k.scopes) == 0 || slices.ContainsFunc(k.scopes, func(scope skippedPolicyScope) bool {
+	return len(k.policyScopes) == 0 || slices.ContainsFunc(k.policyScopes, func(scope skippedPolicyScope) bool {
 		return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
 			(scope.services == nil || slices.Contains(scope.services, target.Name))
 	})
 }
 
 // literalOrEmpty returns text, or "" if text contains a placeholder.
-func literalOrEmpty(text string) string {
+func textUnlessPlaceholder(text string) string {
 	if placeholderPattern.MatchString(text) {
 		return ""
 	}
@@ -126,10 +126,10 @@ func literalOrEmpty(text string) string {
 // Services from the policy n, which contains placeholders.
 func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
 	scope := skippedPolicyScope{
-		namespace: literalOrEmpty(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
+		namespace: textUnlessPlaceholder(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
 	}
 	spec := n.memberValue("spec")
-	if action := literalOrEmpty(spec.stringField("action")); action != "" {
+	if action := textUnlessPlaceholder(spec.stringField("action")); action != "" {
 		scope.action = action
 	}
 	// It can remove the identity that a DENY matches.
@@ -141,7 +141,7 @@ func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
 		refs = []*documentNode{ref}
 	}
 	for _, ref := range refs {
-		name, kind := literalOrEmpty(ref.stringField("name")), ref.stringField("kind")
+		name, kind := textUnlessPlaceholder(ref.stringField("name")), ref.stringField("kind")
 		if name == "" || kind != "Service" && kind != "ServiceEntry" {
 			scope.services = nil
 			break
@@ -185,19 +185,20 @@ func (r *manifestReader) recordSkippedInput(k SkippedInput, text []byte) {
 // skipFile omits a file that cannot be parsed, and records it as skipped input
 // if it looks relevant.
 func (r *manifestReader) skipFile(file string, text []byte, reason string) {
-	r.recordOmittedInput(SourceLocation{File: file}, "file", reason)
+	r.recordNonManifestInput(SourceLocation{File: file}, "file", reason)
 	k := SkippedInput{File: file, Reason: reason}
 	switch {
 	case hasPolicies(text):
-		k.Impact, k.scopes = ImpactPolicy, r.templatePolicyScopes(text)
-		if k.scopes == nil && !bytes.Contains(text, []byte("overlay/")) && !bytes.Contains(text, []byte("PeerAuth")) {
+		k.Impact, k.policyScopes = ImpactPolicy, r.policyScopesInHelmTemplate(text)
+		if k.policyScopes == nil && !bytes.Contains(text, []byte("overlay/")) &&
+			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
-			k.scopes = []skippedPolicyScope{{action: "ALLOW"}}
+			k.policyScopes = []skippedPolicyScope{{action: "ALLOW"}}
 		}
 	case meshTopologyPattern.Match(text):
-		k.Impact, k.objects = ImpactTopology, mentionedObjects(text)
-	case reason == reasonInvalidYAML:
-		if k.objects = mentionedObjects(text); k.objects == nil {
+		k.Impact, k.possiblyDefinedObjects = ImpactTopology, objectsInUnparsedText(text)
+	case reason == skipReasonInvalidYAML:
+		if k.possiblyDefinedObjects = objectsInUnparsedText(text); k.possiblyDefinedObjects == nil {
 			return
 		}
 	default:
@@ -208,7 +209,7 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 
 // mentionedObjects returns the Services, Gateways and Namespaces that unparsed
 // text may define.
-func mentionedObjects(text []byte) []istio.Object {
+func objectsInUnparsedText(text []byte) []istio.Object {
 	var objects []istio.Object
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
@@ -225,12 +226,13 @@ func mentionedObjects(text []byte) []istio.Object {
 
 // skipPolicy records a parsed policy that has an unresolved placeholder.
 func (r *manifestReader) skipPolicy(o *kubeObject, problem string) {
-	r.recordOmittedInput(o.location, o.String(), problem)
-	at := r.originOf(o).FieldLocation("")
+	r.recordNonManifestInput(o.location, o.String(), problem)
+	at := r.objectOriginOf(o).FieldLocation("")
 	r.recordSkippedInput(SkippedInput{
-		File: at.File, Line: at.Line, Impact: ImpactPolicy, scopes: []skippedPolicyScope{skippedPolicyScopeOf(o.node)},
-		Reason: fmt.Sprintf("has %s, in which %s", o, problem),
-	}, o.node.toJSON())
+		File: at.File, Line: at.Line, Impact: ImpactPolicy,
+		policyScopes: []skippedPolicyScope{skippedPolicyScopeOf(o.rootNode)},
+		Reason:       fmt.Sprintf("has %s, in which %s", o, problem),
+	}, o.rootNode.toJSON())
 }
 
 // recordPlaceholderValues remembers values that Flux may substitute for

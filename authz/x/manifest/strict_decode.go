@@ -81,7 +81,7 @@ func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Valu
 			return
 		}
 		v.Set(reflect.MakeMap(v.Type()))
-		for _, m := range n.members {
+		for _, m := range n.objectMembers {
 			e := reflect.New(v.Type().Elem()).Elem()
 			p.decodeValue(path+"["+m.name+"]", m.value, e)
 			v.SetMapIndex(reflect.ValueOf(m.name), e)
@@ -96,7 +96,7 @@ func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Val
 		return
 	}
 	fields := p.fieldCache.fieldsOf(v.Type())
-	for _, m := range n.members {
+	for _, m := range n.objectMembers {
 		at := strings.TrimPrefix(path+"."+m.name, ".")
 		if i := slices.IndexFunc(fields, func(f structField) bool { return f.name == m.name }); i < 0 {
 			var known []string
@@ -104,7 +104,7 @@ func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Val
 				known = append(known, f.name)
 			}
 			p.reportUnknownField(at, m.name, known)
-		} else if index := fields[i].index; index != nil {
+		} else if index := fields[i].reflectIndex; index != nil {
 			p.decodeValue(at, m.value, v.FieldByIndex(index))
 		}
 	}
@@ -113,8 +113,8 @@ func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Val
 // A structField describes a field of a Go struct type into which a YAML or JSON
 // object member can be decoded.
 type structField struct {
-	name  string
-	index []int // reflect index; nil if the field is ignored
+	name         string
+	reflectIndex []int // reflect index; nil if the field is ignored
 }
 
 // A structFieldCache caches the fields of struct types, because reading their
@@ -131,8 +131,8 @@ func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
 		switch f := t.Field(i); {
 		case f.Anonymous:
 			for _, inner := range s.fieldsOf(f.Type) {
-				if inner.index != nil {
-					inner.index = append([]int{i}, inner.index...)
+				if inner.reflectIndex != nil {
+					inner.reflectIndex = append([]int{i}, inner.reflectIndex...)
 				}
 				out = append(out, inner)
 			}

@@ -106,7 +106,7 @@ func (r *Resource) collectDecodeErrors(decode func(*objectDecoder)) error {
 func (r *Resource) DecodeMetadata(extra ...string) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) {
 		rest := *r.root
-		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m objectMember) bool {
+		rest.objectMembers = slices.DeleteFunc(slices.Clone(rest.objectMembers), func(m objectMember) bool {
 			return slices.Contains(extra, m.name)
 		})
 		var h objectEnvelope

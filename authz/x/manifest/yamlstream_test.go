@@ -7,7 +7,7 @@ import (
 
 // fastPathCases maps YAML streams to whether parseStreamFast accepts them. For
 // an accepted stream, its result must equal that of parseEachDocument.
-var fastPathCases = map[string]bool{
+var fastParserAcceptanceByYAML = map[string]bool{
 	"a: 1\n---\nb: [x, y]\n":                        true,
 	"# first\n---\n---\n\n# none\n---\na: 1\n---\n": true,
 	"---\r\na: |\r\n  text\r\n---\r\nb: 2\r\n":      true,
@@ -24,21 +24,21 @@ var fastPathCases = map[string]bool{
 }
 
 func TestFastAndSlowYAMLParsingAgree(t *testing.T) {
-	for text, quick := range fastPathCases {
-		if got := checkParsersAgree(t, text); got != quick {
+	for text, quick := range fastParserAcceptanceByYAML {
+		if got := checkFastAndSlowParsersAgree(t, text); got != quick {
 			t.Errorf("%q is read with one decoder: %v", text, got)
 		}
 	}
 }
 
 func FuzzStream(f *testing.F) {
-	for text := range fastPathCases {
+	for text := range fastParserAcceptanceByYAML {
 		f.Add(text)
 	}
-	f.Fuzz(func(t *testing.T, text string) { checkParsersAgree(t, text) })
+	f.Fuzz(func(t *testing.T, text string) { checkFastAndSlowParsersAgree(t, text) })
 }
 
-func checkParsersAgree(t *testing.T, text string) (quick bool) {
+func checkFastAndSlowParsersAgree(t *testing.T, text string) (quick bool) {
 	t.Helper()
 	got := parseStreamFast("f", []byte(text))
 	if got == nil {

@@ -23,7 +23,7 @@ type migrationState struct {
 // meshInState returns the manifests of the mesh as they would be after the
 // migration steps that s marks as completed. It parses the plan's generated
 // files, so the result contains exactly the manifests that the user applies.
-func (p *Plan) meshInState(s migrationState) (*manifest.Set, error) {
+func (p *Plan) meshAtMigrationState(s migrationState) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
 	for _, f := range p.Files[:s.appliedFileCount] {
 		sources = append(sources, manifest.SourceFile{Name: f.Name, Data: f.YAML})
@@ -83,14 +83,14 @@ type DecisionDifference struct {
 	TCP     bool                        `json:"tcp"`
 	Changes []policydiff.DecisionChange `json:"changes"`
 	// Truncated is true if the search for changes reached its limit.
-	Truncated bool `json:"truncated,omitempty"`
+	SearchLimitReached bool `json:"truncated,omitempty"`
 }
 
 // CompareDecisions returns the decisions that differ between the mesh with
 // sidecars and the fully migrated mesh. It omits the waypoint's own newly
 // allowed access to the pods.
 func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
-	after, err := p.meshInState(migrationState{
+	after, err := p.meshAtMigrationState(migrationState{
 		appliedFileCount: len(p.Files), servicesUseWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,
 	})
 	if err != nil {
@@ -100,11 +100,11 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 	if err != nil {
 		return nil, err
 	}
-	clients := proxypath.ClientsWithDistinctPaths(after) // These clients bypass the waypoint.
+	clients := proxypath.ClientsWithDistinctProxyPaths(after) // These clients bypass the waypoint.
 	var differences []DecisionDifference
-	for _, target := range p.targets() {
+	for _, target := range p.callableTargets() {
 		for _, tcp := range []bool{false, true} {
-			options := policydiff.Options{ExtraClients: clients}
+			options := policydiff.Options{ExtraClientIdentities: clients}
 			for _, port := range p.originalMesh.Ports(target) {
 				if port.HTTP != tcp {
 					options.Ports = append(options.Ports, port.Number)
@@ -118,12 +118,12 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 			}
 			name := manifest.ObjectName(target)
 			pathOptions := proxypath.Options{
-				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: tcp}, SkipNameCheck: true,
+				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: tcp}, SkipTargetNameCheck: true,
 			}
-			report, err := policydiff.Compare(policydiff.ComparisonSide{
-				Set: p.originalMesh, PathOptions: paths, Options: pathOptions,
+			report, err := policydiff.Compare(policydiff.PolicyRevision{
+				Manifests: p.originalMesh, PathOptions: paths, Options: pathOptions,
 			},
-				policydiff.ComparisonSide{Set: after, PathOptions: paths, Options: pathOptions}, options)
+				policydiff.PolicyRevision{Manifests: after, PathOptions: paths, Options: pathOptions}, options)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
@@ -131,9 +131,9 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 				return target.Kind == "Workload" && c.After.Result == policydiff.Allowed &&
 					strings.TrimPrefix(c.ExampleRequest.ClientIdentity, "spiffe://") == p.WaypointIdentity
 			})
-			if len(report.Changes) > 0 || report.Coverage.Truncated {
+			if len(report.Changes) > 0 || report.Coverage.SearchLimitReached {
 				differences = append(differences,
-					DecisionDifference{name, tcp, report.Changes, report.Coverage.Truncated})
+					DecisionDifference{name, tcp, report.Changes, report.Coverage.SearchLimitReached})
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 
 // targets returns the Services, workloads and Gateways in the namespace that a
 // client can call.
-func (p *Plan) targets() (targets []istio.Object) {
+func (p *Plan) callableTargets() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {
 			targets = append(targets, o)

@@ -17,10 +17,10 @@ const maxTargetRefs = 16
 
 // convertResource adds to the migration plan the waypoint and ztunnel resources
 // that replace s, a policy that sidecars currently enforce.
-func (p *planner) convertResource(s sidecarPolicyResource) {
+func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 	var covered []*migratedService
 	for _, svc := range p.services {
-		if svc.usesWaypoint && svc.selectorCoverage(s.selector) == allPods {
+		if svc.usesWaypoint && svc.selectorCoverage(s.selector) == selectsAllPods {
 			covered = append(covered, svc)
 		}
 	}
@@ -40,9 +40,9 @@ func (p *planner) convertResource(s sidecarPolicyResource) {
 // recordEnforcementGaps records a limitation in the plan for each case in which
 // the resource s is not enforced in the same way after the migration. The
 // argument covered lists the Services whose waypoint will enforce s.
-func (p *planner) recordEnforcementGaps(s sidecarPolicyResource, covered []*migratedService) {
+func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covered []*migratedService) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
-		return svc.selectorCoverage(s.selector) != noPods
+		return svc.selectorCoverage(s.selector) != selectsNoPods
 	})
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
@@ -86,7 +86,7 @@ func (p *planner) recordEnforcementGaps(s sidecarPolicyResource, covered []*migr
 
 // unusedResourceName returns an unused name for a resource that is derived from
 // s.
-func (p *planner) unusedResourceName(s sidecarPolicyResource, suffix string) string {
+func (p *migrationPlanner) unusedResourceName(s sidecarPolicyResource, suffix string) string {
 	base := s.Name[:min(len(s.Name), 230)] + "-" + suffix // Kubernetes allows 253 characters.
 	name := base
 	for i := 2; p.usedNames[name]; i++ {
@@ -103,17 +103,17 @@ func targetRefs(services []*migratedService) (refs []*typev1beta1.PolicyTargetRe
 	return refs
 }
 
-func (p *planner) addWaypointAuthentications(s sidecarPolicyResource, covered []*migratedService) {
+func (p *migrationPlanner) addWaypointAuthentications(s sidecarPolicyResource, covered []*migratedService) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
 		spec := proto.CloneOf(s.authentication)
 		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
-		p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
+		p.outputYAMLFiles[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
 	}
 }
 
 // addWaypointPolicies adds the waypoint policies that replace s. Services whose
 // port mappings yield the same rules share one policy.
-func (p *planner) addWaypointPolicies(s sidecarPolicyResource, covered []*migratedService) {
+func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered []*migratedService) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
 		services []*migratedService
@@ -142,7 +142,7 @@ func (p *planner) addWaypointPolicies(s sidecarPolicyResource, covered []*migrat
 	for _, g := range groups {
 		for services := range slices.Chunk(g.services, maxTargetRefs) {
 			g.spec.TargetRefs = targetRefs(services)
-			p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
+			p.outputYAMLFiles[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func (p *planner) addWaypointPolicies(s sidecarPolicyResource, covered []*migrat
 // addZtunnelPolicy adds to the migration plan an L4 policy that protects the
 // pods from direct connections once the sidecar policy s is gone. The new
 // policy never allows a connection on which s could have denied a request.
-func (p *planner) addZtunnelPolicy(s sidecarPolicyResource) {
+func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.
 	}
@@ -174,13 +174,13 @@ func (p *planner) addZtunnelPolicy(s sidecarPolicyResource) {
 		}
 		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
 		for _, r := range spec.Rules {
-			widenToL4(r)
+			stripL7Conditions(r)
 			r.When = append(r.When,
 				&securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
 		}
 	default: // AUDIT does not affect decisions.
 	}
 	if len(spec.Rules) > 0 {
-		p.files[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
+		p.outputYAMLFiles[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
 	}
 }

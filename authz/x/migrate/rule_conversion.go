@@ -43,7 +43,7 @@ func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
 
 // widenToL4 removes the conditions of a DENY rule that ztunnel cannot evaluate,
 // so that it matches every connection on which it could have matched a request.
-func widenToL4(r *securityv1beta1.Rule) {
+func stripL7Conditions(r *securityv1beta1.Rule) {
 	for _, f := range r.From {
 		f.Source = l4Source(f.GetSource())
 	}
@@ -51,12 +51,12 @@ func widenToL4(r *securityv1beta1.Rule) {
 		t.Operation = l4Operation(t.GetOperation())
 	}
 	r.When = slices.DeleteFunc(r.When, conditionNeedsHTTP)
-	dropMatchAllLists(r)
+	dropMatchAllFromAndTo(r)
 }
 
 // dropMatchAllLists removes from r a "from" or "to" list that has an empty
 // entry. Such a list is meant to match everything, but Istio rejects it.
-func dropMatchAllLists(r *securityv1beta1.Rule) {
+func dropMatchAllFromAndTo(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
 	}
@@ -82,7 +82,7 @@ type servicePortsByPodPort map[uint64][]string
 
 // portMappingOf returns the mapping from pod ports to the ports of the Service
 // s. It returns nil if a target port is unknown or differs between workloads.
-func (p *planner) portMappingOf(s *migratedService) servicePortsByPodPort {
+func (p *migrationPlanner) portMappingOf(s *migratedService) servicePortsByPodPort {
 	ports := servicePortsByPodPort{}
 	for _, port := range s.Ports {
 		target := p.originalMesh.PodPort(s.Object, port.Number, s.workloads[0])
@@ -113,7 +113,7 @@ func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool 
 		return len(c.Values)+len(c.NotValues) == 0
 	})
 	canMatch = canMatch && hadTo == (len(r.To) > 0)
-	dropMatchAllLists(r)
+	dropMatchAllFromAndTo(r)
 	return canMatch
 }
 

@@ -79,7 +79,7 @@ type migratedService struct {
 	workloads []*istio.Workload
 	// workloadAssumed is true if the input has no workload for the Service, so
 	// that only the labels of the Service's selector are known.
-	workloadAssumed bool
+	workloadMissingFromInput bool
 	// usesWaypoint is true if the Service will use the waypoint.
 	usesWaypoint bool
 }
@@ -103,18 +103,18 @@ func (s sidecarPolicyResource) needsHTTP() bool {
 }
 
 // A planner holds the state of one call to [New].
-type planner struct {
+type migrationPlanner struct {
 	*Plan
-	services  []*migratedService
-	usedNames map[string]bool // existing and generated resource names
-	files     [3]yamlStream
+	services        []*migratedService
+	usedNames       map[string]bool // existing and generated resource names
+	outputYAMLFiles [3]yamlStream
 }
 
 // New plans the migration of a namespace to the waypoint with the given name.
 func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
-	p := &planner{Plan: &Plan{Namespace: namespace, Waypoint: waypoint}, usedNames: map[string]bool{}}
+	p := &migrationPlanner{Plan: &Plan{Namespace: namespace, Waypoint: waypoint}, usedNames: map[string]bool{}}
 	var err error
-	if p.originalMesh, err = withSidecars(set, namespace); err != nil {
+	if p.originalMesh, err = assumeSidecarsInNamespace(set, namespace); err != nil {
 		return nil, err
 	}
 	if err := p.addGateway(); err != nil {
@@ -130,10 +130,10 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 		p.convertResource(s)
 	}
 	for kind, name := range [...]string{"1-waypoint.yaml", "2-ztunnel.yaml", "3-deny-direct-access.yaml"} {
-		if p.files[kind].err != nil {
-			return nil, p.files[kind].err
+		if p.outputYAMLFiles[kind].err != nil {
+			return nil, p.outputYAMLFiles[kind].err
 		}
-		if text := p.files[kind].text; len(text) > 0 {
+		if text := p.outputYAMLFiles[kind].text; len(text) > 0 {
 			p.Files = append(p.Files, File{Name: name, Kind: FileKind(kind), YAML: text})
 		}
 	}
@@ -143,7 +143,7 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 // withSidecars returns set, or a copy in which the pods of namespace are
 // assumed to have sidecars if the input does not show their data plane mode. It
 // returns an error if the input shows that there are no sidecars.
-func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
+func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	mode := set.NamespaceMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
 	if mode != istio.ModeUnknown {
@@ -167,17 +167,17 @@ func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	return c, nil
 }
 
-func (p *planner) addLimitation(format string, args ...any) {
+func (p *migrationPlanner) addLimitation(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(p.Limitations, text) {
 		p.Limitations = append(p.Limitations, text)
 	}
 }
 
-func (p *planner) addGateway() error {
+func (p *migrationPlanner) addGateway() error {
 	account := p.Waypoint
 	switch g := p.originalMesh.Gateway(p.Namespace, p.Waypoint); {
 	case g == nil:
-		p.files[WaypointFile].addGateway(p.Namespace, p.Waypoint)
+		p.outputYAMLFiles[WaypointFile].addGateway(p.Namespace, p.Waypoint)
 	case !g.IsWaypoint() || !g.Takes("service"):
 		return fmt.Errorf("the Gateway %s/%s is not a waypoint for Services; choose another name with --waypoint",
 			p.Namespace, p.Waypoint)
@@ -190,8 +190,8 @@ func (p *planner) addGateway() error {
 
 // resourcesToConvert returns the resources without targetRefs in the migrated
 // namespace and in the root namespace, except those that select only gateways.
-func (p *planner) resourcesToConvert() (sources []sidecarPolicyResource) {
-	add := func(s sidecarPolicyResource, spec manifest.AttachmentSpec) {
+func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource) {
+	add := func(s sidecarPolicyResource, spec manifest.PolicyAttachmentSpec) {
 		if s.Namespace == p.Namespace {
 			p.usedNames[s.Name] = true
 		} else if s.Namespace != p.originalMesh.RootNamespace() {
@@ -226,15 +226,15 @@ func (p *planner) resourcesToConvert() (sources []sidecarPolicyResource) {
 
 // A podCoverage indicates whether a selector matches none, some or all of a
 // Service's pods.
-type podCoverage int
+type selectorPodCoverage int
 
 const (
-	noPods podCoverage = iota
-	somePods
-	allPods
+	selectsNoPods selectorPodCoverage = iota
+	selectsSomePods
+	selectsAllPods
 )
 
-func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelector) podCoverage {
+func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelector) selectorPodCoverage {
 	selected := 0
 	for _, w := range s.workloads {
 		if w.IsSelectedBy(selector) {
@@ -243,32 +243,32 @@ func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelecto
 	}
 	switch {
 	case selected == len(s.workloads):
-		return allPods
+		return selectsAllPods
 	case selected > 0:
-		return somePods
-	case !s.workloadAssumed:
-		return noPods
+		return selectsSomePods
+	case !s.workloadMissingFromInput:
+		return selectsNoPods
 	}
 	for key, value := range selector.GetMatchLabels() {
 		if own, ok := s.Selector[key]; ok && own != value {
-			return noPods
+			return selectsNoPods
 		}
 	}
-	return somePods // The pods may have further labels.
+	return selectsSomePods // The pods may have further labels.
 }
 
 // assignServicesToWaypoint decides which Services will use the waypoint. A
 // waypoint policy applies to a whole Service. A Service whose pods have
 // different policies therefore does not get a waypoint, because merging the
 // policies could allow more than before.
-func (p *planner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
+func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 	for i := range p.originalMesh.Mesh.Services {
 		s := &migratedService{Service: &p.originalMesh.Mesh.Services[i]}
 		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.originalMesh.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
 		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
-			s.workloads, s.workloadAssumed = []*istio.Workload{
+			s.workloads, s.workloadMissingFromInput = []*istio.Workload{
 				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)},
 			}, true
 			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
@@ -278,7 +278,7 @@ func (p *planner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 		if s.usesWaypoint = reason == ""; s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
 		} else if slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
-			return x.needsHTTP() && s.selectorCoverage(x.selector) != noPods
+			return x.needsHTTP() && s.selectorCoverage(x.selector) != selectsNoPods
 		}) {
 			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s",
 				s.Kind, s.Namespace, s.Name, reason)
@@ -289,7 +289,7 @@ func (p *planner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 
 // waypointIneligibleReason returns the reason why s cannot use the waypoint, or
 // "" if it can.
-func (p *planner) waypointIneligibleReason(s *migratedService, sources []sidecarPolicyResource) string {
+func (p *migrationPlanner) waypointIneligibleReason(s *migratedService, sources []sidecarPolicyResource) string {
 	switch {
 	case s.Kind != "Service":
 		return "only Kubernetes Services are converted"
@@ -298,11 +298,11 @@ func (p *planner) waypointIneligibleReason(s *migratedService, sources []sidecar
 	}
 	for _, x := range sources {
 		switch covered := s.selectorCoverage(x.selector); {
-		case covered == somePods && s.workloadAssumed:
+		case covered == selectsSomePods && s.workloadMissingFromInput:
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
-		case covered == somePods:
+		case covered == selectsSomePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
-		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMappingOf(s) == nil:
+		case covered == selectsAllPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMappingOf(s) == nil:
 			return fmt.Sprintf(
 				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}

@@ -102,7 +102,7 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.Decision {
 	t.Helper()
 	result, err := j.Evaluate(proxypath.Options{
-		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipNameCheck: true,
+		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipTargetNameCheck: true,
 	}, &q)
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.Decision]string{
 		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied,
-		proxypath.DependsOnPath: policydiff.Depends,
+		proxypath.DependsOnProxyPath: policydiff.Depends,
 	}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {
@@ -149,11 +149,11 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			migrationState{all, true, true, true})
 		var judges []*proxypath.Evaluator
 		for _, s := range states {
-			set, err := plan.meshInState(s)
+			set, err := plan.meshAtMigrationState(s)
 			if err != nil {
 				t.Fatal(err)
 			}
-			judges = append(judges, &proxypath.Evaluator{Set: set})
+			judges = append(judges, &proxypath.Evaluator{Manifests: set})
 		}
 		meshWideDeny := slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 			return p.Namespace == "istio-system" && p.Spec.GetAction().String() == "DENY"

@@ -35,8 +35,8 @@ import (
 
 // A ComparisonSide is one of the two policy sets to compare, together with the
 // target to compare them for. Both sides must have the same target.
-type ComparisonSide struct {
-	Set         *manifest.Set
+type PolicyRevision struct {
+	Manifests   *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
 	Options     proxypath.Options
 }
@@ -52,7 +52,7 @@ type Options struct {
 	// ExtraClients lists additional client identities to try because their
 	// requests may pass through different proxies. See
 	// proxypath.ClientsWithDistinctPaths.
-	ExtraClients []string
+	ExtraClientIdentities []string
 	// MaxRequests is the maximum number of requests to generate. Zero means
 	// witness.DefaultLimit.
 	MaxRequests int
@@ -63,8 +63,8 @@ type Report struct {
 	Changes []DecisionChange `json:"changes"`
 	// Edits lists the policies that were added, removed or changed and that
 	// apply to the target on either side.
-	Edits    []PolicyEdit     `json:"edits"`
-	Coverage witness.Coverage `json:"coverage"`
+	PolicyEdits []PolicyEdit     `json:"edits"`
+	Coverage    witness.Coverage `json:"coverage"`
 }
 
 // A DecisionChange describes a group of requests whose authorization decision
@@ -77,7 +77,7 @@ type DecisionChange struct {
 	ExampleRequest query.Query `json:"-"`
 	// ReproductionFlags are the "waypoint authz check" arguments that reproduce
 	// ExampleRequest.
-	ReproductionFlags []string `json:"flags"`
+	CheckCommandArgs []string `json:"flags"`
 	// RequestCount is the number of generated requests in the group.
 	RequestCount int `json:"requests"`
 
@@ -110,12 +110,12 @@ const (
 
 // A PolicyEdit describes a policy that differs between the two sides.
 type PolicyEdit struct {
-	Namespace string `json:"namespace"`
-	Name      string `json:"name"`
-	Kind      string `json:"what"` // "added", "removed" or "changed"
+	Namespace  string `json:"namespace"`
+	Name       string `json:"name"`
+	ChangeType string `json:"what"` // "added", "removed" or "changed"
 	// HasEffect is true if at least one of the reported changes depends on this
 	// edit.
-	HasEffect bool `json:"effect"`
+	ChangesDecisions bool `json:"effect"`
 }
 
 func (c DecisionChange) String() string {
@@ -126,16 +126,16 @@ func (c DecisionChange) String() string {
 // Compare evaluates generated requests against both sides and reports the
 // decisions that differ. It returns an error if the policies of either side are
 // invalid.
-func Compare(before, after ComparisonSide, o Options) (*Report, error) {
-	was, err := newSideEvaluator(before)
+func Compare(before, after PolicyRevision, o Options) (*Report, error) {
+	was, err := newRevisionEvaluator(before)
 	if err != nil {
 		return nil, fmt.Errorf("before: %w", err)
 	}
-	is, err := newSideEvaluator(after)
+	is, err := newRevisionEvaluator(after)
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
-	for side, j := range map[string]*sideEvaluator{"before": was, "after": is} {
+	for side, j := range map[string]*revisionEvaluator{"before": was, "after": is} {
 		for _, p := range j.proxiesOnPaths() {
 			if _, err := j.RulesFor(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
@@ -143,28 +143,28 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 		}
 	}
 	edits, changed := diffPolicies(was.policies, is.policies)
-	report := &Report{Edits: edits}
+	report := &Report{PolicyEdits: edits}
 	if len(edits) == 0 && was.decisionEquivalenceKey() == is.decisionEquivalenceKey() {
 		return report, nil
 	}
 	issuers := slices.Concat(was.jwtIssuers, is.jwtIssuers)
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		Target: is.requestGenerationTarget(), PathOptions: after.PathOptions, Defaults: o.DefaultRequest,
-		Issuers: issuers,
-		Ports:   o.Ports, Limit: o.MaxRequests,
+		Target: is.requestGenerationTarget(), PathOptions: after.PathOptions, DefaultRequest: o.DefaultRequest,
+		JWTIssuers: issuers,
+		Ports:      o.Ports, MaxRequests: o.MaxRequests,
 	})
 	if err != nil {
 		return nil, err
 	}
 	plain := len(found.Queries)
-	found.Queries = append(found.Queries, preRewriteRequests(found.Queries, was, is)...)
+	found.Queries = append(found.Queries, requestsBeforeRouteRewrite(found.Queries, was, is)...)
 	perClient := slices.Concat(found.Queries[:min(plain, maxRequestsPerClient)], found.Queries[plain:])
 	// Policies may distinguish clients on the same path, but trying each of a
 	// hundred gateways would take too long.
 	const maxClientsPerPath = 3
 	tried := map[[2]string]int{{}: maxClientsPerPath}
-	for _, client := range o.ExtraClients {
-		pathKeys := [2]string{was.clientPathKey(client), is.clientPathKey(client)}
+	for _, client := range o.ExtraClientIdentities {
+		pathKeys := [2]string{was.clientProxyPathCacheKey(client), is.clientProxyPathCacheKey(client)}
 		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
 			continue
 		}
@@ -173,7 +173,7 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 			found.Queries = append(found.Queries, q)
 		}
 	}
-	found.Coverage.Requests = len(found.Queries)
+	found.Coverage.RequestCount = len(found.Queries)
 	report.Coverage = found.Coverage
 	at := map[[2]Decision]int{}
 	for i := range found.Queries {
@@ -206,7 +206,7 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 		}
 	}
 	for i := range report.Changes {
-		report.Changes[i].ReproductionFlags = report.Changes[i].ExampleRequest.CheckCommandArgs()
+		report.Changes[i].CheckCommandArgs = report.Changes[i].ExampleRequest.CheckCommandArgs()
 	}
 	// Changes that allow requests are listed first, because a reviewer must not
 	// miss them.
@@ -214,8 +214,8 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 		return cmp.Or(-cmp.Compare(a.After.permissiveness(), b.After.permissiveness()),
 			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
-	for i := range report.Edits {
-		if err := report.markEffectiveEdit(&report.Edits[i], was, is); err != nil {
+	for i := range report.PolicyEdits {
+		if err := report.markIfEditChangesDecisions(&report.PolicyEdits[i], was, is); err != nil {
 			return nil, err
 		}
 	}
@@ -225,13 +225,13 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 // preRewriteRequests returns client requests that routes would rewrite to the
 // given requests. They are needed because the constants in policies describe a
 // request as the proxy sees it, not as the client sends it.
-func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Query {
+func requestsBeforeRouteRewrite(all []query.Query, sides ...*revisionEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
 		for _, j := range sides {
-			for _, r := range j.Set.RewriteRoutesTo(j.pathPlan.Destination) {
+			for _, r := range j.Manifests.RewriteRoutesTo(j.proxyPathPlan.Destination) {
 				if !all[i].TCP {
-					out = append(out, r.GuessPreRewriteRequests(all[i])...)
+					out = append(out, r.GuessRequestsBeforeRewrite(all[i])...)
 				}
 			}
 		}
@@ -264,9 +264,9 @@ const maxRequestsPerClient = 5000
 // reported decision change. It applies only this edit to the old policies, and
 // reverts only this edit in the new ones. The edit has an effect if either step
 // alters the decision for one of the sampled requests.
-func (r *Report) markEffectiveEdit(e *PolicyEdit, was, is *sideEvaluator) error {
-	for _, side := range [][2]*sideEvaluator{{was, is}, {is, was}} {
-		swapped := side[0].withPolicyFrom(e, side[1].Set)
+func (r *Report) markIfEditChangesDecisions(e *PolicyEdit, was, is *revisionEvaluator) error {
+	for _, side := range [][2]*revisionEvaluator{{was, is}, {is, was}} {
+		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
 				a, b := swapped.decide(&c.sampleRequests[i]).Result, side[0].decide(&c.sampleRequests[i]).Result
@@ -274,7 +274,7 @@ func (r *Report) markEffectiveEdit(e *PolicyEdit, was, is *sideEvaluator) error 
 					return err
 				}
 				if a != b {
-					e.HasEffect = true
+					e.ChangesDecisions = true
 					return nil
 				}
 			}
@@ -304,10 +304,10 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 		p := &before[i]
 		switch o := is[[2]string{p.Namespace, p.Name}]; {
 		case o == nil:
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "removed"}),
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "removed"}),
 				append(all, *p)
 		case !proto.Equal(o.Spec, p.Spec) || o.Annotations[istio.DryRun] != p.Annotations[istio.DryRun]:
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "changed"}),
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "changed"}),
 				append(all, *p, *o)
 		default:
 			same = append(same, *p)
@@ -315,7 +315,8 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 	}
 	for i := range after {
 		if p := &after[i]; was[[2]string{p.Namespace, p.Name}] == nil {
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "added"}), append(all, *p)
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "added"}),
+				append(all, *p)
 		}
 	}
 	return edits, append(all, same...)

@@ -39,7 +39,7 @@ spec:
   selector: {matchLabels: {app: cart}}
   rules: [{to: [{operation: {ports: [http]}}]}]
 `
-	was, is := newSide(t, mesh), newSide(t, mesh)
+	was, is := newPolicyRevision(t, mesh), newPolicyRevision(t, mesh)
 	is.PathOptions = pathnorm.MergeSlashes // makes the sides differ
 	was.Options.Port, is.Options.Port = 9090, 9090
 	_, err := policydiff.Compare(was, is, policydiff.Options{DefaultRequest: query.Query{Port: 80}})

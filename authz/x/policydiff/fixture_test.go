@@ -16,8 +16,8 @@ import (
 // the two inputs for Service/shop/cart in the sections "before" and "after",
 // and the expected output in "report".
 func TestCompareFixtures(t *testing.T) {
-	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.Parse(text)
+	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		prose, sections := fixture.ParseSections(text)
 		got := prose + "-- before --\n" + sections["before"] + "-- after --\n" + sections["after"] + "-- report --\n" +
 			compareAndFormat(t, sections["before"], sections["after"])
 		return got
@@ -26,7 +26,7 @@ func TestCompareFixtures(t *testing.T) {
 
 func compareAndFormat(t *testing.T, before, after string) string {
 	t.Helper()
-	report, err := policydiff.Compare(newSide(t, before), newSide(t, after), policydiff.Options{})
+	report, err := policydiff.Compare(newPolicyRevision(t, before), newPolicyRevision(t, after), policydiff.Options{})
 	if err != nil {
 		return "error: " + err.Error() + "\n"
 	}
@@ -34,22 +34,24 @@ func compareAndFormat(t *testing.T, before, after string) string {
 	for _, c := range report.Changes {
 		fmt.Fprintf(&b, "%v\n    %s\n", c, c.ExampleRequest.ShellArgs())
 	}
-	for _, e := range report.Edits {
-		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.Kind, e.HasEffect)
+	for _, e := range report.PolicyEdits {
+		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.ChangeType, e.ChangesDecisions)
 	}
 	c := report.Coverage
-	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.Matched, c.Alternatives, c.Isolated, c.Clauses)
+	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.MatchedAlternativeCount, c.RuleAlternativeCount,
+		c.IsolatedClauseCount, c.ClauseCount)
 	return b.String()
 }
 
-func newSide(t *testing.T, text string) policydiff.ComparisonSide {
+func newPolicyRevision(t *testing.T, text string) policydiff.PolicyRevision {
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(text)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policydiff.ComparisonSide{
-		Set: set, Options: proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}},
+	return policydiff.PolicyRevision{
+		Manifests:   set,
+		Options:     proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}},
 		PathOptions: pathnorm.Base,
 	}
 }

@@ -15,29 +15,31 @@ import (
 
 // A sideEvaluator evaluates requests against one of the two policy sets that
 // are being compared: the one before the change or the one after it.
-type sideEvaluator struct {
+type revisionEvaluator struct {
 	proxypath.Evaluator
-	options    proxypath.Options
-	pathPlan   *proxypath.Plan
-	policies   []istio.Policy // enforced by some proxy on the path
-	jwtIssuers []string       // JWT issuers that those proxies accept
-	err        error          // evaluation error; aborts the comparison
+	options       proxypath.Options
+	proxyPathPlan *proxypath.Plan
+	policies      []istio.Policy // enforced by some proxy on the path
+	jwtIssuers    []string       // JWT issuers that those proxies accept
+	err           error          // evaluation error; aborts the comparison
 }
 
-func newSideEvaluator(s ComparisonSide) (*sideEvaluator, error) {
-	j := &sideEvaluator{Evaluator: proxypath.Evaluator{Set: s.Set, PathOptions: s.PathOptions}, options: s.Options}
+func newRevisionEvaluator(s PolicyRevision) (*revisionEvaluator, error) {
+	j := &revisionEvaluator{
+		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, PathOptions: s.PathOptions}, options: s.Options,
+	}
 	var err error
-	if j.pathPlan, err = j.Plan(s.Options); err != nil {
+	if j.proxyPathPlan, err = j.Plan(s.Options); err != nil {
 		return nil, err
 	}
 	var indexes []int
 	for _, p := range j.proxiesOnPaths() {
-		for _, i := range s.Set.PolicyIndexesFor(&p.Target.Target) {
-			if policy := &s.Set.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+		for _, i := range s.Manifests.PolicyIndexesFor(&p.Target.Target) {
+			if policy := &s.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 				indexes = append(indexes, i)
 			}
 		}
-		for _, r := range jwtsim.RulesFor(s.Set, &p.Target) {
+		for _, r := range jwtsim.JWTRulesForTarget(s.Manifests, &p.Target) {
 			if !slices.Contains(j.jwtIssuers, r.Issuer) {
 				j.jwtIssuers = append(j.jwtIssuers, r.Issuer)
 			}
@@ -45,16 +47,16 @@ func newSideEvaluator(s ComparisonSide) (*sideEvaluator, error) {
 	}
 	slices.Sort(indexes)
 	for _, i := range slices.Compact(indexes) {
-		j.policies = append(j.policies, s.Set.Policies[i].Policy)
+		j.policies = append(j.policies, s.Manifests.Policies[i].Policy)
 	}
 	return j, nil
 }
 
-func (j *sideEvaluator) proxiesOnPaths() []*proxypath.Proxy {
+func (j *revisionEvaluator) proxiesOnPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for i := range j.pathPlan.Paths {
-		for k := range j.pathPlan.Paths[i].Proxies {
-			out = append(out, &j.pathPlan.Paths[i].Proxies[k])
+	for i := range j.proxyPathPlan.Paths {
+		for k := range j.proxyPathPlan.Paths[i].Proxies {
+			out = append(out, &j.proxyPathPlan.Paths[i].Proxies[k])
 		}
 	}
 	return out
@@ -67,13 +69,13 @@ func (j *sideEvaluator) proxiesOnPaths() []*proxypath.Proxy {
 // has changed. The callback isPolicyChanged reports whether the policy with the
 // given namespace/name has changed.
 func ComparisonKey(
-	before, after ComparisonSide, isPolicyChanged func(policy string) bool,
+	before, after PolicyRevision, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
-	was, err := newSideEvaluator(before)
+	was, err := newRevisionEvaluator(before)
 	if err != nil {
 		return "", false, err
 	}
-	is, err := newSideEvaluator(after)
+	is, err := newRevisionEvaluator(after)
 	if err != nil {
 		return "", false, err
 	}
@@ -88,39 +90,41 @@ func ComparisonKey(
 // decisionEquivalenceKey returns a summary of the proxies and policies that
 // apply to the evaluator's destination. Two evaluators with equal keys make the
 // same decisions, provided that the contents of their policies are unchanged.
-func (j *sideEvaluator) decisionEquivalenceKey() string { return j.planKey(j.pathPlan) + j.routesKey() }
+func (j *revisionEvaluator) decisionEquivalenceKey() string {
+	return j.proxyPathPlanCacheKey(j.proxyPathPlan) + j.rewriteRoutesCacheKey()
+}
 
 // routesKey returns a summary of the routes that rewrite requests before they
 // reach the destination. Two evaluators have equal keys if their routes perform
 // the same rewrites.
-func (j *sideEvaluator) routesKey() string {
+func (j *revisionEvaluator) rewriteRoutesCacheKey() string {
 	var all []string
-	for _, r := range j.Set.RewriteRoutesTo(j.pathPlan.Destination) {
-		all = append(all, r.Digest())
+	for _, r := range j.Manifests.RewriteRoutesTo(j.proxyPathPlan.Destination) {
+		all = append(all, r.BehaviorKey())
 	}
 	slices.Sort(all)
 	return strings.Join(all, "")
 }
 
-func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
+func (j *revisionEvaluator) proxyPathPlanCacheKey(plan *proxypath.Plan) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.PathOptions, plan.TCP, plan.Port, j.jwtIssuers)
 	for _, w := range plan.Paths {
-		fmt.Fprintf(&b, "\n%v", w.Condition != "")
+		fmt.Fprintf(&b, "\n%v", w.ConditionDescription != "")
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
-			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP,
+			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.PrecedingWaypointIdentity, p.Target.TCP,
 				p.Target.TrustDomains, len(p.RewriteRoutes), p.NoClientIdentity)
 			fmt.Fprint(&b, p.RejectionReason != "")
 			var names []string
-			for _, i := range j.Set.PolicyIndexesFor(&p.Target.Target) {
-				if policy := &j.Set.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
+				if policy := &j.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 					names = append(names, policy.Namespace+"/"+policy.Name)
 				}
 			}
 			slices.Sort(names) // the input order is irrelevant
 			fmt.Fprint(&b, names)
-			for _, r := range jwtsim.RulesFor(j.Set, &p.Target) {
+			for _, r := range jwtsim.JWTRulesForTarget(j.Manifests, &p.Target) {
 				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.TokenRequired, r.Audiences)
 			}
 		}
@@ -131,29 +135,30 @@ func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
 // clientPathKey returns a string that is equal for clients whose requests are
 // evaluated by the same proxies. It returns "" if client takes the same path as
 // an unknown client.
-func (j *sideEvaluator) clientPathKey(client string) string {
+func (j *revisionEvaluator) clientProxyPathCacheKey(client string) string {
 	o := j.options
 	o.Client = client
 	plan, err := j.Plan(o)
-	if err != nil || plan == j.pathPlan || j.planKey(plan) == j.planKey(j.pathPlan) {
+	if err != nil || plan == j.proxyPathPlan ||
+		j.proxyPathPlanCacheKey(plan) == j.proxyPathPlanCacheKey(j.proxyPathPlan) {
 		return ""
 	}
-	if len(j.Set.RewriteRoutesTo(plan.Destination)) > 0 {
+	if len(j.Manifests.RewriteRoutesTo(plan.Destination)) > 0 {
 		return client // each gateway has different routes
 	}
-	return j.planKey(plan)
+	return j.proxyPathPlanCacheKey(plan)
 }
 
 // requestGenerationTarget returns the target for which test requests are
 // generated. The generated requests are described as the client sends them,
 // regardless of which proxies enforce the policies.
-func (j *sideEvaluator) requestGenerationTarget() istio.Target {
+func (j *revisionEvaluator) requestGenerationTarget() istio.Target {
 	t := istio.Target{
-		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(),
-		TCP: j.pathPlan.TCP,
+		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
+		TCP: j.proxyPathPlan.TCP,
 	}
 	if len(t.TrustDomains) == 0 {
-		t.TrustDomains = j.Set.TrustDomains()
+		t.TrustDomains = j.Manifests.TrustDomains()
 	}
 	return t
 }
@@ -161,9 +166,9 @@ func (j *sideEvaluator) requestGenerationTarget() istio.Target {
 // withPolicyFrom returns a copy of j in which one policy, identified by e, is
 // replaced with its version from the manifest set passed as the second
 // argument. If that set does not have the policy, the copy omits it.
-func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *sideEvaluator {
+func (j *revisionEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest.Set) *revisionEvaluator {
 	out := *j
-	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions,
+	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, PathOptions: j.PathOptions,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 			policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool {
 				return p.Namespace == e.Namespace && p.Name == e.Name
@@ -176,7 +181,7 @@ func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *side
 	return &out
 }
 
-func (j *sideEvaluator) decide(q *query.Query) Decision {
+func (j *revisionEvaluator) decide(q *query.Query) Decision {
 	result, err := j.Evaluate(j.options, q)
 	if err != nil {
 		j.err = err
@@ -186,10 +191,10 @@ func (j *sideEvaluator) decide(q *query.Query) Decision {
 	out := Decision{
 		Result: map[proxypath.Decision]string{
 			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
-			proxypath.DependsOnPath: Depends,
+			proxypath.DependsOnProxyPath: Depends,
 		}[decision],
 	}
-	if decision == proxypath.DependsOnPath {
+	if decision == proxypath.DependsOnProxyPath {
 		out.DecidedBy = result.DescribeOutcomes()
 		return out
 	}

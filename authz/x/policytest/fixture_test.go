@@ -14,8 +14,8 @@ import (
 // manifests in the section "policies" and the table in "cases". The expected
 // output is in "result" and, optionally, "junit".
 func TestRunFixtures(t *testing.T) {
-	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.Parse(text)
+	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		prose, sections := fixture.ParseSections(text)
 		got := prose + "-- policies --\n" + sections["policies"] + "-- cases --\n" + sections["cases"]
 		result, junit := runTable(t, sections["policies"], sections["cases"])
 		got += "-- result --\n" + result
@@ -37,7 +37,7 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := policytest.Environment{Set: set, PathOptions: pathnorm.Base}
+	against := policytest.Environment{Manifests: set, PathOptions: pathnorm.Base}
 	result, err := against.Run(cases)
 	if err != nil {
 		return "error:\n" + err.Error() + "\n", ""

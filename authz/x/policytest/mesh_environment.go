@@ -12,7 +12,7 @@ import (
 // An Environment is the mesh, as described by its manifests, against which test
 // cases are run.
 type Environment struct {
-	Set *manifest.Set
+	Manifests *manifest.Set
 	// TargetOptions selects the target for cases that do not name one.
 	TargetOptions manifest.TargetOptions
 	PathOptions   pathnorm.Options
@@ -24,15 +24,15 @@ type Environment struct {
 // Run evaluates each case at every proxy that its request passes through. If a
 // policy is invalid, it returns an error that includes the policy's location.
 func (a *Environment) Run(cases []Case) (*Result, error) {
-	policies := a.Set.IstioPolicies()
+	policies := a.Manifests.IstioPolicies()
 	// Report invalid policies even if no case exercises them.
 	if _, err := istio.Compile(policies,
-		istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Set.RootNamespace()}); err != nil {
-		return nil, a.Set.LocateErrors(err)
+		istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Manifests.RootNamespace()}); err != nil {
+		return nil, a.Manifests.AddSourceLocationsToErrors(err)
 	}
-	r := &runner{
-		Environment: a, evaluator: proxypath.Evaluator{Set: a.Set, PathOptions: a.PathOptions},
-		coverage: newCoverageTracker(policies), probes: map[*proxypath.ProxyRules][]coverageProbe{},
+	r := &policyTestRunner{
+		Environment: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, PathOptions: a.PathOptions},
+		coverage: newCoverageTracker(policies), coverageProbesByProxy: map[*proxypath.ProxyRules][]ruleCoverageProbe{},
 	}
 	out := &Result{}
 	for _, c := range cases {
@@ -54,7 +54,7 @@ func reasonInPolicyTerms(r authz.Reason) authz.Reason {
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}
 	}
 	return authz.Reason{
-		Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted),
-		Got: reasontext.FormatActual(r.Attribute, r.Got),
+		Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
+		Got: reasontext.FormatActualValue(r.Attribute, r.Got),
 	}
 }

@@ -179,8 +179,8 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 		visit(key.Value, v)
 	}
 	for _, m := range merged {
-		if p.mergeKeyCount++; p.mergeKeyCount > maxYAMLMergeKeys {
-			if p.mergeKeyCount == maxYAMLMergeKeys+1 {
+		if p.yamlMergeKeyCount++; p.yamlMergeKeyCount > maxYAMLMergeKeys {
+			if p.yamlMergeKeyCount == maxYAMLMergeKeys+1 {
 				p.addError(n, at, "YAML merge keys are recursive or too numerous")
 			}
 			return false

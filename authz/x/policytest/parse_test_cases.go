@@ -113,18 +113,18 @@ func (e Errors) Error() string {
 }
 
 type testTableParser struct {
-	file          string
-	errors        Errors
-	defaults      requestFieldSetters
-	clients       map[string]clientOrOperation
-	mergeKeyCount int
+	file                 string
+	errors               Errors
+	defaultRequestFields requestFieldSetters
+	clientsByName        map[string]fromOrToEntry
+	yamlMergeKeyCount    int
 }
 
 // A clientOrOperation is a client or an operation of a case, together with the
 // name that it has in reports.
-type clientOrOperation struct {
-	name   string
-	fields requestFieldSetters
+type fromOrToEntry struct {
+	name                string
+	requestFieldSetters requestFieldSetters
 }
 
 func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...any) {
@@ -133,19 +133,19 @@ func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...a
 
 // parseTable parses the top-level object of the document.
 func (p *testTableParser) parseTable(n *yaml.Node) []Case {
-	p.clients = map[string]clientOrOperation{}
+	p.clientsByName = map[string]fromOrToEntry{}
 	var cases *yaml.Node
 	p.forEachKnownMember(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
 		case "defaults":
-			p.parseFields(v, "defaults", &p.defaults, requestFields)
+			p.parseFields(v, "defaults", &p.defaultRequestFields, requestFields)
 		case "clients":
 			p.forEachMember(v, "clients", func(name string, v *yaml.Node) {
 				at := "clients." + name
 				if name == "nobody" {
 					p.addError(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clients[name] = clientOrOperation{name, p.parseClientFields(v, at)}
+				p.clientsByName[name] = fromOrToEntry{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
@@ -195,8 +195,8 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		p.addError(n, at, "expect is missing: set it to allow, deny or ask")
 		return nil
 	}
-	clients := p.parseEntries(from, at+".from", p.parseClient)
-	operations := p.parseEntries(to, at+".to", p.parseOperation)
+	clients := p.parseFromOrToEntries(from, at+".from", p.parseClient)
+	operations := p.parseFromOrToEntries(to, at+".to", p.parseOperation)
 	decisions := p.parseDecisionMatrix(expect, at+".expect", &clients, len(operations), from != nil)
 	if decisions == nil {
 		return nil
@@ -206,7 +206,9 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		for j, operation := range operations {
 			one := c
 			one.Expect.Decision = decisions[i][j]
-			for _, f := range []*requestFieldSetters{&p.defaults, &own, &caller.fields, &operation.fields} {
+			for _, f := range []*requestFieldSetters{
+				&p.defaultRequestFields, &own, &caller.requestFieldSetters, &operation.requestFieldSetters,
+			} {
 				f.apply(&one)
 			}
 			if !one.Query.TCP {
@@ -235,7 +237,7 @@ func joinNonEmpty(parts ...string) string {
 // each client and operation. If n is an object, its keys name the clients and
 // replace *clients.
 func (p *testTableParser) parseDecisionMatrix(
-	n *yaml.Node, at string, clients *[]clientOrOperation, operations int, hasFrom bool,
+	n *yaml.Node, at string, clients *[]fromOrToEntry, operations int, hasFrom bool,
 ) [][]Decision {
 	if n.Kind != yaml.MappingNode {
 		v, ok := p.parseDecision(n, at)
@@ -293,18 +295,18 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 // parseEntries parses the "from" or "to" value n of a test case, which is a
 // single entry or a list. It calls the function read for each entry. If n is
 // nil, it returns one entry without fields.
-func (p *testTableParser) parseEntries(
-	n *yaml.Node, at string, read func(*yaml.Node, string) clientOrOperation,
-) []clientOrOperation {
+func (p *testTableParser) parseFromOrToEntries(
+	n *yaml.Node, at string, read func(*yaml.Node, string) fromOrToEntry,
+) []fromOrToEntry {
 	switch {
 	case n == nil:
-		return []clientOrOperation{{}}
+		return []fromOrToEntry{{}}
 	case n.Kind != yaml.SequenceNode:
-		return []clientOrOperation{read(n, at)}
+		return []fromOrToEntry{read(n, at)}
 	case len(n.Content) == 0:
 		p.addError(n, at, "the list must not be empty")
 	}
-	var out []clientOrOperation
+	var out []fromOrToEntry
 	for i, item := range n.Content {
 		out = append(out, read(resolveAlias(item), fmt.Sprintf("%s[%d]", at, i)))
 	}
@@ -321,24 +323,24 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 }
 
 // parseClient parses one client in the "from" list of a test case.
-func (p *testTableParser) parseClient(n *yaml.Node, at string) clientOrOperation {
+func (p *testTableParser) parseClient(n *yaml.Node, at string) fromOrToEntry {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
-		return clientOrOperation{f.describe(), f}
+		return fromOrToEntry{f.describe(), f}
 	}
 	name := p.parseString(n, at)
-	if c, ok := p.clients[name]; ok {
+	if c, ok := p.clientsByName[name]; ok {
 		return c
 	}
 	if name != "nobody" && !strings.Contains(name, "/") {
-		known := slices.Sorted(maps.Keys(p.clients))
+		known := slices.Sorted(maps.Keys(p.clientsByName))
 		if !slices.Contains(known, "nobody") {
 			known = append(known, "nobody")
 		}
 		p.addError(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
-		return clientOrOperation{}
+		return fromOrToEntry{}
 	}
-	return clientOrOperation{name, p.parseClientFields(n, at)}
+	return fromOrToEntry{name, p.parseClientFields(n, at)}
 }
 
 func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFieldSetters {
@@ -352,11 +354,11 @@ func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFiel
 }
 
 // parseOperation parses one operation in the "to" list of a test case.
-func (p *testTableParser) parseOperation(n *yaml.Node, at string) clientOrOperation {
+func (p *testTableParser) parseOperation(n *yaml.Node, at string) fromOrToEntry {
 	var f requestFieldSetters
 	if n.Kind != yaml.ScalarNode {
 		p.parseFields(n, at, &f, fromAndToFields)
-		return clientOrOperation{f.describe(), f}
+		return fromOrToEntry{f.describe(), f}
 	}
 	words := strings.Fields(p.parseString(n, at))
 	switch {
@@ -370,7 +372,7 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) clientOrOperat
 		p.addError(n, at,
 			"invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
-	return clientOrOperation{n.Value, f}
+	return fromOrToEntry{n.Value, f}
 }
 
 // requestFieldSetters holds the functions that apply the request fields of an

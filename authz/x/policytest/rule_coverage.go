@@ -15,10 +15,10 @@ import (
 type Coverage struct {
 	// AlternativeCount is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
-	AlternativeCount int `json:"alternatives"`
-	HitCount         int `json:"hit"`
+	RuleAlternativeCount    int `json:"alternatives"`
+	CoveredAlternativeCount int `json:"hit"`
 	// Missed lists the alternatives that no case hits.
-	Missed []MissedAlternative `json:"missed,omitempty"`
+	UncoveredAlternatives []UncoveredRuleAlternative `json:"missed,omitempty"`
 	// ExcludedPolicies lists the policies without targetRefs whose pods no case
 	// targets. They do not count toward coverage.
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
@@ -26,7 +26,7 @@ type Coverage struct {
 
 // A MissedAlternative is a combination of a policy rule's "from" and "to"
 // entries that no test case exercises.
-type MissedAlternative struct {
+type UncoveredRuleAlternative struct {
 	Policy           string `json:"policy"` // namespace/name
 	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
 	FieldPath        string `json:"field"`  // field path, for finding the line
@@ -39,20 +39,20 @@ type MissedAlternative struct {
 // Percent returns the percentage of the rules' "from" and "to" combinations
 // that the test cases exercise, or 100 if the policies have none.
 func (c Coverage) Percent() float64 {
-	if c.AlternativeCount == 0 {
+	if c.RuleAlternativeCount == 0 {
 		return 100
 	}
-	return 100 * float64(c.HitCount) / float64(c.AlternativeCount)
+	return 100 * float64(c.CoveredAlternativeCount) / float64(c.RuleAlternativeCount)
 }
 
 // A coverageTracker records which combinations of "from" and "to" entries in
 // the policy rules are exercised by the test cases.
 type coverageTracker struct {
-	alternatives   []dnf.RuleAlternative
-	alternativeHit []bool
+	ruleAlternatives          []dnf.RuleAlternative
+	coveredByAlternativeIndex []bool
 	// policyApplied records, for each policy, whether some case has a target
 	// that the policy applies to or hits the policy at a later proxy.
-	policyApplied        []bool
+	appliedByPolicyIndex []bool
 	policies             []istio.Policy
 	alternativesByPolicy [][]int // indexes into alternatives
 }
@@ -64,7 +64,8 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
 	return coverageTracker{
-		alternatives: all, alternativeHit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)),
+		ruleAlternatives: all, coveredByAlternativeIndex: make([]bool, len(all)),
+		appliedByPolicyIndex: make([]bool, len(policies)),
 		policies:             policies,
 		alternativesByPolicy: of,
 	}
@@ -73,11 +74,11 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 // A coverageProbe detects the test requests that exercise one combination of a
 // rule's "from" and "to" entries. It holds the combination's matcher, compiled
 // for one proxy, and pointers to its flags in the coverageTracker.
-type coverageProbe struct {
-	matcher       dnf.Matcher
-	actionOrder   int // see actionOrder
-	hit           *bool
-	policyApplied *bool
+type ruleCoverageProbe struct {
+	matcher               dnf.Matcher
+	actionEvaluationOrder int // see actionOrder
+	ruleCovered           *bool
+	policyApplied         *bool
 }
 
 // actionOrder returns the position of action in the order of evaluation.
@@ -89,12 +90,12 @@ func actionOrder(action string) int {
 // matches it. The verdict v for the request must show that evaluation reached
 // the rule's action. For example, a request that a DENY policy denies covers no
 // ALLOW rule.
-func (a *coverageProbe) recordHit(r *authz.Request, v *authz.Verdict) {
-	if *a.hit || !a.matcher.Match(r) {
+func (a *ruleCoverageProbe) recordHit(r *authz.Request, v *authz.Verdict) {
+	if *a.ruleCovered || !a.matcher.Match(r) {
 		return
 	}
-	if v.Allowed || actionOrder(decidingAction(v)) >= a.actionOrder {
-		*a.hit, *a.policyApplied = true, true
+	if v.Allowed || actionOrder(decidingAction(v)) >= a.actionEvaluationOrder {
+		*a.ruleCovered, *a.policyApplied = true, true
 	}
 }
 
@@ -109,8 +110,8 @@ func decidingAction(v *authz.Verdict) string {
 // probesFor returns the coverage probes for the policies that have the given
 // indexes and apply to the proxy t. There is one probe for each combination of
 // a rule's "from" and "to" entries.
-func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coverageProbe, error) {
-	var out []coverageProbe
+func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ruleCoverageProbe, error) {
+	var out []ruleCoverageProbe
 	for _, i := range indexes {
 		rules, err := istio.Compile(c.policies[i:i+1], t)
 		if err != nil {
@@ -124,16 +125,16 @@ func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coveragePr
 			continue
 		}
 		if len(c.alternativesByPolicy[i]) == 0 { // no alternatives that could be missed
-			c.policyApplied[i] = true
+			c.appliedByPolicyIndex[i] = true
 		}
 		for _, j := range c.alternativesByPolicy[i] {
-			a := &c.alternatives[j]
+			a := &c.ruleAlternatives[j]
 			m, err := a.CompileMatcher(t)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
-			out = append(out, coverageProbe{
-				m, actionOrder(a.Action().String()), &c.alternativeHit[j], &c.policyApplied[i],
+			out = append(out, ruleCoverageProbe{
+				m, actionOrder(a.Action().String()), &c.coveredByAlternativeIndex[j], &c.appliedByPolicyIndex[i],
 			})
 		}
 	}
@@ -143,28 +144,28 @@ func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coveragePr
 func (c *coverageTracker) result() Coverage {
 	var out Coverage
 	for i := range c.policies {
-		if p := &c.policies[i]; !hasTargetRefs(p) && !c.policyApplied[i] {
+		if p := &c.policies[i]; !hasTargetRefs(p) && !c.appliedByPolicyIndex[i] {
 			out.ExcludedPolicies = append(out.ExcludedPolicies, p.Namespace+"/"+p.Name)
 		}
 	}
-	for i := range c.alternatives {
-		a := &c.alternatives[i]
-		if !hasTargetRefs(a.Policy()) && !c.policyApplied[a.PolicyIndex] {
+	for i := range c.ruleAlternatives {
+		a := &c.ruleAlternatives[i]
+		if !hasTargetRefs(a.Policy()) && !c.appliedByPolicyIndex[a.PolicyIndex] {
 			continue
 		}
-		out.AlternativeCount++
-		if c.alternativeHit[i] {
-			out.HitCount++
+		out.RuleAlternativeCount++
+		if c.coveredByAlternativeIndex[i] {
+			out.CoveredAlternativeCount++
 			continue
 		}
-		m := MissedAlternative{
+		m := UncoveredRuleAlternative{
 			Policy: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
 			PolicyIndex: a.PolicyIndex, FieldPath: alternativeFieldPath(a),
 		}
-		if !c.policyApplied[a.PolicyIndex] {
+		if !c.appliedByPolicyIndex[a.PolicyIndex] {
 			m.Reason = "no case has a target that this policy applies to"
 		}
-		out.Missed = append(out.Missed, m)
+		out.UncoveredAlternatives = append(out.UncoveredAlternatives, m)
 	}
 	return out
 }

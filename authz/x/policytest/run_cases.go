@@ -33,8 +33,8 @@ type CaseOutcome struct {
 	DecidedBy      string
 	// Reasons explains a failure by the rules that matched or should have
 	// matched. It is empty if the case passed.
-	Reasons []string
-	Passed  bool
+	FailureReasons []string
+	Passed         bool
 }
 
 // FailedCount returns the number of cases that failed.
@@ -49,14 +49,14 @@ func (r *Result) FailedCount() int {
 }
 
 // A runner holds the state of one call to [Environment.Run].
-type runner struct {
+type policyTestRunner struct {
 	*Environment
-	evaluator proxypath.Evaluator
-	coverage  coverageTracker
-	probes    map[*proxypath.ProxyRules][]coverageProbe
+	evaluator             proxypath.Evaluator
+	coverage              coverageTracker
+	coverageProbesByProxy map[*proxypath.ProxyRules][]ruleCoverageProbe
 }
 
-func (r *runner) runCase(c Case) (CaseOutcome, error) {
+func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	o := CaseOutcome{Case: c}
 	options := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
 	if c.TargetName != "" {
@@ -76,10 +76,10 @@ func (r *runner) runCase(c Case) (CaseOutcome, error) {
 		return o, err
 	}
 	decision, proxyResult := result.Decision()
-	if decision == proxypath.DependsOnPath {
+	if decision == proxypath.DependsOnProxyPath {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
 			"and its pods to the input, or use --pods ambient or --pods sidecar", result.DescribeOutcomes())
-		if result.VariesByPod {
+		if result.PathVariesByPod {
 			o.Err = fmt.Errorf("the decision differs between pods: %s", result.DescribeOutcomes())
 		}
 		return o, nil
@@ -107,7 +107,7 @@ func (r *runner) runCase(c Case) (CaseOutcome, error) {
 	}
 	o.Passed = o.ActualDecision == c.Expect.Decision && matchesExpectedPolicy(c.Expect.DecidedBy, decided)
 	if !o.Passed {
-		o.Reasons = r.explainFailure(proxyResult.Rules.Chain.Explain(proxyResult.Request), c.Expect)
+		o.FailureReasons = r.explainFailure(proxyResult.Rules.Chain.Explain(proxyResult.Request), c.Expect)
 	}
 	return o, nil
 }
@@ -115,18 +115,18 @@ func (r *runner) runCase(c Case) (CaseOutcome, error) {
 // recordCoverage marks the parts of policy rules that a test request exercises,
 // at each proxy that the request reaches. The argument a is the result of
 // evaluating the request.
-func (r *runner) recordCoverage(a *proxypath.Result) error {
+func (r *policyTestRunner) recordCoverage(a *proxypath.Result) error {
 	for _, proxyResult := range a.ProxyResults {
 		for i := range proxyResult {
 			s := &proxyResult[i]
-			probes, known := r.probes[s.Rules]
+			probes, known := r.coverageProbesByProxy[s.Rules]
 			if !known {
 				var err error
-				if probes, err = r.coverage.probesFor(r.Set.PolicyIndexesFor(&s.Target.Target),
+				if probes, err = r.coverage.probesForPolicies(r.Manifests.PolicyIndexesFor(&s.Target.Target),
 					s.Target.Target); err != nil {
 					return err
 				}
-				r.probes[s.Rules] = probes
+				r.coverageProbesByProxy[s.Rules] = probes
 			}
 			// Later proxies see the waypoint as the client, so most of their
 			// rules cannot be hit.
@@ -178,7 +178,7 @@ func matchesExpectedPolicy(want string, d authz.Decision) bool {
 
 // explainFailure explains why a case failed: why the deciding rule matched, or
 // why the expected rule did not.
-func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []string {
+func (r *policyTestRunner) explainFailure(x authz.ChainExplanation, want Expectation) []string {
 	var out []string
 	policy, rule, _ := parseExpectedPolicy(want.DecidedBy)
 	for _, s := range x.Stages {
@@ -228,7 +228,7 @@ func ruleName(p authz.PolicyExplanation) string {
 	return fmt.Sprintf("%s/%s[%d]", p.Source.Namespace, p.Source.Name, p.Source.Rule)
 }
 
-func (r *runner) describeMatch(reasons []authz.Reason) string {
+func (r *policyTestRunner) describeMatch(reasons []authz.Reason) string {
 	if len(reasons) == 0 {
 		return "the rule matches every request"
 	}
@@ -240,7 +240,7 @@ func (r *runner) describeMatch(reasons []authz.Reason) string {
 	return strings.Join(parts, ", ")
 }
 
-func (r *runner) describeMismatch(reasons []authz.Reason) string {
+func (r *policyTestRunner) describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for _, x := range reasons {
 		if x.AnyOf == nil {

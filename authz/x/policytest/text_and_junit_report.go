@@ -23,9 +23,9 @@ func (r *Result) WriteText(w io.Writer, locateField FieldLocationFunc) error {
 		}
 	}
 	c := r.Coverage
-	if len(c.Missed) > 0 {
+	if len(c.UncoveredAlternatives) > 0 {
 		b.WriteString("Not covered by any case:\n")
-		for _, m := range c.Missed {
+		for _, m := range c.UncoveredAlternatives {
 			at := ""
 			if locateField != nil {
 				at = locateField(m.PolicyIndex, m.FieldPath) + ": "
@@ -42,7 +42,8 @@ func (r *Result) WriteText(w io.Writer, locateField FieldLocationFunc) error {
 		}
 		fmt.Fprintf(&b, "Excluded from coverage: %s selects pods that no case targets\n", name)
 	}
-	fmt.Fprintf(&b, "coverage: %d of %d rule alternatives (%.0f%%)\n", c.HitCount, c.AlternativeCount, c.Percent())
+	fmt.Fprintf(&b, "coverage: %d of %d rule alternatives (%.0f%%)\n", c.CoveredAlternativeCount,
+		c.RuleAlternativeCount, c.Percent())
 	fmt.Fprintf(&b, "%d passed, %d failed\n", len(r.Outcomes)-r.FailedCount(), r.FailedCount())
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -62,7 +63,7 @@ func (o *CaseOutcome) writeText(b *strings.Builder) {
 	for _, line := range o.diffLines() {
 		fmt.Fprintf(b, "  %s\n", line)
 	}
-	for _, reason := range o.Reasons {
+	for _, reason := range o.FailureReasons {
 		fmt.Fprintf(b, "    %s\n", reason)
 	}
 	b.WriteByte('\n')
@@ -137,7 +138,8 @@ func (r *Result) WriteJUnit(w io.Writer) error {
 			diff := o.diffLines()
 			p := &junitProblem{
 				Message: strings.TrimPrefix(diff[1], "+ ") + ", expected " + strings.TrimPrefix(diff[0], "- "),
-				Text:    strings.Join(append(append([]string{o.Case.Query.String()}, diff...), o.Reasons...), "\n"),
+				Text: strings.Join(append(append([]string{o.Case.Query.String()}, diff...), o.FailureReasons...),
+					"\n"),
 			}
 			if o.Err != nil {
 				s.Errors++

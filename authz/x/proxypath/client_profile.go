@@ -27,18 +27,18 @@ type clientProfile struct {
 	gatewayName string
 	// excludedPorts lists the destination ports that bypass the client's
 	// sidecar.
-	excludedPorts string
+	sidecarExcludedOutboundPorts string
 }
 
 // pathKey returns a cache key that differs for clients whose requests pass
 // through different proxies. It is "" for a client about which nothing is
 // known.
-func (c clientProfile) pathKey() string {
+func (c clientProfile) proxyPathCacheKey() string {
 	if c == (clientProfile{}) {
 		return ""
 	}
 	return fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ",
-		c.excludedPorts)
+		c.sidecarExcludedOutboundPorts)
 }
 
 // classifyClient returns the profile of the client with the given identity,
@@ -88,7 +88,7 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	switch modes[0] {
 	case istio.HasSidecar:
 		return clientProfile{
-			hasSidecar: true, excludedPorts: excluded,
+			hasSidecar: true, sidecarExcludedOutboundPorts: excluded,
 			waypointBypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
@@ -103,7 +103,7 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 // requests may pass through different proxies than those of an unknown client.
 // The result includes the gateways, one client with a sidecar, and one client
 // outside the mesh.
-func ClientsWithDistinctPaths(set *manifest.Set) []string {
+func ClientsWithDistinctProxyPaths(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}
 	add := func(key, namespace, account string) {

@@ -11,10 +11,10 @@ import (
 )
 
 // A podCandidate describes pods that may be the destination of a request.
-type podCandidate struct {
+type destinationPodCandidate struct {
 	istio.Workload
-	object             istio.Object
-	existenceCondition string // "" if the pods are known to exist
+	object              istio.Object
+	existenceAssumption string // "" if the pods are known to exist
 }
 
 // findWorkloadPaths adds the possible sequences of proxies for a request to a
@@ -22,24 +22,24 @@ type podCandidate struct {
 // Service in the manifests.
 func (f *pathFinder) findWorkloadPaths() {
 	o := f.plan.Destination
-	var cases []podCandidate
-	for _, w := range f.set.Workloads(o.Namespace) {
+	var cases []destinationPodCandidate
+	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
-			cases = append(cases, podCandidate{Workload: *w, object: o})
+			cases = append(cases, destinationPodCandidate{Workload: *w, object: o})
 		}
 	}
 	if cases == nil {
-		waypoint, _ := f.set.NamespaceWaypoint(o.Namespace)
-		cases = []podCandidate{
+		waypoint, _ := f.manifests.NamespaceWaypoint(o.Namespace)
+		cases = []destinationPodCandidate{
 			{
 				Workload: istio.Workload{
-					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.set.NamespaceMode(o.Namespace),
+					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.manifests.NamespaceMode(o.Namespace),
 					Waypoint: waypoint,
 				}, object: o,
 			},
 		}
 	}
-	f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
+	f.addPathsToPods(f.workloadWaypoint(&cases[0].Workload), cases)
 }
 
 // workloadWaypoint returns the waypoint that handles traffic sent to the IP
@@ -47,12 +47,12 @@ func (f *pathFinder) findWorkloadPaths() {
 // be for workloads or for all traffic.
 func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	at := w.Waypoint
-	if at == nil || f.client.waypointBypassReason != "" || f.set.IsGateway(w.Namespace, w.Labels) {
+	if at == nil || f.client.waypointBypassReason != "" || f.manifests.IsGateway(w.Namespace, w.Labels) {
 		return nil
 	}
-	switch g := f.set.Gateway(at.Namespace, at.Name); {
+	switch g := f.manifests.Gateway(at.Namespace, at.Name); {
 	case g == nil && w.Labels["istio.io/use-waypoint"] != "" &&
-		(f.set.Mesh.Partial || !f.set.HasNamespace(at.Namespace)):
+		(f.manifests.Mesh.Partial || !f.manifests.HasNamespace(at.Namespace)):
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
 			"and its Gateway is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
@@ -62,7 +62,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
 	return []Proxy{
 		{
-			Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port,
+			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.plan.Port,
 			RewriteRoutes: f.rewritingRoutes(false),
 		},
 	}
@@ -100,48 +100,50 @@ func formatLabels(labels map[string]string) string {
 // the manifests contain no matching workload, only the labels in the Service's
 // selector are known. The result then also includes hypothetical pods with the
 // additional labels that policies select.
-func (f *pathFinder) servicePods() []podCandidate {
+func (f *pathFinder) servicePods() []destinationPodCandidate {
 	o := f.plan.Destination
-	svc := f.set.Service(o)
+	svc := f.manifests.Service(o)
 	if svc == nil {
 		return f.guessPodsByName()
 	}
 	if len(svc.Selector) == 0 {
 		return nil // external or manually listed endpoints
 	}
-	var out []podCandidate
-	for _, w := range f.set.WorkloadsWithLabels(o.Namespace, svc.Selector) {
-		out = append(out, podCandidate{
+	var out []destinationPodCandidate
+	for _, w := range f.manifests.WorkloadsWithLabels(o.Namespace, svc.Selector) {
+		out = append(out, destinationPodCandidate{
 			Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 		})
 	}
 	if len(out) > 0 {
 		return out
 	}
-	return f.withLabelVariants(podCandidate{
-		Workload: istio.Workload{Namespace: o.Namespace, Labels: svc.Selector, Mode: f.set.NamespaceMode(o.Namespace)},
-		object:   o,
+	return f.withHypotheticalPodLabels(destinationPodCandidate{
+		Workload: istio.Workload{
+			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.NamespaceMode(o.Namespace),
+		},
+		object: o,
 	}, func(map[string]string) bool { return true })
 }
 
 // guessPodsByName guesses the pods of a Service that is not in the input. It
 // uses a workload with the Service's name, or else pods that have this name as
 // a label value.
-func (f *pathFinder) guessPodsByName() []podCandidate {
+func (f *pathFinder) guessPodsByName() []destinationPodCandidate {
 	o := f.plan.Destination
-	for _, w := range f.set.Workloads(o.Namespace) {
+	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
 				manifest.ObjectName(o), w.Namespace, w.Name)
-			return []podCandidate{
+			return []destinationPodCandidate{
 				{Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
 			}
 		}
 	}
-	base := podCandidate{
-		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.set.NamespaceMode(o.Namespace)}, object: o,
+	base := destinationPodCandidate{
+		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceMode(o.Namespace)}, object: o,
 	}
-	return f.withLabelVariants(base, func(labels map[string]string) bool {
+	return f.withHypotheticalPodLabels(base, func(labels map[string]string) bool {
 		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
 	})
 }
@@ -150,11 +152,11 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 // hypothetical versions of them with additional labels. There is one version
 // for each policy selector that the pods could then match. The function
 // canHaveLabels reports whether the pods can have the labels of a selector.
-func (f *pathFinder) withLabelVariants(
-	base podCandidate, canHaveLabels func(labels map[string]string) bool,
-) []podCandidate {
-	out := []podCandidate{base}
-	for _, p := range f.set.SelectorPolicies(base.Namespace) {
+func (f *pathFinder) withHypotheticalPodLabels(
+	base destinationPodCandidate, canHaveLabels func(labels map[string]string) bool,
+) []destinationPodCandidate {
+	out := []destinationPodCandidate{base}
+	for _, p := range f.manifests.SelectorPolicies(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
 		if matchesSelector(base.Labels, more) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
 			continue
@@ -165,15 +167,15 @@ func (f *pathFinder) withLabelVariants(
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.existenceCondition = "its pods have " + formatLabels(more)
-		if !slices.ContainsFunc(out, func(c podCandidate) bool {
-			return c.existenceCondition == with.existenceCondition
+		with.existenceAssumption = "its pods have " + formatLabels(more)
+		if !slices.ContainsFunc(out, func(c destinationPodCandidate) bool {
+			return c.existenceAssumption == with.existenceAssumption
 		}) {
 			out = append(out, with)
 		}
 	}
 	if len(out) > 1 {
-		out[0].existenceCondition = "no policy selects its pods by label"
+		out[0].existenceAssumption = "no policy selects its pods by label"
 	}
 	return out
 }
@@ -199,7 +201,7 @@ func labelsConflict(labels, selector map[string]string) bool {
 // addPodPaths adds one sequence of proxies to the result for each of the
 // possible destination pods. Each sequence starts with precedingProxies. Pods
 // that are subject to the same policies share one sequence.
-func (f *pathFinder) addPodPaths(precedingProxies []Proxy, cases []podCandidate) {
+func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinationPodCandidate) {
 	type group struct {
 		path Path
 		key  string
@@ -209,12 +211,12 @@ func (f *pathFinder) addPodPaths(precedingProxies []Proxy, cases []podCandidate)
 	for i := range cases {
 		c := &cases[i]
 		for _, mode := range f.possibleDataplaneModes(c, len(precedingProxies) > 0) {
-			p, enforced := f.podProxy(c, mode, precedingProxies)
+			p, enforced := f.proxyForPods(c, mode, precedingProxies)
 			transports := f.possibleTransports(&p)
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
 				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.rejectionReason
-				w := Path{Condition: c.existenceCondition, Proxies: slices.Clone(precedingProxies)}
+				w := Path{ConditionDescription: c.existenceAssumption, Proxies: slices.Clone(precedingProxies)}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
@@ -226,28 +228,28 @@ func (f *pathFinder) addPodPaths(precedingProxies []Proxy, cases []podCandidate)
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.Condition = joinConditions(c.existenceCondition, map[istio.Mode]string{
+					w.ConditionDescription = joinConditions(c.existenceAssumption, map[istio.Mode]string{
 						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
 					}[mode])
 				}
-				if w.Condition == "" && len(cases) > 1 {
-					w.Condition = "the request goes to " + describePods(c.object)
+				if w.ConditionDescription == "" && len(cases) > 1 {
+					w.ConditionDescription = "the request goes to " + describePods(c.object)
 				}
-				w.Condition = joinConditions(w.Condition, t.condition)
+				w.ConditionDescription = joinConditions(w.ConditionDescription, t.conditionDescription)
 				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
 					groups = append(groups, group{w, key})
 				}
 			}
 		}
 	}
-	f.plan.VariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c podCandidate) bool {
-		return c.existenceCondition != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
+	f.plan.PathVariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c destinationPodCandidate) bool {
+		return c.existenceAssumption != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
 	})
 	if len(groups) == 0 {
 		groups = []group{{path: Path{Proxies: precedingProxies}}}
 	}
 	if len(groups) == 1 {
-		groups[0].path.Condition = ""
+		groups[0].path.ConditionDescription = ""
 	}
 	for _, g := range groups {
 		f.addPath(g.path)
@@ -264,9 +266,9 @@ func joinConditions(a, b string) string {
 // possibleDataplaneModes returns the data plane modes that the pods c may have.
 // Pods behind a waypoint are assumed to be in ambient mode if their mode is
 // unknown.
-func (f *pathFinder) possibleDataplaneModes(c *podCandidate, behindWaypoint bool) []istio.Mode {
+func (f *pathFinder) possibleDataplaneModes(c *destinationPodCandidate, behindWaypoint bool) []istio.Mode {
 	switch {
-	case f.set.IsGateway(c.Namespace, c.Labels):
+	case f.manifests.IsGateway(c.Namespace, c.Labels):
 		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
 	case c.Mode != istio.ModeUnknown:
 		return []istio.Mode{c.Mode}
@@ -281,46 +283,49 @@ func (f *pathFinder) possibleDataplaneModes(c *podCandidate, behindWaypoint bool
 // WaypointIdentity returns the identity of waypoint as the pods behind it see
 // it.
 func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
-	account := waypoint.Object.Name
-	if g := set.Gateway(waypoint.Object.Namespace, waypoint.Object.Name); g != nil && g.ServiceAccount != "" {
+	account := waypoint.GatewayOrWorkload.Name
+	if g := set.Gateway(waypoint.GatewayOrWorkload.Namespace, waypoint.GatewayOrWorkload.Name); g != nil &&
+		g.ServiceAccount != "" {
 		account = g.ServiceAccount
 	}
-	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.Object.Namespace, account)
+	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.GatewayOrWorkload.Namespace, account)
 }
 
 // podProxy returns the sidecar, ztunnel or gateway that serves the candidate
 // pods c in the given data plane mode. The second result lists the policies
 // that this proxy enforces, and is "" if there are none.
-func (f *pathFinder) podProxy(c *podCandidate, mode istio.Mode, precedingProxies []Proxy) (p Proxy, enforced string) {
+func (f *pathFinder) proxyForPods(
+	c *destinationPodCandidate, mode istio.Mode, precedingProxies []Proxy,
+) (p Proxy, enforced string) {
 	if mode == istio.NotInMesh {
 		return p, ""
 	}
 	w := c.Workload
 	w.Mode = mode
 	p = Proxy{
-		Enforcer: istio.ByZtunnel, Object: c.object, Target: f.newTarget(f.plan.Destination),
+		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.object, Target: f.newTarget(f.plan.Destination),
 		NoClientIdentity: f.client.outsideMesh,
 	}
 	p.RewriteRoutes = f.rewritingRoutes(len(precedingProxies) > 0)
 	if mode == istio.HasSidecar {
 		p.Enforcer = istio.BySidecar
 	}
-	if f.set.IsGateway(c.Namespace, c.Labels) {
+	if f.manifests.IsGateway(c.Namespace, c.Labels) {
 		p.Enforcer = istio.ByGateway
 	}
 	p.Target.Workload = &w
 	if f.plan.Port != 0 {
-		p.Port = f.set.PodPort(f.plan.Destination, f.plan.Port, &w)
+		p.Port = f.manifests.PodPort(f.plan.Destination, f.plan.Port, &w)
 	}
 	if len(precedingProxies) > 0 {
-		p.WaypointIdentity = WaypointIdentity(f.set, &precedingProxies[len(precedingProxies)-1])
+		p.PrecedingWaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])
 	}
-	for _, policy := range f.set.PoliciesFor(&p.Target.Target) {
+	for _, policy := range f.manifests.PoliciesFor(&p.Target.Target) {
 		if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 			enforced += " " + policy.Namespace + "/" + policy.Name
 		}
 	}
-	if enforced == "" && mode == istio.HasSidecar && f.set.HasAuthentication(&p.Target) {
+	if enforced == "" && mode == istio.HasSidecar && f.manifests.HasAuthentication(&p.Target) {
 		enforced = "tokens"
 	}
 	return p, enforced

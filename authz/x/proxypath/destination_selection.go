@@ -22,20 +22,20 @@ var workloadKinds = []string{
 // possible destination if they select none.
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	if f.TargetName == "" {
-		if len(f.set.CandidateTargets()) == 0 && f.set.HasWorkloadPolicies() {
-			return f.uniqueSelectorTarget()
+		if len(f.manifests.CandidateTargets()) == 0 && f.manifests.HasWorkloadPolicies() {
+			return f.defaultTargetForSelectorPolicies()
 		}
-		if len(f.set.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
+		if len(f.manifests.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
 			return f.gatewayClassTargets()[0], nil // the same policies apply to all of them
 		}
-		return f.set.ChooseTarget(f.TargetOptions)
+		return f.manifests.ChooseTarget(f.TargetOptions)
 	}
 	kind, rest, ok := strings.Cut(f.TargetName, "/")
 	if !ok || !slices.Contains(workloadKinds, strings.ToLower(kind)) {
-		if f.SkipNameCheck {
+		if f.SkipTargetNameCheck {
 			return manifest.ParseObjectIn(f.TargetName, f.Namespace)
 		}
-		o, err := f.set.ChooseTarget(f.TargetOptions)
+		o, err := f.manifests.ChooseTarget(f.TargetOptions)
 		if err != nil {
 			return o, err
 		}
@@ -46,11 +46,11 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 		namespace, name = firstNonEmpty(f.Namespace, "default"), rest
 	}
 	o := istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
-	if strings.Contains(name, "=") || name == anyPodName || f.SkipNameCheck {
+	if strings.Contains(name, "=") || name == anyPodName || f.SkipTargetNameCheck {
 		return o, nil
 	}
 	var names []string
-	for _, w := range f.set.Workloads(namespace) {
+	for _, w := range f.manifests.Workloads(namespace) {
 		if w.Name == name {
 			return o, nil
 		}
@@ -78,7 +78,7 @@ func firstNonEmpty(a, b string) string {
 // input or that policies refer to.
 func (f *pathFinder) serviceNames(namespace string) []string {
 	var out []string
-	for _, o := range f.set.Targets() {
+	for _, o := range f.manifests.Targets() {
 		if o.Kind == "Service" && o.Namespace == namespace {
 			out = append(out, o.Name)
 		}
@@ -92,7 +92,7 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 // have nothing in o's namespace, or if they have other objects of the same kind
 // there.
 func (f *pathFinder) checkTargetName(o istio.Object) error {
-	all := f.set.Targets()
+	all := f.manifests.Targets()
 	if slices.Contains(all, o) || o.Name == placeholderName {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 	}
 	near := manifest.SuggestName(o.Name, same)
 	if len(names) == 0 ||
-		near == "" && f.set.HasNamespace(o.Namespace) && !f.set.HasKindInNamespace(o.Kind, o.Namespace) {
+		near == "" && f.manifests.HasNamespace(o.Namespace) && !f.manifests.HasKindInNamespace(o.Kind, o.Namespace) {
 		if o.Kind == "Gateway" && !f.isUsedAsWaypoint(o) {
 			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
 				manifest.ObjectName(o))
@@ -130,9 +130,9 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 // isUsedAsWaypoint reports whether a label in the input selects gateway as a
 // waypoint.
 func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
-	inherited, _ := f.set.NamespaceWaypoint(gateway.Namespace)
+	inherited, _ := f.manifests.NamespaceWaypoint(gateway.Namespace)
 	return inherited != nil && *inherited == gateway ||
-		slices.ContainsFunc(f.set.Mesh.Services, func(s istio.Service) bool {
+		slices.ContainsFunc(f.manifests.Mesh.Services, func(s istio.Service) bool {
 			return s.Waypoint != nil && *s.Waypoint == gateway
 		})
 }
@@ -140,7 +140,7 @@ func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 // A selectedTarget is a destination to which policies without targetRefs apply.
 // Its enforcementKey identifies the data plane mode and the policies that are
 // enforced there.
-type selectedTarget struct {
+type selectorPolicyTarget struct {
 	istio.Object
 	enforcementKey string
 }
@@ -149,13 +149,15 @@ type selectedTarget struct {
 // policies select pods instead of using targetRefs. It returns the destination
 // to which those policies apply. It returns an error if there is none, or if
 // there are several that are enforced differently.
-func (f *pathFinder) uniqueSelectorTarget() (istio.Object, error) {
-	all := f.selectorTargets(false)
+func (f *pathFinder) defaultTargetForSelectorPolicies() (istio.Object, error) {
+	all := f.selectorPolicyTargets(false)
 	switch {
 	case len(all) == 0:
 		return istio.Object{}, errors.New("no policy applies to any Service or workload in the input; specify a " +
 			"target with --for")
-	case slices.ContainsFunc(all, func(t selectedTarget) bool { return t.enforcementKey != all[0].enforcementKey }):
+	case slices.ContainsFunc(all, func(t selectorPolicyTarget) bool {
+		return t.enforcementKey != all[0].enforcementKey
+	}):
 		var names []istio.Object
 		for _, t := range all {
 			names = append(names, t.Object)
@@ -172,7 +174,7 @@ func (f *pathFinder) uniqueSelectorTarget() (istio.Object, error) {
 //   - the Services and workloads whose pods policies select, and
 //   - the pods that are known only from the selector of a policy.
 func Targets(set *manifest.Set) []istio.Object {
-	f := &pathFinder{set: set, plan: &Plan{}}
+	f := &pathFinder{manifests: set, plan: &Plan{}}
 	out := set.CandidateTargets()
 	known := map[istio.Object]bool{}
 	for _, o := range out {
@@ -184,7 +186,7 @@ func Targets(set *manifest.Set) []istio.Object {
 			out = append(out, o)
 		}
 	}
-	for _, t := range f.selectorTargets(true) {
+	for _, t := range f.selectorPolicyTargets(true) {
 		add(t.Object)
 	}
 	for i := range set.Mesh.Workloads {
@@ -215,18 +217,18 @@ func Targets(set *manifest.Set) []istio.Object {
 // placeholder that represents any waypoint.
 func (f *pathFinder) gatewayClassTargets() []istio.Object {
 	var out []istio.Object
-	for i := range f.set.Mesh.Services {
-		if s := &f.set.Mesh.Services[i]; s.WaypointUnknown {
+	for i := range f.manifests.Mesh.Services {
+		if s := &f.manifests.Mesh.Services[i]; s.WaypointUnknown {
 			out = append(out, s.Object)
 		}
 	}
-	for i := range f.set.Mesh.Gateways {
-		if g := &f.set.Mesh.Gateways[i]; g.IsWaypoint() {
+	for i := range f.manifests.Mesh.Gateways {
+		if g := &f.manifests.Mesh.Gateways[i]; g.IsWaypoint() {
 			out = append(out, istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name})
 		}
 	}
 	return append(out, istio.Object{
-		Group: gatewayGroup, Kind: "Gateway", Namespace: f.set.RootNamespace(), Name: placeholderName,
+		Group: gatewayGroup, Kind: "Gateway", Namespace: f.manifests.RootNamespace(), Name: placeholderName,
 	})
 }
 
@@ -234,8 +236,8 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 // without targetRefs. If there are none, or if the argument all is true, it
 // also returns the workloads without a Service and the pods that are known only
 // from the selector of a policy.
-func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
-	var out []selectedTarget
+func (f *pathFinder) selectorPolicyTargets(all bool) []selectorPolicyTarget {
+	var out []selectorPolicyTarget
 	known := map[istio.Object]bool{}
 	add := func(o istio.Object, w istio.Workload) {
 		if known[o] {
@@ -245,42 +247,42 @@ func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 		t.Workload = &w
 		enforced := fmt.Sprint(w.Mode)
 		some := false
-		for _, p := range f.set.PoliciesFor(&t.Target) {
+		for _, p := range f.manifests.PoliciesFor(&t.Target) {
 			if t.IsTargetedBy(p.Namespace, p.Spec) {
 				enforced, some = enforced+" "+p.Namespace+"/"+p.Name, true
 			}
 		}
 		if some {
 			known[o] = true
-			out = append(out, selectedTarget{o, enforced})
+			out = append(out, selectorPolicyTarget{o, enforced})
 		}
 	}
 	served := map[*istio.Workload]bool{}
-	for i := range f.set.Mesh.Services {
-		s := &f.set.Mesh.Services[i]
+	for i := range f.manifests.Mesh.Services {
+		s := &f.manifests.Mesh.Services[i]
 		if len(s.Selector) == 0 {
 			continue
 		}
 		found := false
-		for _, w := range f.set.WorkloadsWithLabels(s.Namespace, s.Selector) {
+		for _, w := range f.manifests.WorkloadsWithLabels(s.Namespace, s.Selector) {
 			add(s.Object, *w)
 			served[w], found = true, true
 		}
 		if !found {
 			add(s.Object, istio.Workload{
-				Namespace: s.Namespace, Labels: s.Selector, Mode: f.set.NamespaceMode(s.Namespace),
+				Namespace: s.Namespace, Labels: s.Selector, Mode: f.manifests.NamespaceMode(s.Namespace),
 			})
 		}
 	}
 	if len(out) == 0 || all {
-		for i := range f.set.Mesh.Workloads {
-			if w := &f.set.Mesh.Workloads[i]; !served[w] {
+		for i := range f.manifests.Mesh.Workloads {
+			if w := &f.manifests.Mesh.Workloads[i]; !served[w] {
 				add(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}, *w)
 			}
 		}
 	}
 	if len(out) == 0 || all {
-		f.addSelectorOnlyTargets(all, func(o istio.Object, w istio.Workload) {
+		f.addSyntheticWorkloadTargets(all, func(o istio.Object, w istio.Workload) {
 			if !all || !f.hasPodsWithLabels(w.Namespace, w.Labels) {
 				add(o, w)
 			}
@@ -292,30 +294,31 @@ func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 // hasPodsWithLabels reports whether the input has pods in namespace with the
 // given labels, or a Service or Gateway whose pods would have them.
 func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]string) bool {
-	return len(f.set.WorkloadsWithLabels(namespace, labels)) > 0 ||
-		len(labels) > 0 && f.set.SelectsGateway(namespace, labels) || f.set.HasServiceSelecting(namespace, labels)
+	return len(f.manifests.WorkloadsWithLabels(namespace, labels)) > 0 ||
+		len(labels) > 0 && f.manifests.SelectsGateway(namespace, labels) ||
+		f.manifests.HasServiceSelecting(namespace, labels)
 }
 
 // addSelectorOnlyTargets calls add for each policy without targetRefs, with a
 // synthetic workload that has the labels of the policy's selector. A policy
 // without a selector yields a workload that represents its whole namespace.
-func (f *pathFinder) addSelectorOnlyTargets(all bool, add func(istio.Object, istio.Workload)) {
-	for i := range f.set.Policies {
-		p := &f.set.Policies[i]
+func (f *pathFinder) addSyntheticWorkloadTargets(all bool, add func(istio.Object, istio.Workload)) {
+	for i := range f.manifests.Policies {
+		p := &f.manifests.Policies[i]
 		if len(manifest.TargetRefs(&p.Policy)) > 0 {
 			continue
 		}
 		namespace := p.Namespace
-		if namespace == f.set.RootNamespace() && firstNonEmpty(f.Namespace, "default") != "default" {
+		if namespace == f.manifests.RootNamespace() && firstNonEmpty(f.Namespace, "default") != "default" {
 			namespace = f.Namespace // the policy is mesh-wide
 		}
 		labels := maps.Clone(p.Spec.GetSelector().GetMatchLabels())
-		if !all && len(labels) == 0 && len(f.set.SelectorPolicies(namespace)) > 0 {
+		if !all && len(labels) == 0 && len(f.manifests.SelectorPolicies(namespace)) > 0 {
 			// Policies with a selector give more specific targets, and this
 			// policy applies to those too.
 			continue
 		}
 		add(istio.Object{Kind: "Workload", Namespace: namespace, Name: formatLabels(labels)},
-			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.set.NamespaceMode(namespace)})
+			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.manifests.NamespaceMode(namespace)})
 	}
 }

@@ -38,8 +38,8 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					continue
 				}
 				plan, err := Find(set, Options{
-					TargetOptions: manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
-					SkipNameCheck: true,
+					TargetOptions:       manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
+					SkipTargetNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)
@@ -47,7 +47,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 				own := istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 				decides := slices.ContainsFunc(plan.Paths, func(path Path) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
-						return x.Object == own && x.Target.IsTargetedBy(p.Namespace, p.Spec)
+						return x.GatewayOrWorkload == own && x.Target.IsTargetedBy(p.Namespace, p.Spec)
 					})
 				})
 				enforces := slices.ContainsFunc(by, func(e istio.EnforcedBy) bool { return e.Name == own })
@@ -65,8 +65,8 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					continue
 				}
 				plan, err := Find(set, Options{
-					TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
-					SkipNameCheck: true,
+					TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
+					SkipTargetNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)

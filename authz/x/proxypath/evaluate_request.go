@@ -18,7 +18,7 @@ import (
 // rules, so it must not be used by several goroutines concurrently. Its fields
 // must not be modified after the first method call.
 type Evaluator struct {
-	Set         *manifest.Set
+	Manifests   *manifest.Set
 	PathOptions pathnorm.Options
 	// TransformPolicies, if non-nil, is called with the policies of a proxy and
 	// returns the policies to evaluate instead.
@@ -32,16 +32,16 @@ type Evaluator struct {
 	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
-	plans          map[planCacheKey]*Plan
-	clientPathKeys map[clientDestinationKey]string
-	rulesByKey     map[string]*ProxyRules
-	rulesByProxy   map[*Proxy]*ProxyRules
+	planCache            map[planCacheKey]*Plan
+	proxyPathKeyByClient map[clientDestinationKey]string
+	compiledRulesCache   map[string]*ProxyRules
+	rulesByProxy         map[*Proxy]*ProxyRules
 }
 
 type planCacheKey struct {
 	target, waypoint, client string
 	port                     uint16
-	tcp, skipNameCheck       bool
+	tcp, skipTargetNameCheck bool
 	defaultPodMode           istio.Mode
 }
 
@@ -97,7 +97,7 @@ const (
 	DelegateToProvider Decision = "ASK"
 	// DependsOnPath means that the outcome depends on facts that the input does
 	// not show, or on which pod receives the request.
-	DependsOnPath Decision = "DEPENDS"
+	DependsOnProxyPath Decision = "DEPENDS"
 )
 
 // Evaluate evaluates q at every proxy on every path that it may take. The
@@ -117,7 +117,7 @@ func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
 		w := &plan.Paths[i]
 		results := make([]ProxyResult, len(w.Proxies))
 		for k := range w.Proxies {
-			if results[k], err = j.evaluateAt(&w.Proxies[k], q); err != nil {
+			if results[k], err = j.evaluateAtProxy(&w.Proxies[k], q); err != nil {
 				return nil, err
 			}
 		}
@@ -126,18 +126,18 @@ func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
 	return out, nil
 }
 
-func (j *Evaluator) evaluateAt(p *Proxy, q *query.Query) (ProxyResult, error) {
+func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, error) {
 	out := ProxyResult{Proxy: p}
 	var err error
 	if out.Rules, err = j.RulesFor(p); err != nil {
 		return out, err
 	}
-	seen := p.ObservedQuery(*q)
+	seen := p.RequestAsSeenByProxy(*q)
 	switch {
 	case j.Authenticate != nil:
 		out.RejectReason, err = j.Authenticate(p, &seen)
 	case !j.SkipAuthentication && !seen.TCP:
-		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, j.Set, out.Rules.JWTRules)
+		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, j.Manifests, out.Rules.JWTRules)
 	}
 	if out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason); out.RejectReason != "" || err != nil {
 		return out, err
@@ -162,13 +162,13 @@ func (j *Evaluator) Plan(o Options) (*Plan, error) {
 		return plan, err
 	}
 	key := clientDestinationKey{plan.Destination, client}
-	kind, known := j.clientPathKeys[key]
+	kind, known := j.proxyPathKeyByClient[key]
 	if !known {
-		if j.clientPathKeys == nil || len(j.clientPathKeys) >= maxCacheEntries {
-			j.clientPathKeys = map[clientDestinationKey]string{}
+		if j.proxyPathKeyByClient == nil || len(j.proxyPathKeyByClient) >= maxCacheEntries {
+			j.proxyPathKeyByClient = map[clientDestinationKey]string{}
 		}
-		kind = classifyClient(j.Set, plan.Destination, client).pathKey()
-		j.clientPathKeys[key] = kind
+		kind = classifyClient(j.Manifests, plan.Destination, client).proxyPathCacheKey()
+		j.proxyPathKeyByClient[key] = kind
 	}
 	// An unknown client takes the default path.
 	if kind == "" {
@@ -179,19 +179,20 @@ func (j *Evaluator) Plan(o Options) (*Plan, error) {
 }
 
 func (j *Evaluator) cachedPlan(key planCacheKey, o Options) (*Plan, error) {
-	key.waypoint, key.port, key.tcp, key.skipNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP, o.SkipNameCheck,
+	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
+		o.SkipTargetNameCheck,
 		o.DefaultPodMode
-	if plan := j.plans[key]; plan != nil {
+	if plan := j.planCache[key]; plan != nil {
 		return plan, nil
 	}
-	plan, err := Find(j.Set, o)
+	plan, err := Find(j.Manifests, o)
 	if err != nil {
 		return nil, err
 	}
-	if j.plans == nil || len(j.plans) >= maxCacheEntries {
-		j.plans, j.rulesByProxy = map[planCacheKey]*Plan{}, nil
+	if j.planCache == nil || len(j.planCache) >= maxCacheEntries {
+		j.planCache, j.rulesByProxy = map[planCacheKey]*Plan{}, nil
 	}
-	j.plans[key] = plan
+	j.planCache[key] = plan
 	return plan, nil
 }
 
@@ -200,25 +201,25 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 	if r := j.rulesByProxy[p]; r != nil {
 		return r, nil
 	}
-	key := p.rulesKey()
-	out := j.rulesByKey[key]
+	key := p.compiledRulesCacheKey()
+	out := j.compiledRulesCache[key]
 	if out == nil {
-		policies := j.Set.PoliciesFor(&p.Target.Target)
+		policies := j.Manifests.PoliciesFor(&p.Target.Target)
 		if j.TransformPolicies != nil {
 			policies = j.TransformPolicies(p, policies)
 		}
 		rules, err := istio.Compile(policies, p.Target.Target)
 		if err != nil {
-			return nil, j.Set.LocateErrors(err)
+			return nil, j.Manifests.AddSourceLocationsToErrors(err)
 		}
-		out = &ProxyRules{JWTRules: jwtsim.RulesFor(j.Set, &p.Target)}
+		out = &ProxyRules{JWTRules: jwtsim.JWTRulesForTarget(j.Manifests, &p.Target)}
 		if out.Chain, err = rules.Chain(); err != nil {
 			return nil, err
 		}
-		if j.rulesByKey == nil || len(j.rulesByKey) >= maxCacheEntries {
-			j.rulesByKey = map[string]*ProxyRules{}
+		if j.compiledRulesCache == nil || len(j.compiledRulesCache) >= maxCacheEntries {
+			j.compiledRulesCache = map[string]*ProxyRules{}
 		}
-		j.rulesByKey[key] = out
+		j.compiledRulesCache[key] = out
 	}
 	if j.rulesByProxy == nil || len(j.rulesByProxy) >= maxCacheEntries {
 		j.rulesByProxy = map[*Proxy]*ProxyRules{}
@@ -229,9 +230,9 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 
 // rulesKey returns a key that is equal for proxies that enforce the same rules
 // and can see the same request attributes.
-func (p *Proxy) rulesKey() string {
+func (p *Proxy) compiledRulesCacheKey() string {
 	t := &p.Target
-	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "",
+	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.PrecedingWaypointIdentity != "",
 		p.NoClientIdentity)
 	if w := t.Workload; w != nil {
 		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // fmt prints maps in key order
@@ -287,7 +288,7 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 			one = d.Decision()
 		}
 		if out != "" && out != one {
-			return DependsOnPath, nil
+			return DependsOnProxyPath, nil
 		}
 		out = one
 		if by == nil || len(by.Rules.Chain) == 0 && d != nil {
@@ -306,7 +307,7 @@ func (a *Result) DescribeOutcomes() string {
 		if d := DecidingProxy(results); d != nil {
 			one = d.Decision()
 		}
-		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Paths[i].Condition))
+		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Paths[i].ConditionDescription))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -13,9 +13,9 @@ import (
 // A pathFinder holds the state of one call to [Find].
 type pathFinder struct {
 	Options
-	set    *manifest.Set
-	plan   *Plan
-	client clientProfile
+	manifests *manifest.Set
+	plan      *Plan
+	client    clientProfile
 	// assumedWaypointNote is a pending note that the waypoint's name was
 	// guessed. It is added to the plan only if a later proxy checks the
 	// waypoint's identity.
@@ -26,7 +26,7 @@ type pathFinder struct {
 // destination that o describes. If the destination is ambiguous or unknown, the
 // error lists the options or suggests a similar name.
 func Find(set *manifest.Set, o Options) (*Plan, error) {
-	f := &pathFinder{Options: o, set: set, plan: &Plan{Port: o.Port}}
+	f := &pathFinder{Options: o, manifests: set, plan: &Plan{Port: o.Port}}
 	var err error
 	if f.plan.Destination, err = f.resolveTarget(); err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func (p *Plan) firstProxyKind() string {
 }
 
 func (f *pathFinder) addNote(format string, args ...any) {
-	f.plan.Notes = append(f.plan.Notes, fmt.Sprintf(format, args...))
+	f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, fmt.Sprintf(format, args...))
 }
 
 // newTarget returns a target for o with the mesh-wide settings needed to
@@ -82,11 +82,11 @@ func (f *pathFinder) addNote(format string, args ...any) {
 func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	t := manifest.Target{
 		Object: o, Target: istio.Target{
-			Version: f.Version, RootNamespace: f.set.RootNamespace(), TCP: f.TCP, TrustDomains: f.TrustDomains,
+			Version: f.Version, RootNamespace: f.manifests.RootNamespace(), TCP: f.TCP, TrustDomains: f.TrustDomains,
 		},
 	}
 	if len(t.TrustDomains) == 0 {
-		t.TrustDomains = f.set.TrustDomains()
+		t.TrustDomains = f.manifests.TrustDomains()
 	}
 	return t
 }
@@ -96,9 +96,9 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 func (f *pathFinder) addPath(w Path) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
-		for _, note := range f.set.SetExtensionProviders(&p.Target) {
-			if !slices.Contains(f.plan.Notes, note) {
-				f.plan.Notes = append(f.plan.Notes, note)
+		for _, note := range f.manifests.SetExtensionProviders(&p.Target) {
+			if !slices.Contains(f.plan.AssumptionNotes, note) {
+				f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, note)
 			}
 		}
 	}
@@ -110,19 +110,23 @@ func (f *pathFinder) addPath(w Path) {
 // through a waypoint.
 func (f *pathFinder) findGatewayPaths() {
 	o := f.plan.Destination
-	p := Proxy{Enforcer: istio.ByWaypoint, Object: o, Port: f.plan.Port, Target: f.gatewayTarget(o, false)}
-	if g := f.set.Gateway(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
+	p := Proxy{Enforcer: istio.ByWaypoint, GatewayOrWorkload: o, Port: f.plan.Port, Target: f.gatewayTarget(o, false)}
+	if g := f.manifests.Gateway(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
 		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
 	} else if g == nil && o.Name != placeholderName && !strings.Contains(o.Name, "waypoint") && !f.isUsedAsWaypoint(o) {
 		// Policies without targetRefs apply to an ingress gateway but not to a
 		// waypoint. If there are such policies, the Gateway's unknown class
 		// matters.
-		ingress := Proxy{Enforcer: istio.ByGateway, Object: o, Port: f.plan.Port, Target: f.gatewayTarget(o, true)}
-		if slices.ContainsFunc(f.set.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
+		ingress := Proxy{
+			Enforcer: istio.ByGateway, GatewayOrWorkload: o, Port: f.plan.Port, Target: f.gatewayTarget(o, true),
+		}
+		if slices.ContainsFunc(f.manifests.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
 		}) {
-			f.addPath(Path{Condition: "the Gateway is a waypoint", Proxies: []Proxy{p}})
-			f.addPath(Path{Condition: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress}})
+			f.addPath(Path{ConditionDescription: "the Gateway is a waypoint", Proxies: []Proxy{p}})
+			f.addPath(Path{
+				ConditionDescription: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
+			})
 			return
 		}
 	}
@@ -137,10 +141,10 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest
 	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
 	if selectorsApply {
 		t.Workload = &istio.Workload{
-			Namespace: o.Namespace, Name: o.Name, Labels: f.set.GatewayLabels(o.Namespace, o.Name),
+			Namespace: o.Namespace, Name: o.Name, Labels: f.manifests.GatewayLabels(o.Namespace, o.Name),
 			Mode: istio.HasSidecar,
 		}
-		for _, w := range f.set.Workloads(o.Namespace) {
+		for _, w := range f.manifests.Workloads(o.Namespace) {
 			if w.Labels[manifest.GatewayNameLabel] == o.Name {
 				t.Workload.Labels = w.Labels
 			}
@@ -152,17 +156,17 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest
 // findServicePaths adds the paths to a Service or ServiceEntry: through its
 // waypoint, if it has one, and then to its pods.
 func (f *pathFinder) findServicePaths() error {
-	if s := f.set.Service(f.plan.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
+	if s := f.manifests.Service(f.plan.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
 		cases := f.servicePods()
 		if cases[0].object.Kind != "Workload" {
-			cases[0].Waypoint, _ = f.set.NamespaceWaypoint(s.Namespace)
+			cases[0].Waypoint, _ = f.manifests.NamespaceWaypoint(s.Namespace)
 		}
-		if s.Waypoint != nil || f.set.IsInTargetRefs(s.Object) {
+		if s.Waypoint != nil || f.manifests.IsInTargetRefs(s.Object) {
 			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
 				"Service do not "+
 				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
 		}
-		f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
+		f.addPathsToPods(f.workloadWaypoint(&cases[0].Workload), cases)
 		return nil
 	}
 	first, err := f.serviceWaypoint()
@@ -175,7 +179,7 @@ func (f *pathFinder) findServicePaths() error {
 	} else if first != nil && !f.client.outsideMesh {
 		f.addNote("%s", f.client.waypointBypassReason)
 	}
-	f.addPodPaths(before, f.servicePods())
+	f.addPathsToPods(before, f.servicePods())
 	return nil
 }
 
@@ -183,10 +187,12 @@ func (f *pathFinder) findServicePaths() error {
 // nil if there is none.
 func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.plan.Destination
-	svc := f.set.Service(o)
+	svc := f.manifests.Service(o)
 	forAll := f.hasGatewayClassPolicy()
-	named := f.set.IsInTargetRefs(o) ||
-		f.set.HasAuthentication(&manifest.Target{Object: o, Target: istio.Target{RootNamespace: f.set.RootNamespace()}})
+	named := f.manifests.IsInTargetRefs(o) ||
+		f.manifests.HasAuthentication(&manifest.Target{
+			Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace()},
+		})
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
 			if named {
@@ -201,14 +207,14 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	}
 	choice := f.TargetOptions
 	choice.TargetName = manifest.ObjectName(o)
-	t, err := f.set.ResolveTarget(choice)
-	if err != nil && (named || f.set.HasGatewayTargetRefs()) {
+	t, err := f.manifests.ResolveTarget(choice)
+	if err != nil && (named || f.manifests.HasGatewayTargetRefs()) {
 		return nil, err
 	}
 	if (err != nil || t.Gateway.Name == "") && !named && !forAll {
 		return nil, nil //nolint:nilerr // no policy depends on the waypoint
 	}
-	f.plan.Notes = append(f.plan.Notes, t.Notes...)
+	f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, t.AssumptionNotes...)
 	t.TCP = f.TCP
 	switch {
 	case t.Gateway.Name == "" && !named:
@@ -227,15 +233,16 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		Name: cmp.Or(t.Gateway.Name, "waypoint"),
 	}
 	return &Proxy{
-		Enforcer: istio.ByWaypoint, Object: at, Target: t, Port: f.plan.Port, RewriteRoutes: f.rewritingRoutes(false),
+		Enforcer: istio.ByWaypoint, GatewayOrWorkload: at, Target: t, Port: f.plan.Port,
+		RewriteRoutes: f.rewritingRoutes(false),
 	}, nil
 }
 
 // hasGatewayClassPolicy reports whether a policy targets the waypoint
 // GatewayClass, and therefore all waypoints.
 func (f *pathFinder) hasGatewayClassPolicy() bool {
-	return f.set.IsInTargetRefs(istio.Object{
-		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.set.RootNamespace(), Name: istio.WaypointClass,
+	return f.manifests.IsInTargetRefs(istio.Object{
+		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.manifests.RootNamespace(), Name: istio.WaypointClass,
 	})
 }
 
@@ -251,8 +258,8 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 		return "does not use a waypoint"
 	}
 	name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
-	switch g := f.set.Gateway(s.Waypoint.Namespace, s.Waypoint.Name); {
-	case g == nil && !f.set.Mesh.Partial && f.set.HasNamespace(s.Waypoint.Namespace):
+	switch g := f.manifests.Gateway(s.Waypoint.Namespace, s.Waypoint.Name); {
+	case g == nil && !f.manifests.Mesh.Partial && f.manifests.HasNamespace(s.Waypoint.Namespace):
 		return "is labeled to use waypoint " + name + ", which does not exist"
 	case g != nil && !g.IsWaypoint():
 		return "is labeled to use waypoint " + name + ", which has class " + g.Class
@@ -268,7 +275,7 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 // gateway or, if behindWaypoint is true, the waypoint.
 func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteRoute {
 	var ofGateway, ofMesh []*manifest.RewriteRoute
-	for _, r := range f.set.RewriteRoutesTo(f.plan.Destination) {
+	for _, r := range f.manifests.RewriteRoutesTo(f.plan.Destination) {
 		switch {
 		case len(r.Gateways) == 0 && (behindWaypoint || f.client.hasSidecar):
 			ofMesh = append(ofMesh, r)

@@ -76,7 +76,7 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 // proxy on the path to the Service o enforces.
 func enforcedPolicies(set *manifest.Set, o istio.Object) (out []istio.Object, err error) {
 	plan, err := Find(set, Options{
-		TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipNameCheck: true,
+		TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipTargetNameCheck: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine which proxies enforce policies for %s: %w", o, err)

@@ -54,7 +54,7 @@ type Options struct {
 	// SkipNameCheck indicates that TargetName cannot be misspelled, for example
 	// because it was taken from a log. The destination then does not need to be
 	// in the input.
-	SkipNameCheck bool
+	SkipTargetNameCheck bool
 }
 
 // A Plan lists the sequences of proxies that a request may pass through to
@@ -73,11 +73,11 @@ type Plan struct {
 	Paths []Path
 	// VariesByPod is true if the input leaves nothing unspecified, so that the
 	// path of a request depends only on which pod receives it.
-	VariesByPod bool
+	PathVariesByPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
 	// Notes describes the assumptions that were made to find the paths.
-	Notes []string
+	AssumptionNotes []string
 }
 
 // A Path is the sequence of proxies that evaluate a request. It has no proxies
@@ -85,8 +85,8 @@ type Plan struct {
 type Path struct {
 	// Condition describes when a request takes this path, such as "the pods
 	// have sidecars". It is empty if the path is certain.
-	Condition string
-	Proxies   []Proxy
+	ConditionDescription string
+	Proxies              []Proxy
 }
 
 // A Proxy is a waypoint, gateway, sidecar or ztunnel on a [Path].
@@ -94,13 +94,13 @@ type Proxy struct {
 	Enforcer istio.Enforcer
 	// Object is the Gateway, or the workload that the sidecar or ztunnel
 	// serves.
-	Object istio.Object
+	GatewayOrWorkload istio.Object
 	// Target is the target for which the proxy's rules are compiled.
 	Target manifest.Target
 	// WaypointIdentity is the identity of the preceding waypoint, which the
 	// proxy sees instead of the client's. It is empty if the proxy sees the
 	// client.
-	WaypointIdentity string
+	PrecedingWaypointIdentity string
 	// Port is the destination port that the proxy sees, or 0 if it is unknown.
 	Port uint16
 	// NoClientIdentity is true if the connection is plaintext and so has no
@@ -118,7 +118,7 @@ type Proxy struct {
 // ObservedQuery returns the client's request q as the proxy p sees it. Earlier
 // hops may have changed it, for example by rewriting the path or because a
 // waypoint has become the client.
-func (p *Proxy) ObservedQuery(q query.Query) query.Query {
+func (p *Proxy) RequestAsSeenByProxy(q query.Query) query.Query {
 	q.TCP = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port
 	if p.Enforcer != istio.ByWaypoint {
@@ -127,8 +127,8 @@ func (p *Proxy) ObservedQuery(q query.Query) query.Query {
 	if p.NoClientIdentity {
 		q.ClientIdentity = ""
 	}
-	if p.WaypointIdentity != "" {
-		q.ClientIdentity, q.SourceIP = p.WaypointIdentity, netip.Addr{}
+	if p.PrecedingWaypointIdentity != "" {
+		q.ClientIdentity, q.SourceIP = p.PrecedingWaypointIdentity, netip.Addr{}
 	}
 	for _, ofProxy := range p.RewriteRoutes {
 		for _, r := range ofProxy {
@@ -145,14 +145,14 @@ func (p *Proxy) ObservedQuery(q query.Query) query.Query {
 func (p *Proxy) String() string {
 	switch p.Enforcer {
 	case istio.ByGateway:
-		if p.Object.Kind == "Workload" && strings.Contains(p.Object.Name, "=") {
-			return "the gateway of " + describePods(p.Object)
+		if p.GatewayOrWorkload.Kind == "Workload" && strings.Contains(p.GatewayOrWorkload.Name, "=") {
+			return "the gateway of " + describePods(p.GatewayOrWorkload)
 		}
-		return p.Enforcer.String() + " " + p.Object.Namespace + "/" + p.Object.Name
+		return p.Enforcer.String() + " " + p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
 	case istio.ByWaypoint:
-		return p.Enforcer.String() + " " + p.Object.Namespace + "/" + p.Object.Name
+		return p.Enforcer.String() + " " + p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
 	}
-	return fmt.Sprintf("the %s of %s", p.Enforcer, describePods(p.Object))
+	return fmt.Sprintf("the %s of %s", p.Enforcer, describePods(p.GatewayOrWorkload))
 }
 
 // describePods returns a description of the pods that o represents, which may

@@ -14,7 +14,7 @@ import (
 type podTransport struct {
 	// condition describes when this transport is used. It is empty if this is
 	// the only possible transport.
-	condition string
+	conditionDescription string
 	// bypassesSidecar is true if the sidecar does not intercept the port.
 	bypassesSidecar bool
 	// plaintext is true if the connection has no client identity.
@@ -24,15 +24,16 @@ type podTransport struct {
 }
 
 const (
-	conditionPortBypassed = "the port bypasses the sidecar"
-	conditionMTLSMode     = "the mTLS mode is "
+	sidecarBypassConditionText = "the port bypasses the sidecar"
+	mtlsModeConditionPrefix    = "the mTLS mode is "
 )
 
 // IsPortCondition reports whether condition, the Condition of a [Path],
 // concerns the mutual TLS mode of a port or whether a sidecar intercepts the
 // port.
 func IsPortCondition(condition string) bool {
-	return strings.Contains(condition, conditionPortBypassed) || strings.Contains(condition, conditionMTLSMode)
+	return strings.Contains(condition, sidecarBypassConditionText) ||
+		strings.Contains(condition, mtlsModeConditionPrefix)
 }
 
 // possibleTransports returns the ways in which a connection may arrive at the
@@ -46,22 +47,23 @@ func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 	}
 	sidecar := p.Enforcer == istio.BySidecar
 	var all []podTransport
-	if annotation := f.set.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" && p.WaypointIdentity == "" {
+	if annotation := f.manifests.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" &&
+		p.PrecedingWaypointIdentity == "" {
 		if p.Port != 0 {
 			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
 				p.Port, p, annotation)
 			return []podTransport{{bypassesSidecar: true}}
 		}
 		all = append(all, podTransport{
-			condition: conditionPortBypassed + " (" + annotation + ")", bypassesSidecar: true,
+			conditionDescription: sidecarBypassConditionText + " (" + annotation + ")", bypassesSidecar: true,
 		})
 	}
-	if p.WaypointIdentity != "" { // A waypoint always uses mutual TLS.
+	if p.PrecedingWaypointIdentity != "" { // A waypoint always uses mutual TLS.
 		return []podTransport{{}}
 	}
 	plaintext := f.sendsPlaintext(p)
-	for _, m := range f.set.MTLSModes(w, p.Port) {
-		t := podTransport{condition: conditionMTLSMode + m.Mode, plaintext: plaintext}
+	for _, m := range f.manifests.MTLSModes(w, p.Port) {
+		t := podTransport{conditionDescription: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
 			f.plan.MayRequireMTLS = true
@@ -73,12 +75,15 @@ func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 			t.plaintext = true
 			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
 		}
-		if !slices.ContainsFunc(all, func(o podTransport) bool { o.condition = t.condition; return o == t }) {
+		if !slices.ContainsFunc(all, func(o podTransport) bool {
+			o.conditionDescription = t.conditionDescription
+			return o == t
+		}) {
 			all = append(all, t)
 		}
 	}
 	if len(all) == 1 {
-		all[0].condition = ""
+		all[0].conditionDescription = ""
 	}
 	return all
 }
@@ -89,7 +94,7 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	if f.client.outsideMesh {
 		return true
 	}
-	if manifest.PortListContains(f.client.excludedPorts, f.plan.Port) {
+	if manifest.PortListContains(f.client.sidecarExcludedOutboundPorts, f.plan.Port) {
 		f.addNoteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
 			"connection has no identity", f.plan.Port)
 		return true
@@ -100,8 +105,8 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	// A sidecar uses mutual TLS for a pod IP only if the pod belongs to a
 	// headless Service.
 	w, served := p.Target.Workload, false
-	for i := range f.set.Mesh.Services {
-		if s := &f.set.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 &&
+	for i := range f.manifests.Mesh.Services {
+		if s := &f.manifests.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 &&
 			matchesSelector(w.Labels, s.Selector) {
 			if s.Headless {
 				return false
@@ -117,7 +122,7 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 				"with the Service to evaluate calls to the Service")
 		return true
 	}
-	if !f.SkipNameCheck && len(f.set.PoliciesFor(&p.Target.Target)) > 0 {
+	if !f.SkipTargetNameCheck && len(f.manifests.PoliciesFor(&p.Target.Target)) > 0 {
 		f.addNoteOnce("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
 			"plaintext, which has no identity")
 	}
@@ -125,7 +130,7 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 }
 
 func (f *pathFinder) addNoteOnce(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(f.plan.Notes, text) {
-		f.plan.Notes = append(f.plan.Notes, text)
+	if text := fmt.Sprintf(format, args...); !slices.Contains(f.plan.AssumptionNotes, text) {
+		f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, text)
 	}
 }

@@ -20,8 +20,10 @@ const placeholderName = "*"
 // destination is a pod with exactly the labels of the selector. If another
 // policy applies to all of these destinations, it applies wherever this policy
 // does.
-func GuaranteedTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
-	f := &pathFinder{set: set, plan: &Plan{}}
+func TargetsPolicyAlwaysAppliesTo(
+	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec,
+) []manifest.Target {
+	f := &pathFinder{manifests: set, plan: &Plan{}}
 	refs := manifest.TargetRefsIn(namespace, spec)
 	if len(refs) == 0 {
 		return f.guaranteedSelectorTargets(namespace, spec)
@@ -58,9 +60,9 @@ func GuaranteedTargets(set *manifest.Set, namespace string, spec manifest.Attach
 // targetRefs. The target is a pod in ambient mode, or a pod with a sidecar if
 // ztunnel would not enforce the policy. Sidecars enforce every policy that
 // ztunnel does.
-func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.AttachmentSpec) []manifest.Target {
+func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
-	if namespace == f.set.RootNamespace() {
+	if namespace == f.manifests.RootNamespace() {
 		w.Namespace = placeholderName // the policy is mesh-wide
 	}
 	t := f.newTarget(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: formatLabels(w.Labels)})
@@ -75,16 +77,16 @@ func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.A
 // or a RequestAuthentication, may apply to the same request. If the input is
 // inconclusive, it returns true.
 func PoliciesMayOverlap(
-	set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string,
-	other manifest.AttachmentSpec,
+	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec, otherNamespace string,
+	other manifest.PolicyAttachmentSpec,
 ) bool {
-	names := func(by []manifest.Target, namespace string, spec manifest.AttachmentSpec) bool {
+	names := func(by []manifest.Target, namespace string, spec manifest.PolicyAttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
 			return t.IsTargetedBy(namespace, spec) || mayUseGateway(set, &t, manifest.TargetRefsIn(namespace, spec))
 		})
 	}
-	if names(GuaranteedTargets(set, namespace, spec), otherNamespace, other) ||
-		names(GuaranteedTargets(set, otherNamespace, other), namespace, spec) {
+	if names(TargetsPolicyAlwaysAppliesTo(set, namespace, spec), otherNamespace, other) ||
+		names(TargetsPolicyAlwaysAppliesTo(set, otherNamespace, other), namespace, spec) {
 		return true
 	}
 	root := set.RootNamespace()

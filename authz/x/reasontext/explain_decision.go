@@ -141,7 +141,8 @@ func reasonNameAndValues(r *authz.Reason) (name, got, wanted string) {
 		}
 		return name, "(redacted)", "a different value"
 	}
-	return name, truncateValue(FormatActual(r.Attribute, r.Got)), truncateValue(FormatExpected(r.Attribute, r.Wanted))
+	return name, truncateValue(FormatActualValue(r.Attribute, r.Got)),
+		truncateValue(FormatExpectedValue(r.Attribute, r.Wanted))
 }
 
 // isSensitiveHeader reports whether the values of header must be kept out of

@@ -76,7 +76,7 @@ const spiffePrefix = "spiffe://"
 // "/api" becomes "/api*". The arguments are the attribute's name and the
 // expected value, which is one pattern or several joined by "or", "and" and
 // "not".
-func FormatExpected(name, text string) string {
+func FormatExpectedValue(name, text string) string {
 	// A claim may be a string or a list of strings. Both are described in the
 	// same way.
 	text = listMatcherPattern.ReplaceAllString(text, "$1")
@@ -176,7 +176,7 @@ func formatIdentityPattern(kind, value string) string {
 // FormatActual formats a request's actual value of the named attribute for an
 // explanation. As in policies, identities are shown without the spiffe://
 // prefix.
-func FormatActual(name, text string) string {
+func FormatActualValue(name, text string) string {
 	if value, uncertain := strings.CutSuffix(text, " (ambiguous)"); uncertain {
 		switch {
 		case value == "unknown":

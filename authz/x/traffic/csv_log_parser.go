@@ -18,7 +18,7 @@ import (
 // have user-defined names. Either one column holds the whole log line, with its
 // quotes doubled, or each field has a separate column.
 type csvParser struct {
-	reader      *LogReader
+	logReader   *LogReader
 	separator   rune
 	columnNames []string // from the header row; nil until seen
 }
@@ -39,7 +39,7 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 	}
 	quiet := rune(0)
 	for _, comma := range csvSeparators {
-		t := &csvParser{reader: r.cloneForTrialParse(), separator: comma}
+		t := &csvParser{logReader: r.cloneForTrialParse(), separator: comma}
 		rows := t.newRowReader(bytes.NewReader(start))
 		for i := 0; !plain || i < 3 || t.columnNames != nil; i++ {
 			row, err := rows.Read()
@@ -53,13 +53,13 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 				break // plain log lines have invalid CSV quoting
 			}
 			if t.readRow(row, func(*LogEntry) {}) > 0 && (!plain || len(t.columnNames) > 0) {
-				return &csvParser{reader: r, separator: comma}
+				return &csvParser{logReader: r, separator: comma}
 			}
 		}
 	}
 	// A starting proxy can log a lot before its first request.
 	if quiet != 0 {
-		return &csvParser{reader: r, separator: quiet}
+		return &csvParser{logReader: r, separator: quiet}
 	}
 	return nil
 }
@@ -67,9 +67,9 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 // cloneForTrialParse returns a LogReader with the same settings for trial
 // parsing. Using it does not affect r's statistics.
 func (r *LogReader) cloneForTrialParse() *LogReader {
-	names := *r.jsonFields
-	names.fieldNamesByUsedKey = map[string]string{}
-	return &LogReader{formats: r.formats, jsonFields: &names, servicesByIP: map[netip.Addr]string{}}
+	names := *r.jsonFieldMapper
+	names.fieldNameByJSONKey = map[string]string{}
+	return &LogReader{textLogFormats: r.textLogFormats, jsonFieldMapper: &names, servicesByIP: map[netip.Addr]string{}}
 }
 
 func (t *csvParser) newRowReader(from io.Reader) *csv.Reader {
@@ -88,18 +88,18 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		bounded.remainingBytes = maxLineBytes + 2*formatDetectionBytes
 		row, err := rows.Read()
 		if errors.Is(err, io.EOF) {
-			t.reader.recordJSONFieldNames()
+			t.logReader.recordJSONFieldNames()
 			return nil
 		}
 		line, _ := 0, 0
 		if len(row) > 0 {
 			line, _ = rows.FieldPos(0)
 		}
-		t.reader.file, t.reader.lineNumber = name, line
+		t.logReader.currentFileName, t.logReader.lineNumber = name, line
 		var wrong *csv.ParseError
 		if errors.As(err, &wrong) {
-			t.reader.lineNumber = wrong.StartLine
-			t.reader.countUnparsedLine(fmt.Sprintf("invalid CSV row: %v", wrong.Err))
+			t.logReader.lineNumber = wrong.StartLine
+			t.logReader.countUnparsedLine(fmt.Sprintf("invalid CSV row: %v", wrong.Err))
 			continue
 		}
 		if err != nil {
@@ -111,16 +111,16 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
 			// A title or a header row.
 			isProxyLogLine(row[columnIndexesLongestFirst(row)[0]]), slices.Equal(row, t.columnNames):
-			t.reader.countProxyLogLine()
+			t.logReader.countProxyLogLine()
 		default:
-			t.reader.countUnparsedLine(whole)
+			t.logReader.countUnparsedLine(whole)
 		}
 	}
 }
 
 // readLineFromColumns looks for a whole log line in the cells of the CSV row,
 // longest cell first, and calls onEntry for the line's entries.
-func (r *LogReader) readLineFromColumns(row []string, depth int, onEntry func(*LogEntry)) int {
+func (r *LogReader) readLogLineFromCSVCells(row []string, depth int, onEntry func(*LogEntry)) int {
 	for _, i := range columnIndexesLongestFirst(row) {
 		if strings.ContainsAny(row[i], " {/") {
 			if n := r.readEntries(row[i], depth, onEntry); n > 0 {
@@ -142,7 +142,7 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 			row[i] = text
 		}
 	}
-	if n := t.reader.readLineFromColumns(row, 0, onEntry); n > 0 {
+	if n := t.logReader.readLogLineFromCSVCells(row, 0, onEntry); n > 0 {
 		return n
 	}
 	if t.columnNames == nil {
@@ -157,7 +157,7 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 			setNestedValue(object, splitColumnName(t.columnNames[i]), value)
 		}
 	}
-	return t.reader.readJSONValue(object, 0, onEntry)
+	return t.logReader.readJSONValue(object, 0, onEntry)
 }
 
 // isHeader reports whether row is a header row, that is, whether it names a
@@ -165,11 +165,12 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 func (t *csvParser) isHeader(row []string) bool {
 	return slices.ContainsFunc(row, func(name string) bool {
 		plain := normalizeKey(name)
-		if _, known := t.reader.jsonFields.fieldsByName[plain]; known || slices.Contains(embeddedLineKeys, plain) {
+		if _, known := t.logReader.jsonFieldMapper.fieldsByName[plain]; known ||
+			slices.Contains(embeddedLogLineKeys, plain) {
 			return true
 		}
 		all := splitColumnName(name)
-		_, known := t.reader.jsonFields.fieldsByName[normalizeKey(all[len(all)-1])]
+		_, known := t.logReader.jsonFieldMapper.fieldsByName[normalizeKey(all[len(all)-1])]
 		return known && !strings.Contains(name, " ") || strings.HasSuffix(plain, "srcaddr")
 	})
 }

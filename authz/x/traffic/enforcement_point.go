@@ -24,7 +24,8 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyD
 	svc := s.service(o)
 	// Sidecars and gateways bypass waypoints.
 	to := policyDestination{
-		o, e.loggedAtPods || e.loggedAtClient || svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
+		o, e.loggedByDestinationProxy || e.loggedByClientProxy ||
+			svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
 	}
 	if svc != nil && len(svc.Selector) == 0 {
 		to.enforcedAtPods = false // There are no pods to select.
@@ -32,7 +33,7 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyD
 	switch {
 	case !to.enforcedAtPods:
 		return to, e.Port
-	case e.loggedAtPods && e.dialedPort != 0:
+	case e.loggedByDestinationProxy && e.dialedPort != 0:
 		return to, e.dialedPort
 	case svc == nil && e.TCP:
 		// Assume that the pods listen on the Service's port.

@@ -51,7 +51,7 @@ var (
 		"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event",
 		"envoy", "json", "parsed", "result", "content",
 	}
-	embeddedLineKeys = []string{
+	embeddedLogLineKeys = []string{
 		"log", "message", "msg", "textpayload", "body", "line", "raw", "content", "event", "logentry", "logmessage",
 	}
 )
@@ -62,27 +62,27 @@ var fieldsByFlagName = map[string]logField{
 	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
 }
 
-type rankedField struct {
-	field logField
-	rank  int
+type logFieldWithPriority struct {
+	field       logField
+	keyPriority int
 }
 
 // A jsonFieldMapper determines which keys of a JSON access log hold which
 // request attributes, such as the method or the path. It also records the keys
 // that it has used, so that they can be shown to the user.
 type jsonFieldMapper struct {
-	fieldsByName        map[string]rankedField // by normalized key
-	fieldNamesByUsedKey map[string]string      // key in the log to field name, for display
+	fieldsByName       map[string]logFieldWithPriority // by normalized key
+	fieldNameByJSONKey map[string]string               // key in the log to field name, for display
 	// longestString is the longest string value in the most recently parsed
 	// object.
-	longestString string
+	longestValueInLastObject string
 }
 
 func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
-	n := &jsonFieldMapper{fieldsByName: map[string]rankedField{}, fieldNamesByUsedKey: map[string]string{}}
+	n := &jsonFieldMapper{fieldsByName: map[string]logFieldWithPriority{}, fieldNameByJSONKey: map[string]string{}}
 	for field, all := range jsonFieldNames {
 		for rank, name := range all {
-			n.fieldsByName[name] = rankedField{field, rank + 1}
+			n.fieldsByName[name] = logFieldWithPriority{field, rank + 1}
 		}
 	}
 	for field, name := range chosen {
@@ -91,7 +91,7 @@ func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
 			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, "+
 				"cluster or status", field)
 		}
-		n.fieldsByName[normalizeKey(name)] = rankedField{f, 0}
+		n.fieldsByName[normalizeKey(name)] = logFieldWithPriority{f, 0}
 	}
 	return n, nil
 }
@@ -109,10 +109,10 @@ func normalizeKey(s string) string {
 }
 
 type jsonFieldCandidate struct {
-	rank       int
-	name       string
-	value      string
-	parentPath string // keys of the enclosing objects
+	keyPriority int
+	name        string
+	value       string
+	parentPath  string // keys of the enclosing objects
 }
 
 // parseObject parses a JSON object into e and reports whether the object is a
@@ -120,8 +120,8 @@ type jsonFieldCandidate struct {
 // the caller to parse, or "" if there is none.
 func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
 	all := map[logField]jsonFieldCandidate{}
-	n.longestString = ""
-	n.collectCandidates(object, "", "", all, &text, 0)
+	n.longestValueInLastObject = ""
+	n.collectFieldCandidates(object, "", "", all, &text, 0)
 	if _, has := all[fieldMethod]; !has && text != "" {
 		return false, text
 	}
@@ -129,10 +129,11 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	path, hasPath := all[fieldPath]
 	if _, has := all[fieldCluster]; !has &&
 		// A collector's "path" key is the path of the log file.
-		(!hasPath || !hasMethod && path.rank > 0 && httpRequestLinePattern.MatchString(n.longestString)) {
-		return false, n.longestString // the line can be under any key
+		(!hasPath || !hasMethod && path.keyPriority > 0 &&
+			httpRequestLinePattern.MatchString(n.longestValueInLastObject)) {
+		return false, n.longestValueInLastObject // the line can be under any key
 	}
-	if host := all[fieldHost]; host.rank > 0 &&
+	if host := all[fieldHost]; host.keyPriority > 0 &&
 		normalizeKey(strings.TrimPrefix(host.name, host.parentPath)) == "host" && host.parentPath != method.parentPath {
 		// It is the host on which the collector ran.
 		delete(all, fieldHost)
@@ -140,15 +141,15 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	for f := fieldMethod; f <= fieldResponseCodeDetails; f++ {
 		if v, has := all[f]; has {
 			e.setField(f, v.value)
-			if _, known := n.fieldNamesByUsedKey[v.name]; !known && len(n.fieldNamesByUsedKey) < 100 {
-				n.fieldNamesByUsedKey[v.name] = fieldFlagName(f)
+			if _, known := n.fieldNameByJSONKey[v.name]; !known && len(n.fieldNameByJSONKey) < 100 {
+				n.fieldNameByJSONKey[v.name] = fieldFlagName(f)
 			}
 		}
 	}
 	return e.deriveAndValidate(), ""
 }
 
-func (n *jsonFieldMapper) collectCandidates(
+func (n *jsonFieldMapper) collectFieldCandidates(
 	object map[string]any, plain, full string, into map[logField]jsonFieldCandidate, text *string, depth int,
 ) {
 	for name, value := range object {
@@ -162,46 +163,49 @@ func (n *jsonFieldMapper) collectCandidates(
 				continue
 			}
 			if slices.Contains(collectorWrapperKeys, key) {
-				n.collectCandidates(v, "", whole+".", into, text, depth+1)
+				n.collectFieldCandidates(v, "", whole+".", into, text, depth+1)
 			}
-			n.collectCandidates(v, key, whole+".", into, text, depth+1)
+			n.collectFieldCandidates(v, key, whole+".", into, text, depth+1)
 		case string:
-			n.addCandidate(key, full, whole, v, into)
-			if len(v) > len(n.longestString) {
-				n.longestString = v
+			n.addFieldCandidate(key, full, whole, v, into)
+			if len(v) > len(n.longestValueInLastObject) {
+				n.longestValueInLastObject = v
 			}
-			if slices.Contains(embeddedLineKeys, key) && len(v) > len(*text) {
+			if slices.Contains(embeddedLogLineKeys, key) && len(v) > len(*text) {
 				*text = v
 			}
 		case float64:
-			n.addCandidate(key, full, whole, fmt.Sprint(v), into)
+			n.addFieldCandidate(key, full, whole, fmt.Sprint(v), into)
 		case nil:
-			n.addCandidate(key, full, whole, "", into)
+			n.addFieldCandidate(key, full, whole, "", into)
 		}
 	}
 }
 
-func (n *jsonFieldMapper) addCandidate(key, within, name, value string, into map[logField]jsonFieldCandidate) {
+func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]jsonFieldCandidate) {
 	p, ok := n.fieldsByName[key]
 	if !ok {
 		return
 	}
-	if p.rank > 0 && p.field == fieldIdentity && value != "" && value != "-" && !strings.Contains(value, "/ns/") {
+	if p.keyPriority > 0 && p.field == fieldIdentity && value != "" && value != "-" &&
+		!strings.Contains(value, "/ns/") {
 		return // another tool's principal
 	}
-	if _, err := strconv.ParseUint(value, 10, 16); p.rank > 0 && p.field == fieldStatus && err != nil {
+	if _, err := strconv.ParseUint(value, 10, 16); p.keyPriority > 0 && p.field == fieldStatus && err != nil {
 		return // a severity, not an HTTP status
 	}
-	if p.rank > 0 && p.field == fieldCluster && strings.Count(value, "|") != 3 {
+	if p.keyPriority > 0 && p.field == fieldCluster && strings.Count(value, "|") != 3 {
 		return // a Kubernetes cluster or route name
 	}
-	if p.rank > 0 && (p.field == fieldRemoteAddr || p.field == fieldLocalAddr || p.field == fieldDirectRemoteAddr) {
+	if p.keyPriority > 0 &&
+		(p.field == fieldRemoteAddr || p.field == fieldLocalAddr || p.field == fieldDirectRemoteAddr) {
 		if _, ok := new(LogEntry).parseAddress(value); !ok {
 			return
 		}
 	}
-	if had, ok := into[p.field]; !ok || p.rank < had.rank || p.rank == had.rank && name < had.name {
-		into[p.field] = jsonFieldCandidate{p.rank, name, value, within}
+	if had, ok := into[p.field]; !ok || p.keyPriority < had.keyPriority ||
+		p.keyPriority == had.keyPriority && name < had.name {
+		into[p.field] = jsonFieldCandidate{p.keyPriority, name, value, within}
 	}
 }
 

@@ -48,7 +48,7 @@ const (
 	DestinationIP
 	SNI
 	UserAgent
-	neverLogged // tokens, other headers and metadata
+	attributeNeverLogged // tokens, other headers and metadata
 )
 
 // fieldDisplayNames holds the user-facing name of each AttributeSet bit, in bit
@@ -73,7 +73,7 @@ type LogEntry struct {
 	query.Query
 	// KnownFields is the set of attributes that the log contains. The other
 	// fields of Query are meaningless.
-	KnownFields AttributeSet
+	LoggedAttributes AttributeSet
 	// ServiceHost is the host name of the destination, taken from the cluster
 	// or route name. It is empty if the log does not identify the destination.
 	ServiceHost string
@@ -88,20 +88,20 @@ type LogEntry struct {
 	RequestCount int
 	// namespace and workload describe the destination of an entry that
 	// summarizes metrics.
-	namespace string
-	workload  istio.Object
+	destinationNamespace string
+	destinationWorkload  istio.Object
 	// loggedAtWaypoint is true if ServiceHost was taken from a waypoint's
 	// route, which may have sent the request to a different Service than the
 	// one that was called.
 	loggedAtWaypoint bool
 	// loggedAtPods is true if the entry was logged by the destination's sidecar
 	// or ztunnel.
-	loggedAtPods bool
+	loggedByDestinationProxy bool
 	// loggedAtClient is true if the entry was logged by the client's sidecar or
 	// by a gateway. identityNotLogged is true if the log format has an identity
 	// field that is empty for this reason: a sidecar applies its pod's identity
 	// only after logging.
-	loggedAtClient, identityNotLogged bool
+	loggedByClientProxy, identityNotLogged bool
 	// protocolUnknown is true if the entry was logged by ztunnel, which cannot
 	// see whether the traffic is HTTP.
 	protocolUnknown bool
@@ -138,10 +138,10 @@ func (e *LogEntry) setField(f logField, value string) {
 	}
 	switch f {
 	case fieldMethod:
-		e.KnownFields |= Method
+		e.LoggedAttributes |= Method
 		e.Method, e.malformed = value, e.malformed || !isMethodToken(value)
 	case fieldPath:
-		e.KnownFields |= Path
+		e.LoggedAttributes |= Path
 		// A full URL.
 		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") {
 			_, path, _ := strings.Cut(rest, "/")
@@ -149,38 +149,38 @@ func (e *LogEntry) setField(f logField, value string) {
 		}
 		e.Path = value
 	case fieldHost:
-		e.KnownFields |= Host
+		e.LoggedAttributes |= Host
 		e.Host, e.malformed = value, e.malformed || strings.ContainsAny(value, " \t\"\\")
 	case fieldIdentity:
 		// %FILTER_STATE% writes JSON unless PLAIN is specified.
 		if len(value) > 2 && value[0] == '"' {
 			value = strings.Trim(value, `"`)
 		}
-		e.KnownFields |= Identity
+		e.LoggedAttributes |= Identity
 		e.ClientIdentity, e.malformed = value, e.malformed || !absent && !isIdentity(value)
 	case fieldDirectRemoteAddr:
 		if a, ok := e.parseAddress(value); ok {
-			e.KnownFields |= SourceIP
+			e.LoggedAttributes |= SourceIP
 			e.SourceIP = a.Addr()
 		}
 	case fieldRemoteAddr:
 		// For a proxy that does not trust x-forwarded-for, such as a waypoint,
 		// this is also the address of the direct peer.
 		if a, ok := e.parseAddress(value); ok {
-			e.KnownFields |= RemoteIP
+			e.LoggedAttributes |= RemoteIP
 			e.RemoteIP = a.Addr()
-			if e.KnownFields&SourceIP == 0 {
-				e.KnownFields |= SourceIP
+			if e.LoggedAttributes&SourceIP == 0 {
+				e.LoggedAttributes |= SourceIP
 				e.SourceIP = a.Addr()
 			}
 		}
 	case fieldLocalAddr:
 		if a, ok := e.parseAddress(value); ok && a.Port() != 0 {
-			e.KnownFields |= DestinationIP | Port
+			e.LoggedAttributes |= DestinationIP | Port
 			e.DestinationIP, e.Port, e.dialedPort = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
 		}
 	case fieldSNI:
-		e.KnownFields |= SNI
+		e.LoggedAttributes |= SNI
 		e.ServerName = value
 		// This is the SNI used between sidecars. Nothing else in an inbound log
 		// identifies the Service.
@@ -188,17 +188,17 @@ func (e *LogEntry) setField(f logField, value string) {
 			e.parseClusterName(strings.ReplaceAll(value, "_.", "|"))
 		}
 	case fieldUserAgent:
-		e.KnownFields |= UserAgent
+		e.LoggedAttributes |= UserAgent
 		if !absent {
 			e.Headers = append(e.Headers, query.Header{Name: "user-agent", Value: value})
 		}
 	case fieldCluster:
-		e.loggedAtClient = e.loggedAtClient || strings.HasPrefix(value, "outbound|")
+		e.loggedByClientProxy = e.loggedByClientProxy || strings.HasPrefix(value, "outbound|")
 		e.parseClusterName(value)
 	case fieldPort:
 		port, err := strconv.ParseUint(value, 10, 16)
 		if e.malformed = e.malformed || err != nil && !absent; port != 0 {
-			e.KnownFields |= Port
+			e.LoggedAttributes |= Port
 			e.Port, e.dialedPort = cmp.Or(e.Port, uint16(port)), uint16(port)
 		}
 	case fieldStatus:
@@ -215,13 +215,13 @@ func (e *LogEntry) setField(f logField, value string) {
 // istiod's format, <direction>|<port>|<subset or protocol>|<host>.
 func (e *LogEntry) parseClusterName(name string) {
 	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
-	e.loggedAtPods = e.loggedAtPods || len(parts) == 4 && parts[0] == "inbound"
+	e.loggedByDestinationProxy = e.loggedByDestinationProxy || len(parts) == 4 && parts[0] == "inbound"
 	if len(parts) != 4 || parts[3] == "" || e.ServiceHost != "" {
 		return
 	}
 	e.ServiceHost, e.loggedAtWaypoint = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
 	if port, err := strconv.ParseUint(parts[1], 10, 16); err == nil && port != 0 {
-		e.KnownFields |= Port
+		e.LoggedAttributes |= Port
 		e.Port = uint16(port)
 	}
 }
@@ -233,18 +233,18 @@ func (e *LogEntry) deriveAndValidate() (ok bool) {
 	if e.malformed {
 		return false
 	}
-	if e.identityNotLogged = e.loggedAtClient && e.KnownFields&Identity != 0 &&
+	if e.identityNotLogged = e.loggedByClientProxy && e.LoggedAttributes&Identity != 0 &&
 		e.ClientIdentity == ""; e.identityNotLogged {
-		e.KnownFields &^= Identity
+		e.LoggedAttributes &^= Identity
 	}
-	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.ServiceHost == "" &&
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedByDestinationProxy && e.ServiceHost == "" &&
 		strings.HasSuffix(host, ".svc.cluster.local") {
 		// A sidecar's inbound cluster name has no host.
 		e.ServiceHost = host
 	}
-	e.TCP = e.KnownFields&Method != 0 && e.Method == "" || e.KnownFields&(Method|Path) == 0
+	e.TCP = e.LoggedAttributes&Method != 0 && e.Method == "" || e.LoggedAttributes&(Method|Path) == 0
 	if e.TCP {
-		return e.ServiceHost != "" || e.KnownFields&(Port|Identity) != 0
+		return e.ServiceHost != "" || e.LoggedAttributes&(Port|Identity) != 0
 	}
 	if strings.ContainsFunc(e.Path, func(c rune) bool { return c <= ' ' || c == '"' || c == 0x7f }) {
 		// These characters are invalid in a request line and in HTTP/2 (RFC

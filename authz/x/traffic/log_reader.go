@@ -53,7 +53,7 @@ type ReadStats struct {
 	LineCount, EntryCount int
 	// ProxyLogLines counts empty lines and lines from the proxy's own
 	// application log.
-	ProxyLogLines int
+	ApplicationLogLineCount int
 	// UnparsedLines counts the lines that could not be parsed. UnparsedExamples
 	// holds the first few of them.
 	UnparsedLines    int
@@ -70,20 +70,20 @@ type ReadStats struct {
 	JSONFieldNames []string
 	// Windows describe the periods covered by the output of "waypoint authz
 	// observe".
-	Windows []ObservationWindow
+	ObservationWindows []ObservationWindow
 }
 
 // A LogReader parses access logs, one file after another, and accumulates
 // statistics about them.
 type LogReader struct {
-	Stats        ReadStats
-	formats      []*TextLogFormat
-	jsonFields   *jsonFieldMapper
-	servicesByIP map[netip.Addr]string // Service host names by dialed address
+	Stats           ReadStats
+	textLogFormats  []*TextLogFormat
+	jsonFieldMapper *jsonFieldMapper
+	servicesByIP    map[netip.Addr]string // Service host names by dialed address
 	// file and lineNumber locate the line that is being read.
-	file       string
-	lineNumber int
-	err        error // stops the current Read
+	currentFileName string
+	lineNumber      int
+	err             error // stops the current Read
 }
 
 // NewLogReader returns a LogReader configured by o. It returns an error if o
@@ -91,7 +91,7 @@ type LogReader struct {
 func NewLogReader(o LogReaderOptions) (*LogReader, error) {
 	r := &LogReader{servicesByIP: map[netip.Addr]string{}}
 	var err error
-	if r.jsonFields, err = newJSONFieldMapper(o.JSONFieldKeys); err != nil {
+	if r.jsonFieldMapper, err = newJSONFieldMapper(o.JSONFieldKeys); err != nil {
 		return nil, err
 	}
 	formats := []string{IstioFormat + ` "%DYNAMIC_METADATA(authz:reason)%"`, IstioFormat, EnvoyFormat}
@@ -106,9 +106,9 @@ func NewLogReader(o LogReaderOptions) (*LogReader, error) {
 		if o.Format == "" {
 			// The default formats do not need the slow pattern, which would be
 			// tried for every line of another kind.
-			f.pattern = nil
+			f.lineRegexp = nil
 		}
-		r.formats = append(r.formats, f)
+		r.textLogFormats = append(r.textLogFormats, f)
 	}
 	return r, nil
 }
@@ -164,8 +164,8 @@ func (r *LogReader) Read(name string, log io.Reader, onEntry func(*LogEntry)) er
 // far.
 func (r *LogReader) recordJSONFieldNames() {
 	r.Stats.JSONFieldNames = nil
-	for _, key := range slices.Sorted(maps.Keys(r.jsonFields.fieldNamesByUsedKey)) {
-		if word := r.jsonFields.fieldNamesByUsedKey[key]; word != "" {
+	for _, key := range slices.Sorted(maps.Keys(r.jsonFieldMapper.fieldNameByJSONKey)) {
+		if word := r.jsonFieldMapper.fieldNameByJSONKey[key]; word != "" {
 			r.Stats.JSONFieldNames = append(r.Stats.JSONFieldNames, fmt.Sprintf("%s is %q", word, key))
 		}
 	}
@@ -189,7 +189,7 @@ func readLine(r *bufio.Reader, limit int) (line []byte, tooLong bool, err error)
 }
 
 func (r *LogReader) processLine(name string, number int, raw []byte, tooLong bool, onEntry func(*LogEntry)) {
-	r.file, r.lineNumber = name, number
+	r.currentFileName, r.lineNumber = name, number
 	switch text := string(raw); {
 	case tooLong:
 		r.countUnparsedLine(text)
@@ -210,7 +210,7 @@ func (r *LogReader) countNonEntryLine(text string) {
 
 func (r *LogReader) countProxyLogLine() {
 	r.Stats.LineCount++
-	r.Stats.ProxyLogLines++
+	r.Stats.ApplicationLogLineCount++
 }
 
 func (r *LogReader) countUnparsedLine(text string) {
@@ -218,7 +218,7 @@ func (r *LogReader) countUnparsedLine(text string) {
 	r.Stats.UnparsedLines++
 	if len(r.Stats.UnparsedExamples) < 3 {
 		r.Stats.UnparsedExamples = append(r.Stats.UnparsedExamples,
-			UnparsedLine{r.file, r.lineNumber, truncateUTF8(text, 120)})
+			UnparsedLine{r.currentFileName, r.lineNumber, truncateUTF8(text, 120)})
 	}
 }
 
@@ -235,7 +235,7 @@ func (r *LogReader) readEntries(text string, depth int, onEntry func(*LogEntry))
 	if depth > maxNestingDepth {
 		return 0
 	}
-	for _, f := range r.formats {
+	for _, f := range r.textLogFormats {
 		if e := (LogEntry{}); f.parseLine(text, &e) {
 			return r.emitEntry(&e, onEntry)
 		}
@@ -250,7 +250,7 @@ func (r *LogReader) readEntries(text string, depth int, onEntry func(*LogEntry))
 		return r.readJSONValue(value, depth, onEntry)
 	}
 	if e := (LogEntry{}); strings.Count(text, "=") > 2 && !isProxyLogLine(text) { // logfmt
-		if ok, _ := r.jsonFields.parseObject(parseLogfmt(text), &e); ok {
+		if ok, _ := r.jsonFieldMapper.parseObject(parseLogfmt(text), &e); ok {
 			return r.emitEntry(&e, onEntry)
 		}
 	}
@@ -263,7 +263,7 @@ func (r *LogReader) emitEntry(e *LogEntry, onEntry func(*LogEntry)) int {
 	}
 	r.Stats.LineCount++
 	r.Stats.EntryCount++
-	r.restoreCalledService(e)
+	r.setOriginallyCalledService(e)
 	onEntry(e)
 	return 1
 }

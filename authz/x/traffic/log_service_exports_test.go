@@ -245,7 +245,7 @@ func TestReadZtunnelLog(t *testing.T) {
 		` error="connection closed due to policy rejection: explicitly denied by: shop/a"`
 	all, stats := readLog(t, traffic.LogReaderOptions{},
 		strings.Join([]string{line, strings.Replace(line, "inbound", "outbound", 1), same, denied}, "\n"))
-	if len(all) != 3 || stats.ProxyLogLines != 1 || stats.UnparsedLines != 0 {
+	if len(all) != 3 || stats.ApplicationLogLineCount != 1 || stats.UnparsedLines != 0 {
 		t.Fatalf("%d entries, %+v", len(all), stats)
 	}
 	for i, e := range all {
@@ -295,7 +295,7 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 		toJSON(t, object{"log": istioLogLine}) + "\n" + toJSON(t, object{"log": own}) + "\n" +
 			toJSON(t, object{"log": odd, "level": "info"}),
 	} {
-		if _, s := readLog(t, traffic.LogReaderOptions{}, log); s.EntryCount != 1 || s.ProxyLogLines != 1 ||
+		if _, s := readLog(t, traffic.LogReaderOptions{}, log); s.EntryCount != 1 || s.ApplicationLogLineCount != 1 ||
 			s.UnparsedLines != 1 ||
 			s.LineCount != 3 || !strings.Contains(s.UnparsedExamples[0].Text, odd) {
 			t.Errorf("%s: %+v", log, s)
@@ -309,7 +309,7 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 func TestCollectorHostIsIgnored(t *testing.T) {
 	if all, _ := readLog(t, traffic.LogReaderOptions{},
 		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
-		all[0].KnownFields&traffic.Host != 0 {
+		all[0].LoggedAttributes&traffic.Host != 0 {
 		t.Errorf("%+v", all)
 	}
 }

@@ -47,8 +47,8 @@ func (r *LogReader) readJSONValue(v any, depth int, onEntry func(*LogEntry)) (n 
 	}
 	switch v := v.(type) {
 	case map[string]any:
-		if isCallsLine(v) {
-			return r.readCallsLine(v, onEntry)
+		if isObservedCallsLine(v) {
+			return r.readObservedCallsLine(v, onEntry)
 		}
 		if fields := findZtunnelObject(v, 0); fields != nil {
 			return r.readZtunnelConnection(fields, onEntry)
@@ -61,7 +61,7 @@ func (r *LogReader) readJSONValue(v any, depth int, onEntry func(*LogEntry)) (n 
 			}
 		}
 		var e LogEntry
-		ok, within := r.jsonFields.parseObject(v, &e)
+		ok, within := r.jsonFieldMapper.parseObject(v, &e)
 		if ok {
 			return r.emitEntry(&e, onEntry)
 		}
@@ -104,7 +104,7 @@ func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*
 			continue
 		}
 		var e LogEntry
-		if ok, _ := r.jsonFields.parseObject(inner, &e); ok && e.KnownFields&(Method|Path) == Method|Path {
+		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok && e.LoggedAttributes&(Method|Path) == Method|Path {
 			return r.emitEntry(&e, onEntry)
 		}
 		if n := r.readNestedObject(inner, depth+1, onEntry); n > 0 {
@@ -157,7 +157,7 @@ func (r *LogReader) readListElement(v any, depth int, onEntry func(*LogEntry)) i
 		return r.readEntries(line, depth, onEntry)
 	}
 	if row := stringElements(v); len(row) > 0 {
-		return r.readLineFromColumns(row, depth, onEntry)
+		return r.readLogLineFromCSVCells(row, depth, onEntry)
 	}
 	return r.readJSONValue(v, depth, onEntry)
 }
@@ -193,7 +193,7 @@ func (r *LogReader) countUnparsedElement(v any) {
 		return
 	}
 	whole, _ := json.Marshal(v) //nolint:errcheck // v was decoded from JSON
-	if _, line = r.jsonFields.parseObject(object, new(LogEntry)); !strings.Contains(line, " ") ||
+	if _, line = r.jsonFieldMapper.parseObject(object, new(LogEntry)); !strings.Contains(line, " ") ||
 		isProxyLogLine(string(whole)) {
 		line = string(whole)
 	}

@@ -12,7 +12,7 @@ import (
 
 // CallsFormat is the format identifier in each line that "waypoint authz
 // observe" writes. Fields may be added without changing it.
-const CallsFormat = "gowaypoint.calls/v1"
+const ObservedCallsFormatID = "gowaypoint.calls/v1"
 
 // An ObservationWindow describes the period that the output of "waypoint authz
 // observe" covers.
@@ -21,7 +21,7 @@ type ObservationWindow struct {
 	End        time.Time `json:"end"`
 	Namespaces []string  `json:"namespaces"`
 	// Gaps are the periods without metrics.
-	Gaps []Period `json:"gaps,omitempty"`
+	PeriodsWithoutMetrics []Period `json:"gaps,omitempty"`
 	// Warnings lists the warnings from Prometheus that the result may be
 	// incomplete.
 	Warnings []string `json:"warnings,omitempty"`
@@ -45,7 +45,7 @@ const (
 
 // A CallEdge is a pair of a client and a destination that the client called,
 // according to Istio's Prometheus metrics.
-type CallEdge struct {
+type ClientDestinationPair struct {
 	Reporter string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
 	Protocol string `json:"protocol"`
@@ -66,7 +66,7 @@ type CallEdge struct {
 // An ObservedCall summarizes the traffic from one client to one destination,
 // according to Istio's Prometheus metrics.
 type ObservedCall struct {
-	CallEdge
+	ClientDestinationPair
 	// Denied is true if every request or connection was denied.
 	Denied bool `json:"denied,omitempty"`
 	// Count is the estimated number of requests or connections. It is at least 1.
@@ -79,21 +79,21 @@ type ObservedCall struct {
 // ToLogEntry returns c as an access log entry.
 func (c *ObservedCall) ToLogEntry() *LogEntry {
 	e := &LogEntry{
-		KnownFields: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
-		namespace: c.Namespace,
+		LoggedAttributes: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
+		destinationNamespace: c.Namespace,
 	}
 	e.ClientIdentity, e.TCP = c.ClientIdentity, c.Protocol == "tcp"
-	if e.loggedAtPods = c.Reporter == ReporterDestination; e.loggedAtPods && c.Workload != "" {
-		e.workload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
+	if e.loggedByDestinationProxy = c.Reporter == ReporterDestination; e.loggedByDestinationProxy && c.Workload != "" {
+		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
-	e.protocolUnknown = e.loggedAtPods && e.TCP
+	e.protocolUnknown = e.loggedByDestinationProxy && e.TCP
 	if c.Port != 0 {
-		e.KnownFields, e.Port, e.dialedPort = e.KnownFields|Port, c.Port, c.Port
+		e.LoggedAttributes, e.Port, e.dialedPort = e.LoggedAttributes|Port, c.Port, c.Port
 	}
 	return e
 }
 
-type callsLineHeader struct {
+type observedCallsLineHeader struct {
 	Format string `json:"format"`
 	Kind   string `json:"kind"`
 }
@@ -104,19 +104,19 @@ type callsLineHeader struct {
 func WriteCalls(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
 	out := json.NewEncoder(w)
 	err := out.Encode(struct {
-		callsLineHeader
+		observedCallsLineHeader
 		ObservationWindow
-	}{callsLineHeader{CallsFormat, "window"}, window})
+	}{observedCallsLineHeader{ObservedCallsFormatID, "window"}, window})
 	for i := 0; i < len(calls) && err == nil; i++ {
 		err = out.Encode(struct {
-			callsLineHeader
+			observedCallsLineHeader
 			ObservedCall
-		}{callsLineHeader{CallsFormat, "call"}, calls[i]})
+		}{observedCallsLineHeader{ObservedCallsFormatID, "call"}, calls[i]})
 	}
 	return err
 }
 
-func isCallsLine(v map[string]any) bool {
+func isObservedCallsLine(v map[string]any) bool {
 	format, _ := v["format"].(string)
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
@@ -124,14 +124,14 @@ func isCallsLine(v map[string]any) bool {
 // readCallsLine reads one line of the output of "waypoint authz observe" and
 // passes its log entry, if any, to onEntry. It returns 1 if the line is valid
 // and 0 otherwise.
-func (r *LogReader) readCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
-	if v["format"] != CallsFormat {
-		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber,
-			v["format"], CallsFormat)
+func (r *LogReader) readObservedCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
+	if v["format"] != ObservedCallsFormatID {
+		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.currentFileName, r.lineNumber,
+			v["format"], ObservedCallsFormatID)
 		return 0
 	}
 	var line struct {
-		callsLineHeader
+		observedCallsLineHeader
 		ObservationWindow
 		ObservedCall
 	}
@@ -140,7 +140,7 @@ func (r *LogReader) readCallsLine(v map[string]any, onEntry func(*LogEntry)) int
 		return 0
 	}
 	if line.Kind == "window" {
-		r.Stats.Windows = append(r.Stats.Windows, line.ObservationWindow)
+		r.Stats.ObservationWindows = append(r.Stats.ObservationWindows, line.ObservationWindow)
 		return 1
 	}
 	_, hasSource := v["source"]

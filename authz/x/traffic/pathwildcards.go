@@ -38,10 +38,10 @@ func replaceIDsWithWildcards(path string) string {
 // generated policies, in which a wildcard allows any other value of the
 // segment. It does not replace page names, or the only segment of a path,
 // because /{*} would allow every top-level page of the server.
-func replaceIDsForPolicy(path string) string {
+func replaceIDsWithWildcardsStrictly(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
-		if isIDSegment(s) && !isPageSegment(s) && !isSingleSegment(segments) {
+		if isIDSegment(s) && !isFileNameSegment(s) && !isSingleSegment(segments) {
 			segments[i] = segmentWildcard
 		}
 	}
@@ -57,15 +57,16 @@ func isSingleSegment(segments []string) bool {
 // pageFileExtensions lists the file extensions of scripts, configuration files
 // and backups. Each such file is a distinct page, and scanners request hundreds
 // of them.
-const pageFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm " +
+const scriptAndConfigFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm " +
 	"bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
 
 // isPageSegment reports whether the path segment s names a specific file and so
 // is never a resource identifier, even if it contains digits.
-func isPageSegment(s string) bool {
+func isFileNameSegment(s string) bool {
 	dot := strings.LastIndexByte(s, '.')
-	return dot >= 0 && (s[0] == '.' || strings.Contains(pageFileExtensions, " "+strings.ToLower(s[dot+1:])+" "))
+	return dot >= 0 &&
+		(s[0] == '.' || strings.Contains(scriptAndConfigFileExtensions, " "+strings.ToLower(s[dot+1:])+" "))
 }
 
 // isIDSegment reports whether the path segment s is an identifier and not a

@@ -22,16 +22,16 @@ type PolicyGenerator struct {
 	// MinRequests is the number of times that a request must occur to be
 	// allowed. If it is zero, a threshold is derived from the traffic, and the
 	// rare requests of identified clients are still allowed.
-	MinRequests int
+	MinOccurrencesToAllow int
 	// SkippedByReason counts, by reason, the requests for which no rule is
 	// generated.
 	SkippedByReason map[string]int
 	// IdentifiedByAddress is true if a client's identity was derived from its
 	// address.
-	IdentifiedByAddress bool
+	ClientIdentifiedByIP bool
 
-	requestCounts map[observedRequestKey]int
-	atCapacity    bool // collapsing paths frees no more space
+	requestCounts          map[observedRequestKey]int
+	requestKeyLimitReached bool // collapsing paths frees no more space
 	// portsByDestination holds the ports that each client used, per
 	// destination. Zero represents an unknown port.
 	portsByDestination map[policyDestination]map[string][]uint16
@@ -61,25 +61,27 @@ const maxRequestKeys = 200_000
 
 // The reasons for generating no rule for an entry.
 const (
-	skipRejected      = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
-	skipNoService     = "the log does not identify a destination Service; specify it with --for"
-	skipNoIdentity    = "the client had no identity, so a rule for that client would allow all clients"
-	skipClientSideLog = "the entry is from the client's proxy, which does not log its own identity; use the " +
+	skipReasonRequestRejected = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
+	skipReasonNoService       = "the log does not identify a destination Service; specify it with --for"
+	skipReasonNoIdentity      = "the client had no identity, so a rule for that client would allow all clients"
+	skipReasonClientSideLog   = "the entry is from the client's proxy, which does not log its own identity; use the " +
 		"destination's log"
-	skipNotExpressible     = "the path, method or client cannot be expressed in a policy"
-	skipUnknownDestination = "the destination is an external host or a pod; pass its ServiceEntry, or its Service " +
+	skipReasonNotExpressibleInPolicy = "the path, method or client cannot be expressed in a policy"
+	skipReasonUnknownDestination     = "the destination is an external host or a pod; pass its ServiceEntry, or " +
+		"its Service " +
 		"and workload, with -f"
-	skipNoIdentityAtZtunnel = "the log has no client identity, and ztunnel cannot enforce rules on methods and paths"
-	skipTooManyPaths        = "too many distinct paths"
+	skipReasonNoIdentityAtZtunnel = "the log has no client identity, and ztunnel cannot enforce rules on " +
+		"methods and paths"
+	skipReasonTooManyPaths = "too many distinct paths"
 )
 
 // Add counts the logged request e as observed traffic that the generated
 // policies should allow. If no rule can be generated for e, Add counts it in
 // s.SkippedByReason instead.
 func (s *PolicyGenerator) Add(e *LogEntry) {
-	s.IdentifiedByAddress = e.ResolveIdentity(s.Mesh) || s.IdentifiedByAddress
+	s.ClientIdentifiedByIP = e.ResolveIdentity(s.Mesh) || s.ClientIdentifiedByIP
 	service, ok := e.Destination(s.Mesh)
-	if !ok && e.ServiceHost == "" && e.workload.Name == "" {
+	if !ok && e.ServiceHost == "" && e.destinationWorkload.Name == "" {
 		service = s.DefaultService
 	}
 	if reason := skipReason(e, service); reason != "" {
@@ -91,12 +93,12 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 	switch {
 	case !e.TCP && e.RequestCount == 0 && !s.usesZtunnel(to):
 		path, _ := normalizePath(e.Path)
-		key.method, key.path = e.Method, replaceIDsForPolicy(path)
+		key.method, key.path = e.Method, replaceIDsWithWildcardsStrictly(path)
 	case port != 0:
 		key.path = strconv.Itoa(int(port))
 	}
 	if key.client == "" && s.usesZtunnel(to) {
-		s.recordSkipped(skipNoIdentityAtZtunnel, e)
+		s.recordSkipped(skipReasonNoIdentityAtZtunnel, e)
 		return
 	}
 	if s.requestCounts == nil {
@@ -104,13 +106,13 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 			map[policyDestination]map[string][]uint16{}
 	}
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
-		if !s.atCapacity {
-			s.requestCounts = collapseSiblingSegments(s.requestCounts, siblingThresholdAtCapacity)
+		if !s.requestKeyLimitReached {
+			s.requestCounts = wildcardHighCardinalitySegments(s.requestCounts, maxSegmentValuesAtKeyLimit)
 			// Collapsing again for every new entry would take quadratic time.
-			s.atCapacity = len(s.requestCounts) > maxRequestKeys*3/4
+			s.requestKeyLimitReached = len(s.requestCounts) > maxRequestKeys*3/4
 		}
 		if len(s.requestCounts) >= maxRequestKeys {
-			s.recordSkipped(skipTooManyPaths, e)
+			s.recordSkipped(skipReasonTooManyPaths, e)
 			return
 		}
 	}
@@ -130,18 +132,18 @@ func skipReason(e *LogEntry, service istio.Object) string {
 	path, valid := normalizePath(e.Path)
 	switch client := e.clientName(); {
 	case e.WasDenied || slices.Contains([]int{400, 401, 403, 404, 405}, e.Status):
-		return skipRejected
-	case service.Name == "" && (e.ServiceHost != "" || e.workload.Name != ""):
-		return skipUnknownDestination
+		return skipReasonRequestRejected
+	case service.Name == "" && (e.ServiceHost != "" || e.destinationWorkload.Name != ""):
+		return skipReasonUnknownDestination
 	case service.Name == "":
-		return skipNoService
+		return skipReasonNoService
 	case e.identityNotLogged:
-		return skipClientSideLog
+		return skipReasonClientSideLog
 	case client == "nobody":
-		return skipNoIdentity
-	case client != "" && !isPolicyLiteral(client),
-		!e.TCP && e.RequestCount == 0 && (!valid || !isPolicyLiteral(path) || !isPolicyLiteral(e.Method)):
-		return skipNotExpressible
+		return skipReasonNoIdentity
+	case client != "" && !isLiteralPolicyPath(client),
+		!e.TCP && e.RequestCount == 0 && (!valid || !isLiteralPolicyPath(path) || !isLiteralPolicyPath(e.Method)):
+		return skipReasonNotExpressibleInPolicy
 	}
 	return ""
 }
@@ -156,7 +158,7 @@ func (s *PolicyGenerator) recordSkipped(reason string, e *LogEntry) {
 // isPolicyLiteral reports whether path is matched literally in a policy, both
 // by itself and within a path template. It accepts only the literal characters
 // of Envoy's uri_template.
-func isPolicyLiteral(path string) bool {
+func isLiteralPolicyPath(path string) bool {
 	return path != "" && !strings.ContainsFunc(path, func(c rune) bool {
 		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
 			!strings.ContainsRune("/-._~%!$&'()+,;:@=", c)
@@ -169,15 +171,15 @@ func isPolicyLiteral(path string) bool {
 // in /{*}/orders. A path with only one segment is always a page, however many
 // there are, unless the segment is a number or a similar identifier.
 const (
-	wildcardSiblingThreshold    = 20
-	siblingThresholdAtCapacity  = 5
-	firstSegmentThresholdFactor = 5 // multiplies the threshold
+	maxSegmentValuesBeforeWildcard = 20
+	maxSegmentValuesAtKeyLimit     = 5
+	firstPathSegmentLimitFactor    = 5 // multiplies the threshold
 )
 
 // collapseSiblingSegments replaces a path segment with a wildcard if it has
 // more than threshold distinct values among paths that are otherwise identical.
 // It returns the merged request counts.
-func collapseSiblingSegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
+func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
 	for changed := true; changed; {
 		changed = false
 		type spot struct {
@@ -190,7 +192,7 @@ func collapseSiblingSegments(all map[observedRequestKey]int, threshold int) map[
 		each := func(k observedRequestKey, f func(i int, at spot, segments []string) bool) {
 			segments := strings.Split(k.path, "/")
 			for i := len(segments) - 1; i > 0; i-- {
-				if segments[i] == segmentWildcard || segments[i] == "" || isPageSegment(segments[i]) ||
+				if segments[i] == segmentWildcard || segments[i] == "" || isFileNameSegment(segments[i]) ||
 					isSingleSegment(segments) && !isIDSegment(segments[i]) {
 					continue
 				}
@@ -220,7 +222,7 @@ func collapseSiblingSegments(all map[observedRequestKey]int, threshold int) map[
 				each(k, func(i int, at spot, segments []string) bool {
 					limit := threshold
 					if i == 1 {
-						limit *= firstSegmentThresholdFactor
+						limit *= firstPathSegmentLimitFactor
 					}
 					// Resource identifiers are requested repeatedly, whereas a
 					// scanner requests each page once.
@@ -302,7 +304,7 @@ type ObservedRequest struct {
 // Policies returns the generated policies, sorted by Service.
 func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	all := map[policyDestination]map[observedRequestKey]int{}
-	for k, n := range collapseSiblingSegments(s.requestCounts, wildcardSiblingThreshold) {
+	for k, n := range wildcardHighCardinalitySegments(s.requestCounts, maxSegmentValuesBeforeWildcard) {
 		if all[k.service] == nil {
 			all[k.service] = map[observedRequestKey]int{}
 		}
@@ -329,7 +331,7 @@ func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequ
 	for _, n := range all {
 		p.RequestCount += n
 	}
-	least := s.MinRequests
+	least := s.MinOccurrencesToAllow
 	if least == 0 && p.RequestCount >= 30 {
 		least = max(3, min(p.RequestCount/1000, 10))
 	}
@@ -346,7 +348,7 @@ func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequ
 			// the rule would admit every client, or the client looks like a
 			// scanner.
 			e := ObservedRequest{k.client, k.method, k.path, all[k]}
-			if s.MinRequests > 0 || k.client == "" || rareKinds[k.client] > maxRareRequestsPerClient {
+			if s.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequestsPerClient {
 				p.OmittedRareRequests = append(p.OmittedRareRequests, e)
 				continue
 			}
@@ -416,7 +418,7 @@ func compareRequestKeys(a, b observedRequestKey) int {
 // the observed literal paths that it also matches.
 func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string {
 	found := map[string]bool{}
-	var wide templateTrie
+	var wide pathTemplateTrie
 	for k := range all {
 		if wide.add(k.path); k.method != "" && !strings.Contains(k.path, segmentWildcard) {
 			found[k.path] = true
@@ -424,7 +426,7 @@ func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string 
 	}
 	out := map[string][]string{}
 	for _, path := range slices.Sorted(maps.Keys(found)) {
-		for _, template := range wide.matching(path) {
+		for _, template := range wide.templatesMatchingPath(path) {
 			out[template] = append(out[template], path)
 		}
 	}
@@ -449,7 +451,7 @@ func buildOperations(counts map[observedRequestKey]int, literal map[string][]str
 		count[k.path] += counts[k]
 	}
 	paths := slices.Sorted(maps.Keys(methods))
-	var own templateTrie
+	var own pathTemplateTrie
 	for _, path := range paths {
 		own.add(path)
 	}
@@ -459,7 +461,7 @@ func buildOperations(counts map[observedRequestKey]int, literal map[string][]str
 		if strings.Contains(path, segmentWildcard) {
 			continue
 		}
-		for _, other := range own.matching(path) {
+		for _, other := range own.templatesMatchingPath(path) {
 			if slices.Equal(methods[path], methods[other]) {
 				count[other] += count[path]
 				count[path] = 0

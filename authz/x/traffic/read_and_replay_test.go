@@ -84,8 +84,8 @@ func TestReadLogFormats(t *testing.T) {
 				o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
 				t.Errorf("%+v", e)
 			}
-			if e.KnownFields&c.lacks != 0 {
-				t.Errorf("it has the %s", e.KnownFields&c.lacks)
+			if e.LoggedAttributes&c.lacks != 0 {
+				t.Errorf("it has the %s", e.LoggedAttributes&c.lacks)
 			}
 		})
 	}
@@ -136,7 +136,8 @@ func TestNonEntryLinesAreCounted(t *testing.T) {
 		strings.Replace(istioLogLine, "/cart/1", "/cart/\xff", 1),
 	}, "\n")
 	all, stats := readLog(t, traffic.LogReaderOptions{}, log)
-	if len(all) != 1 || stats.ProxyLogLines != 4 || stats.UnparsedLines != 4 || len(stats.UnparsedExamples) != 3 ||
+	if len(all) != 1 || stats.ApplicationLogLineCount != 4 || stats.UnparsedLines != 4 ||
+		len(stats.UnparsedExamples) != 3 ||
 		stats.UnparsedExamples[0].Line != 6 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
@@ -215,7 +216,7 @@ func TestReplayWithMissingAttributes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := traffic.Replayer{Set: set}
+		p := traffic.Replayer{Manifests: set}
 		all, _ := readLog(t, traffic.LogReaderOptions{}, istioLogLine)
 		a, err := p.Decide(&all[0])
 		if err != nil {
@@ -245,7 +246,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 	for host, want := range map[string]bool{"cart.shop.svc.cluster.local": true, "api.example.com": false} {
 		all, _ := readLog(t, traffic.LogReaderOptions{},
 			strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
-		p := traffic.Replayer{Set: set}
+		p := traffic.Replayer{Manifests: set}
 		if _, err := p.Decide(&all[0]); (err == nil) != want {
 			t.Errorf("%s: %v", host, err)
 		}
@@ -267,7 +268,7 @@ func FuzzRead(f *testing.F) {
 		if err := r.Read("log", strings.NewReader(line), s.Add); err != nil {
 			return
 		}
-		if n := r.Stats.EntryCount + r.Stats.ProxyLogLines + r.Stats.UnparsedLines; n != r.Stats.LineCount {
+		if n := r.Stats.EntryCount + r.Stats.ApplicationLogLineCount + r.Stats.UnparsedLines; n != r.Stats.LineCount {
 			t.Errorf("%+v", r.Stats)
 		}
 		var out strings.Builder
@@ -367,7 +368,7 @@ spec:
 	if len(entries) != 1 {
 		t.Fatal("no entry")
 	}
-	p := &traffic.Replayer{Set: set}
+	p := &traffic.Replayer{Manifests: set}
 	result, err := p.Decide(&entries[0])
 	if err != nil || result.Decision != traffic.Allowed {
 		t.Errorf("%+v %v", result, err)

@@ -36,22 +36,22 @@ type ReplayResult struct {
 	Explain func() string
 	// Provider is the extension provider that must also allow the request, or
 	// "" if there is none.
-	Provider string
+	ExtAuthzProvider string
 }
 
 // A Replayer evaluates log entries against policies, as all proxies on each
 // request's path would.
 type Replayer struct {
-	Set *manifest.Set
+	Manifests *manifest.Set
 	// TargetOptions selects the target. Its TargetName field is needed for
 	// entries that do not identify their destination.
 	TargetOptions  manifest.TargetOptions
 	DefaultPodMode istio.Mode // used if the input does not specify one
 	PathOptions    pathnorm.Options
 	// Notes describes the assumptions that were made during evaluation.
-	Notes []string
+	AssumptionNotes []string
 
-	evaluators map[AttributeSet]*strictAndPermissiveEvaluators
+	evaluatorsByLoggedAttributes map[AttributeSet]*strictAndPermissiveEvaluators
 }
 
 // A strictAndPermissiveEvaluators is a pair of policy evaluators for access log
@@ -61,7 +61,7 @@ type Replayer struct {
 type strictAndPermissiveEvaluators struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
-	missingFields func(*proxypath.Proxy) AttributeSet
+	unloggedAttributesUsedBy func(*proxypath.Proxy) AttributeSet
 }
 
 // maxCachedProxies limits the number of proxies for which a Replayer caches
@@ -95,13 +95,13 @@ func (p *Replayer) IsForTarget(e *LogEntry) bool {
 // If both evaluations agree, that is the decision. Otherwise the decision is
 // [Unknown].
 func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
-	if e.ResolveIdentity(p.Set) {
+	if e.ResolveIdentity(p.Manifests) {
 		p.addNote(IdentityByAddressNote)
 	}
-	o, known := e.Target(p.Set)
+	o, known := e.Target(p.Manifests)
 	options := proxypath.Options{
 		TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode,
-		SkipNameCheck: p.TargetOptions.TargetName == "",
+		SkipTargetNameCheck: p.TargetOptions.TargetName == "",
 	}
 	if p.TargetOptions.TargetName == "" && known {
 		options.TargetName = manifest.ObjectName(o)
@@ -112,7 +112,7 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	}
 	q := p.requestAsSentByClient(e, options.TargetName)
 	options.TCP = q.TCP
-	j := p.evaluatorsFor(e.KnownFields)
+	j := p.evaluatorsFor(e.LoggedAttributes)
 	permissiveResult, err := j.permissive.Evaluate(options, &q)
 	if wrong := (manifest.Errors)(nil); err != nil && options.TargetName == "" && !errors.As(err, &wrong) {
 		return ReplayResult{}, errors.New("the log does not identify the destination Service; specify it with --for")
@@ -124,7 +124,7 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		p.addNote("log entries without a destination Service are evaluated against the policies' only target, " +
 			manifest.ObjectName(permissiveResult.Destination))
 	}
-	for _, note := range permissiveResult.Notes {
+	for _, note := range permissiveResult.AssumptionNotes {
 		p.addNote(note)
 	}
 	strictResult, err := j.strict.Evaluate(options, &q)
@@ -134,9 +134,9 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	var out ReplayResult
 	for i := range permissiveResult.ProxyResults {
 		from := 0
-		if results := permissiveResult.ProxyResults[i]; e.loggedAtPods && len(results) > 0 &&
+		if results := permissiveResult.ProxyResults[i]; e.loggedByDestinationProxy && len(results) > 0 &&
 			results[0].Enforcer == istio.ByWaypoint &&
-			e.clientName() == proxypath.WaypointIdentity(p.Set, results[0].Proxy) {
+			e.clientName() == proxypath.WaypointIdentity(p.Manifests, results[0].Proxy) {
 			// The connection is from the waypoint, which evaluated a client
 			// that this log does not identify.
 			from = 1
@@ -167,17 +167,17 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 		// Placeholders: e.Has says that both are unknown.
 		q.Method, q.Path = "GET", "/"
 	}
-	if e.loggedAtPods && e.dialedPort != 0 {
+	if e.loggedByDestinationProxy && e.dialedPort != 0 {
 		o, _ := manifest.ParseObjectIn(called,
 			p.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
-		q.Port = cmp.Or(p.Set.ServicePort(o, e.dialedPort), e.dialedPort)
+		q.Port = cmp.Or(p.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
 	}
 	return q
 }
 
 func (p *Replayer) addNote(text string) {
-	if len(p.Notes) < 20 && !slices.Contains(p.Notes, text) {
-		p.Notes = append(p.Notes, text)
+	if len(p.AssumptionNotes) < 20 && !slices.Contains(p.AssumptionNotes, text) {
+		p.AssumptionNotes = append(p.AssumptionNotes, text)
 	}
 }
 
@@ -186,33 +186,34 @@ func (p *Replayer) addNote(text string) {
 // attributes work against the request, and the other assumes that they work in
 // its favor.
 func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissiveEvaluators {
-	if j := p.evaluators[loggedFields]; j != nil {
+	if j := p.evaluatorsByLoggedAttributes[loggedFields]; j != nil {
 		return j
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
-		return &proxypath.Evaluator{Set: p.Set, PathOptions: p.PathOptions, SkipAuthentication: true,
+		return &proxypath.Evaluator{Manifests: p.Manifests, PathOptions: p.PathOptions, SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
-				out, _ := assumeUnknownAttributes(policies, knownFieldsAtProxy(proxy, loggedFields), unknownMatches)
+				out, _ := rewritePoliciesForUnloggedAttributes(policies,
+					knownFieldsAtProxy(proxy, loggedFields), unknownMatches)
 				return out
 			}}
 	}
 	known := map[*proxypath.Proxy]AttributeSet{}
-	j := &strictAndPermissiveEvaluators{strict: with(assumeStrict), permissive: with(assumePermissive),
-		missingFields: func(proxy *proxypath.Proxy) AttributeSet {
+	j := &strictAndPermissiveEvaluators{strict: with(strictUnknownMatches), permissive: with(permissiveUnknownMatches),
+		unloggedAttributesUsedBy: func(proxy *proxypath.Proxy) AttributeSet {
 			missing, ok := known[proxy]
 			if !ok {
-				_, missing = assumeUnknownAttributes(p.Set.PoliciesFor(&proxy.Target.Target),
-					knownFieldsAtProxy(proxy, loggedFields), assumeStrict)
+				_, missing = rewritePoliciesForUnloggedAttributes(p.Manifests.PoliciesFor(&proxy.Target.Target),
+					knownFieldsAtProxy(proxy, loggedFields), strictUnknownMatches)
 				if len(known) < maxCachedProxies {
 					known[proxy] = missing
 				}
 			}
 			return missing
 		}}
-	if p.evaluators == nil {
-		p.evaluators = map[AttributeSet]*strictAndPermissiveEvaluators{}
+	if p.evaluatorsByLoggedAttributes == nil {
+		p.evaluatorsByLoggedAttributes = map[AttributeSet]*strictAndPermissiveEvaluators{}
 	}
-	p.evaluators[loggedFields] = j
+	p.evaluatorsByLoggedAttributes[loggedFields] = j
 	return j
 }
 
@@ -229,12 +230,12 @@ func knownFieldsAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) Attribute
 		loggedFields |= Method | Path | Host | UserAgent
 	}
 	if p.Enforcer == istio.ByZtunnel {
-		loggedFields |= RemoteIP | SNI | neverLogged
+		loggedFields |= RemoteIP | SNI | attributeNeverLogged
 	}
 	if p.NoClientIdentity {
 		loggedFields |= Identity
 	}
-	if p.WaypointIdentity != "" {
+	if p.PrecedingWaypointIdentity != "" {
 		loggedFields = loggedFields&^SourceIP | Identity
 	}
 	if p.Enforcer != istio.ByWaypoint {
@@ -263,7 +264,7 @@ func (j *strictAndPermissiveEvaluators) combineResults(
 				out.DecidedBy = reasontext.RuleName(v.Policy, v.Source)
 			}
 			if v.Custom != nil {
-				out.Provider = v.Custom.Source.Provider
+				out.ExtAuthzProvider = v.Custom.Source.Provider
 			}
 		case !b.Verdict.Allowed:
 			return ReplayResult{Decision: Denied, DecidedBy: reasontext.RuleName(b.Verdict.Policy, b.Verdict.Source),
@@ -272,7 +273,7 @@ func (j *strictAndPermissiveEvaluators) combineResults(
 						reasontext.Explain(b.Rules.Chain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))
 				}}
 		default:
-			open |= j.missingFields(b.Proxy)
+			open |= j.unloggedAttributesUsedBy(b.Proxy)
 		}
 	}
 	if open != 0 {
@@ -293,17 +294,18 @@ func proxyMessagePrefix(p *proxypath.Proxy) string {
 // Validate reports errors in the policies and in the choice of target. Call it
 // before reading any log.
 func (p *Replayer) Validate() error {
-	_, err := istio.Compile(p.Set.IstioPolicies(), istio.Target{
-		RootNamespace: p.Set.RootNamespace(), TrustDomains: p.Set.TrustDomains(), Version: p.TargetOptions.Version,
+	_, err := istio.Compile(p.Manifests.IstioPolicies(), istio.Target{
+		RootNamespace: p.Manifests.RootNamespace(), TrustDomains: p.Manifests.TrustDomains(),
+		Version: p.TargetOptions.Version,
 	})
 	if err != nil {
-		return p.Set.LocateErrors(err)
+		return p.Manifests.AddSourceLocationsToErrors(err)
 	}
-	if len(p.Set.Authentications) > 0 {
+	if len(p.Manifests.Authentications) > 0 {
 		p.addNote("RequestAuthentication resources are ignored because access logs do not contain tokens")
 	}
 	if p.TargetOptions.TargetName != "" {
-		_, err = proxypath.Find(p.Set,
+		_, err = proxypath.Find(p.Manifests,
 			proxypath.Options{TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode})
 	}
 	return err

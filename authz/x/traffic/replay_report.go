@@ -82,8 +82,9 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 			r.AllowedCountByRule = map[string]int{}
 		}
 		by := a.DecidedBy
-		if a.Provider != "" {
-			by = strings.TrimPrefix(by+", ", ", ") + fmt.Sprintf("if extension provider %q allows it", a.Provider)
+		if a.ExtAuthzProvider != "" {
+			by = strings.TrimPrefix(by+", ", ", ") +
+				fmt.Sprintf("if extension provider %q allows it", a.ExtAuthzProvider)
 		}
 		r.AllowedCountByRule[by] += e.effectiveRequestCount()
 	case Denied:
@@ -142,7 +143,7 @@ func (r *ReplayReport) SortGroups() {
 
 func (e *LogEntry) clientName() string {
 	switch {
-	case e.KnownFields&Identity == 0:
+	case e.LoggedAttributes&Identity == 0:
 		return ""
 	case e.ClientIdentity == "":
 		return "nobody"
@@ -154,8 +155,8 @@ func (e *LogEntry) targetName() string {
 	if o, ok := e.ServiceObject(); ok {
 		return manifest.ObjectName(o)
 	}
-	if e.ServiceHost == "" && e.workload.Name != "" {
-		return manifest.ObjectName(e.workload)
+	if e.ServiceHost == "" && e.destinationWorkload.Name != "" {
+		return manifest.ObjectName(e.destinationWorkload)
 	}
 	return e.ServiceHost
 }

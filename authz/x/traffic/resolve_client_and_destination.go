@@ -11,12 +11,12 @@ import (
 // ResolveIdentity fills in a missing client identity from the Pod in set that
 // has the client's address. It reports whether it did so.
 func (e *LogEntry) ResolveIdentity(set *manifest.Set) bool {
-	if set == nil || e.KnownFields&Identity != 0 || e.KnownFields&SourceIP == 0 {
+	if set == nil || e.LoggedAttributes&Identity != 0 || e.LoggedAttributes&SourceIP == 0 {
 		return false
 	}
 	principal := set.PrincipalForIP(e.SourceIP)
 	if principal != "" {
-		e.KnownFields, e.ClientIdentity, e.identityNotLogged = e.KnownFields|Identity, principal, false
+		e.LoggedAttributes, e.ClientIdentity, e.identityNotLogged = e.LoggedAttributes|Identity, principal, false
 	}
 	return principal != ""
 }
@@ -29,13 +29,13 @@ func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 	if set == nil || isService && set.Service(o) != nil {
 		return o, isService
 	}
-	if serviceEntry, ok := set.ServiceEntryFor(e.ServiceHost, e.namespace); ok {
+	if serviceEntry, ok := set.ServiceEntryFor(e.ServiceHost, e.destinationNamespace); ok {
 		return serviceEntry, true
 	}
-	if e.ServiceHost == "" && e.workload.Name != "" {
-		isCalled := func(w *istio.Workload) bool { return w.Name == e.workload.Name }
+	if e.ServiceHost == "" && e.destinationWorkload.Name != "" {
+		isCalled := func(w *istio.Workload) bool { return w.Name == e.destinationWorkload.Name }
 		for _, s := range set.Mesh.Services {
-			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 &&
+			if s.Namespace == e.destinationWorkload.Namespace && len(s.Selector) > 0 &&
 				slices.ContainsFunc(set.WorkloadsWithLabels(s.Namespace, s.Selector), isCalled) {
 				return s.Object, true
 			}
@@ -49,19 +49,19 @@ func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 // that the call did not pass through its Service's waypoint.
 func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 	o, ok := e.Destination(set)
-	if e.workload.Name == "" {
+	if e.destinationWorkload.Name == "" {
 		return o, ok
 	}
 	if s := set.Service(o); e.ServiceHost == "" ||
 		s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint)) {
-		return e.workload, true
+		return e.destinationWorkload, true
 	}
 	return o, ok
 }
 
 // HasClientIdentity reports whether the client has the given identity.
 func (e *LogEntry) HasClientIdentity(principal string) bool {
-	return e.KnownFields&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
+	return e.LoggedAttributes&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
 }
 
 // effectiveRequestCount returns the number of requests that e represents.

@@ -44,17 +44,17 @@ const (
 // A TextLogFormat is a parsed text access log format that can be used to parse
 // log lines.
 type TextLogFormat struct {
-	literals        []string // before each field, and after the last
-	fields          []logField
-	fieldMaxLengths []int // Envoy's truncation length; 0 for none
+	separatorLiterals []string // before each field, and after the last
+	fields            []logField
+	fieldMaxLengths   []int // Envoy's truncation length; 0 for none
 	// freeTextIndex is the index of the field that holds a client-controlled
 	// header and so can contain anything, including quotes. It is -1 if there
 	// is no such field.
-	freeTextIndex int
+	clientControlledFieldIndex int
 	// pattern parses a line by the syntax of its fields, which is slower than
 	// splitting it. It is needed if the separators do not show where the fields
 	// end.
-	pattern            *regexp.Regexp
+	lineRegexp         *regexp.Regexp
 	needsRegexpParsing bool // separators are never sufficient
 }
 
@@ -67,7 +67,7 @@ var commandOperatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)
 func ParseFormat(text string) (*TextLogFormat, error) {
 	// Undo the escapes of a quoted YAML string.
 	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text))
-	f := &TextLogFormat{freeTextIndex: -1}
+	f := &TextLogFormat{clientControlledFieldIndex: -1}
 	var forms []string
 	at, literal := 0, ""
 	for _, m := range commandOperatorPattern.FindAllStringSubmatchIndex(text, -1) {
@@ -97,22 +97,23 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			f.needsRegexpParsing = true
 		}
 		if name == "REQ" && (argument == "user-agent" ||
-			f.freeTextIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
-			f.freeTextIndex = len(f.fields)
+			f.clientControlledFieldIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+			f.clientControlledFieldIndex = len(f.fields)
 		}
 		form := fieldValueRegexp(field, name)
 		f.needsRegexpParsing = f.needsRegexpParsing ||
 			form == anyTextExpr && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
-		f.literals, f.fields, f.fieldMaxLengths, forms = append(f.literals, literal), append(f.fields, field),
+		f.separatorLiterals, f.fields, f.fieldMaxLengths, forms = append(f.separatorLiterals, literal),
+			append(f.fields, field),
 			append(f.fieldMaxLengths, limit), append(forms, form)
 		literal = ""
 	}
-	f.literals = append(f.literals, literal+text[at:])
+	f.separatorLiterals = append(f.separatorLiterals, literal+text[at:])
 	if !slices.Contains(f.fields, fieldMethod) || !slices.Contains(f.fields, fieldPath) {
 		return nil, errors.New("the log format must include %REQ(:METHOD)% and %REQ(:PATH)%")
 	}
 	var err error
-	f.pattern, err = f.compilePattern(forms)
+	f.lineRegexp, err = f.compilePattern(forms)
 	return f, err
 }
 
@@ -169,15 +170,15 @@ func fieldForOperator(name, argument string) logField {
 // parseLine parses line into e and reports whether the line has the format f.
 // The line may start with a prefix added by a container runtime or kubectl.
 func (f *TextLogFormat) parseLine(line string, e *LogEntry) bool {
-	at := strings.Index(line, f.literals[0])
+	at := strings.Index(line, f.separatorLiterals[0])
 	if at < 0 {
 		return false
 	}
-	if (!f.needsRegexpParsing || f.pattern == nil) && f.parseBySeparators(line[at:], e) {
+	if (!f.needsRegexpParsing || f.lineRegexp == nil) && f.parseBySeparators(line[at:], e) {
 		return true
 	}
 	*e = LogEntry{}
-	return f.pattern != nil && f.parseByPattern(line, e)
+	return f.lineRegexp != nil && f.parseByPattern(line, e)
 }
 
 // setField stores value, the i-th field of a line, in e. If Envoy may have
@@ -198,32 +199,32 @@ func (f *TextLogFormat) setField(e *LogEntry, i int, value string) {
 // field. A header value that contains quotes therefore cannot forge the fields
 // after it.
 func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
-	rest, ok := strings.CutPrefix(line, f.literals[0])
+	rest, ok := strings.CutPrefix(line, f.separatorLiterals[0])
 	if !ok {
 		return false
 	}
 	last := len(f.fields) - 1
-	free := f.freeTextIndex
+	free := f.clientControlledFieldIndex
 	if free < 0 {
 		free = last
 	}
 	for i := range free {
-		value, after, ok := strings.Cut(rest, f.literals[i+1])
+		value, after, ok := strings.Cut(rest, f.separatorLiterals[i+1])
 		if !ok {
 			return false
 		}
 		f.setField(e, i, value)
 		rest = after
 	}
-	if rest, ok = strings.CutSuffix(rest, f.literals[last+1]); !ok {
+	if rest, ok = strings.CutSuffix(rest, f.separatorLiterals[last+1]); !ok {
 		return false
 	}
 	for i := last; i > free; i-- {
-		at := strings.LastIndex(rest, f.literals[i])
+		at := strings.LastIndex(rest, f.separatorLiterals[i])
 		if at < 0 {
 			return false
 		}
-		f.setField(e, i, rest[at+len(f.literals[i]):])
+		f.setField(e, i, rest[at+len(f.separatorLiterals[i]):])
 		rest = rest[:at]
 	}
 	f.setField(e, free, rest)

@@ -45,18 +45,18 @@ func (f *TextLogFormat) compilePattern(forms []string) (*regexp.Regexp, error) {
 	var b strings.Builder
 	b.WriteString(`^(?:.*? )??`)
 	for i, form := range forms {
-		if i == f.freeTextIndex {
+		if i == f.clientControlledFieldIndex {
 			// Match greedily, so that a client-controlled header cannot forge
 			// the fields after it.
 			form = `.*`
 		}
-		b.WriteString(regexp.QuoteMeta(f.literals[i]) + "(" + form + ")")
+		b.WriteString(regexp.QuoteMeta(f.separatorLiterals[i]) + "(" + form + ")")
 	}
-	return regexp.Compile(b.String() + regexp.QuoteMeta(f.literals[len(forms)]) + "$")
+	return regexp.Compile(b.String() + regexp.QuoteMeta(f.separatorLiterals[len(forms)]) + "$")
 }
 
 func (f *TextLogFormat) parseByPattern(line string, e *LogEntry) bool {
-	values := f.pattern.FindStringSubmatch(line)
+	values := f.lineRegexp.FindStringSubmatch(line)
 	if values == nil {
 		return false
 	}

@@ -18,14 +18,14 @@ import (
 //
 // Rules keep their indexes, so that decisions name the rule in the original
 // file.
-func assumeUnknownAttributes(
+func rewritePoliciesForUnloggedAttributes(
 	policies []istio.Policy, knownFields AttributeSet, unknownMatches func(policyAction) bool,
 ) (out []istio.Policy, missing AttributeSet) {
 	for _, p := range policies {
-		a := unknownAttributeResolver{
-			knownFields: knownFields, assumeUnknownMatches: unknownMatches(p.Spec.GetAction()),
+		a := unloggedAttributeRuleRewriter{
+			loggedAttributes: knownFields, assumeUnloggedConditionsMatch: unknownMatches(p.Spec.GetAction()),
 		}
-		a.assumeAgainstRequest = a.assumeUnknownMatches != assumePermissive(p.Spec.GetAction())
+		a.assumeAgainstRequest = a.assumeUnloggedConditionsMatch != permissiveUnknownMatches(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
 		// See istio.SelectsNobody.
@@ -35,7 +35,7 @@ func assumeUnknownAttributes(
 				spec.Rules[i] = neverMatchingRule(spec.GetAction())
 			}
 		}
-		missing |= a.missingFields
+		missing |= a.unloggedAttributesUsed
 		p.Spec = spec
 		out = append(out, p)
 	}
@@ -44,11 +44,11 @@ func assumeUnknownAttributes(
 
 // assumePermissive resolves unknown conditions in favor of allowing a request:
 // they match only in ALLOW policies. assumeStrict does the opposite.
-func assumePermissive(a policyAction) bool {
+func permissiveUnknownMatches(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-func assumeStrict(a policyAction) bool { return !assumePermissive(a) }
+func strictUnknownMatches(a policyAction) bool { return !permissiveUnknownMatches(a) }
 
 // neverMatchingRule returns a rule that matches no request at any proxy, for a
 // policy with the given action. CUSTOM policies need a different rule because
@@ -74,20 +74,20 @@ func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 
 type policyAction = securityv1beta1.AuthorizationPolicy_Action
 
-type unknownAttributeResolver struct {
-	knownFields, missingFields AttributeSet
-	assumeUnknownMatches       bool
-	assumeAgainstRequest       bool
+type unloggedAttributeRuleRewriter struct {
+	loggedAttributes, unloggedAttributesUsed AttributeSet
+	assumeUnloggedConditionsMatch            bool
+	assumeAgainstRequest                     bool
 }
 
 // shouldDropCondition reports whether a condition on the attribute f must be
 // removed because the log does not contain f. It also records an unknown f in
 // a.missingFields.
-func (a *unknownAttributeResolver) shouldDropCondition(f AttributeSet) bool {
-	if a.knownFields&f != 0 {
+func (a *unloggedAttributeRuleRewriter) shouldDropCondition(f AttributeSet) bool {
+	if a.loggedAttributes&f != 0 {
 		return false
 	}
-	a.missingFields |= f
+	a.unloggedAttributesUsed |= f
 	// Proxies already resolve an unknown address or port against the request,
 	// so in strict mode such a condition is kept. Without it, the rest of the
 	// rule might have no condition that ztunnel evaluates.
@@ -97,10 +97,10 @@ func (a *unknownAttributeResolver) shouldDropCondition(f AttributeSet) bool {
 // simplifyRule removes from the policy rule r the conditions on request
 // attributes that the log does not contain. It returns false if such conditions
 // are assumed not to match and the rule therefore cannot match.
-func (a *unknownAttributeResolver) simplifyRule(r *securityv1beta1.Rule) bool {
+func (a *unloggedAttributeRuleRewriter) simplifyRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
-			return !a.clearUnknownLists(sourceValueLists(f.GetSource()))
+			return !a.clearUnloggedAttributeLists(sourceValueLists(f.GetSource()))
 		})
 		if len(r.From) == 0 {
 			return false
@@ -113,7 +113,7 @@ func (a *unknownAttributeResolver) simplifyRule(r *securityv1beta1.Rule) bool {
 	}
 	if len(r.GetTo()) > 0 {
 		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
-			return !a.clearUnknownLists(operationValueLists(t.GetOperation()))
+			return !a.clearUnloggedAttributeLists(operationValueLists(t.GetOperation()))
 		})
 		if len(r.To) == 0 {
 			return false
@@ -132,26 +132,26 @@ func (a *unknownAttributeResolver) simplifyRule(r *securityv1beta1.Rule) bool {
 		dropped = true
 		return true
 	})
-	return !dropped || a.assumeUnknownMatches
+	return !dropped || a.assumeUnloggedConditionsMatch
 }
 
 // clearUnknownLists empties the fields of a rule's "from" or "to" entry that
 // test request attributes missing from the log. It returns false if such fields
 // are assumed not to match and the entry therefore cannot match.
-func (a *unknownAttributeResolver) clearUnknownLists(all []attributeValueList) bool {
+func (a *unloggedAttributeRuleRewriter) clearUnloggedAttributeLists(all []attributeValueList) bool {
 	ok := true
 	for _, l := range all {
-		if len(*l.values) > 0 && a.shouldDropCondition(l.field) {
+		if len(*l.values) > 0 && a.shouldDropCondition(l.attribute) {
 			*l.values = nil
-			ok = a.assumeUnknownMatches
+			ok = a.assumeUnloggedConditionsMatch
 		}
 	}
 	return ok
 }
 
 type attributeValueList struct {
-	field  AttributeSet
-	values *[]string
+	attribute AttributeSet
+	values    *[]string
 }
 
 func sourceValueLists(s *securityv1beta1.Source) []attributeValueList {
@@ -163,8 +163,8 @@ func sourceValueLists(s *securityv1beta1.Source) []attributeValueList {
 		{Identity, &s.NotNamespaces}, {Identity, &s.ServiceAccounts},
 		{Identity, &s.NotServiceAccounts}, {Identity, &s.TrustDomains}, {Identity, &s.NotTrustDomains},
 		{SourceIP, &s.IpBlocks}, {SourceIP, &s.NotIpBlocks},
-		{RemoteIP, &s.RemoteIpBlocks}, {RemoteIP, &s.NotRemoteIpBlocks}, {neverLogged, &s.RequestPrincipals},
-		{neverLogged, &s.NotRequestPrincipals},
+		{RemoteIP, &s.RemoteIpBlocks}, {RemoteIP, &s.NotRemoteIpBlocks}, {attributeNeverLogged, &s.RequestPrincipals},
+		{attributeNeverLogged, &s.NotRequestPrincipals},
 	}
 }
 
@@ -201,5 +201,5 @@ func attributeForConditionKey(key string) AttributeSet {
 	case strings.EqualFold(key, "request.headers[:path]"):
 		return Path
 	}
-	return neverLogged
+	return attributeNeverLogged
 }

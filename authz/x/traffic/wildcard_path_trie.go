@@ -7,34 +7,34 @@ import (
 
 // A templateTrie stores paths with wildcards by segment, so that those which
 // match a path can be found without checking each of them.
-type templateTrie struct {
-	children map[string]*templateTrie
-	path     string // the template that ends at this node
+type pathTemplateTrie struct {
+	children           map[string]*pathTemplateTrie
+	templateEndingHere string // the template that ends at this node
 }
 
 // add inserts path into the trie if it contains a wildcard.
-func (t *templateTrie) add(path string) {
+func (t *pathTemplateTrie) add(path string) {
 	if !strings.Contains(path, segmentWildcard) {
 		return
 	}
 	for segment := range strings.SplitSeq(path, "/") {
 		if t.children == nil {
-			t.children = map[string]*templateTrie{}
+			t.children = map[string]*pathTemplateTrie{}
 		}
 		if t.children[segment] == nil {
-			t.children[segment] = &templateTrie{}
+			t.children[segment] = &pathTemplateTrie{}
 		}
 		t = t.children[segment]
 	}
-	t.path = path
+	t.templateEndingHere = path
 }
 
 // matching returns the stored templates that match the literal path, in sorted
 // order.
-func (t *templateTrie) matching(path string) []string {
-	at := []*templateTrie{t}
+func (t *pathTemplateTrie) templatesMatchingPath(path string) []string {
+	at := []*pathTemplateTrie{t}
 	for segment := range strings.SplitSeq(path, "/") {
-		var next []*templateTrie
+		var next []*pathTemplateTrie
 		for _, one := range at {
 			if same := one.children[segment]; same != nil {
 				next = append(next, same)
@@ -47,8 +47,8 @@ func (t *templateTrie) matching(path string) []string {
 	}
 	var out []string
 	for _, one := range at {
-		if one.path != "" {
-			out = append(out, one.path)
+		if one.templateEndingHere != "" {
+			out = append(out, one.templateEndingHere)
 		}
 	}
 	slices.Sort(out)

@@ -71,7 +71,8 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 		return 0
 	}
 	e := LogEntry{
-		loggedAtPods: true, protocolUnknown: true, WasDenied: strings.Contains(field("error"), "policy rejection"),
+		loggedByDestinationProxy: true, protocolUnknown: true,
+		WasDenied: strings.Contains(field("error"), "policy rejection"),
 	}
 	e.setField(fieldIdentity, field("src.identity"))
 	e.setField(fieldDirectRemoteAddr, field("src.addr"))

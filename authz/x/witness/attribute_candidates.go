@@ -34,15 +34,15 @@ func candidateValues(
 	case dnf.Source:
 		out = identityCandidates(own, trustDomain)
 	case dnf.Method:
-		out = append(stringCandidates("GET", "POST"), patternCandidates(own, nil)...)
+		out = append(stringCandidates("GET", "POST"), matchingAndNearMissValues(own, nil)...)
 	case dnf.Host:
-		out = patternCandidates(own, hostVariants)
+		out = matchingAndNearMissValues(own, hostVariants)
 		out = append(out, stringCandidates(unrelatedName+".example")...)
 	case dnf.Path:
-		out = patternCandidates(own, pathVariants)
+		out = matchingAndNearMissValues(own, pathVariants)
 		out = append(out, stringCandidates("/", "/"+unrelatedName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v candidateValue) bool { return !strings.HasPrefix(v.text, "/") })
+		out = slices.DeleteFunc(out, func(v candidateValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
 	case dnf.Port:
 		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -50,17 +50,18 @@ func candidateValues(
 	case dnf.Token:
 		out = tokenCandidates(own, issuers)
 	case dnf.Claim, dnf.Metadata:
-		for _, v := range patternCandidates(own, nil) {
+		for _, v := range matchingAndNearMissValues(own, nil) {
 			// Metadata notation for a list element.
-			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") {
-				v.text = strings.Trim(v.text, "[]")
+			if strings.HasPrefix(v.stringValue, "[") && strings.HasSuffix(v.stringValue, "]") {
+				v.stringValue = strings.Trim(v.stringValue, "[]")
 			}
-			out = append(out, v, candidateValue{structuredValue: []any{v.text}},
-				candidateValue{structuredValue: []any{unrelatedValue, v.text}})
+			out = append(out, v, candidateValue{structuredValue: []any{v.stringValue}},
+				candidateValue{structuredValue: []any{unrelatedValue, v.stringValue}})
 		}
-		out = append(out, candidateValue{text: unrelatedValue}, candidateValue{absent: true})
+		out = append(out, candidateValue{stringValue: unrelatedValue}, candidateValue{attributeAbsent: true})
 	default:
-		out = append(patternCandidates(own, nil), candidateValue{text: unrelatedValue}, candidateValue{absent: true})
+		out = append(matchingAndNearMissValues(own, nil), candidateValue{stringValue: unrelatedValue},
+			candidateValue{attributeAbsent: true})
 	}
 	return dedupeCandidates(out)
 }
@@ -81,15 +82,15 @@ func constraintValues(constraints []dnf.Constraint) []string {
 // patternCandidates returns strings that match the patterns in constraints,
 // followed by strings that narrowly miss those patterns. If extraVariants is
 // non-nil, it supplies further variants that are specific to the attribute.
-func patternCandidates(constraints []dnf.Constraint, extraVariants func(string) []string) []candidateValue {
+func matchingAndNearMissValues(constraints []dnf.Constraint, extraVariants func(string) []string) []candidateValue {
 	all := constraintValues(constraints)
 	var plain, edges []string
 	for _, c := range all {
-		plain = append(plain, matchingStrings(c)...)
+		plain = append(plain, exampleStringsForPattern(c)...)
 	}
 	// Also try strings that start with one pattern's prefix and end with
 	// another's suffix.
-	prefixes, suffixes := prefixesAndSuffixes(all)
+	prefixes, suffixes := literalPrefixesAndSuffixes(all)
 	for _, a := range prefixes {
 		for _, b := range suffixes {
 			plain = append(plain, a+b, a+"x"+b)
@@ -110,7 +111,7 @@ const maxPrefixesAndSuffixes = 20
 
 // prefixesAndSuffixes returns the literal parts of the prefix patterns and of
 // the suffix patterns among constants.
-func prefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
+func literalPrefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	for _, c := range constants {
 		switch {
 		case c == "*":
@@ -125,7 +126,7 @@ func prefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 
 // matchingStrings returns example strings for the policy value c, with its
 // wildcards filled in.
-func matchingStrings(c string) []string {
+func exampleStringsForPattern(c string) []string {
 	switch {
 	case strings.Contains(c, "{*}") || strings.Contains(c, "{**}"):
 		fill := func(one, many string) string { return strings.NewReplacer("{*}", one, "{**}", many).Replace(c) }

@@ -14,11 +14,11 @@ import (
 // request attribute, such as a path. Most attributes use the text field.
 // Tokens, claims and metadata can use the other fields.
 type candidateValue struct {
-	text            string
-	absent          bool
-	structuredValue any // non-string claim or metadata value
-	token           tokenIdentity
-	dedupeKey       string // equality key; set by dedupeCandidates
+	stringValue         string
+	attributeAbsent     bool
+	structuredValue     any // non-string claim or metadata value
+	jwtIssuerAndSubject tokenIdentity
+	dedupeKey           string // equality key; set by dedupeCandidates
 }
 
 // A tokenIdentity is the issuer and subject of a JWT.
@@ -27,7 +27,7 @@ type tokenIdentity struct{ issuer, subject string }
 func stringCandidates(list ...string) []candidateValue {
 	var out []candidateValue
 	for _, s := range list {
-		out = append(out, candidateValue{text: s})
+		out = append(out, candidateValue{stringValue: s})
 	}
 	return out
 }
@@ -38,7 +38,8 @@ func dedupeCandidates(list []candidateValue) []candidateValue {
 	seen := map[string]bool{}
 	var out []candidateValue
 	for _, v := range list {
-		if v.dedupeKey = fmt.Sprintf("%v %q %v %q", v.absent, v.text, v.structuredValue, v.token); !seen[v.dedupeKey] {
+		if v.dedupeKey = fmt.Sprintf("%v %q %v %q", v.attributeAbsent, v.stringValue, v.structuredValue,
+			v.jwtIssuerAndSubject); !seen[v.dedupeKey] {
 			seen[v.dedupeKey] = true
 			out = append(out, v)
 		}
@@ -51,44 +52,45 @@ func dedupeCandidates(list []candidateValue) []candidateValue {
 func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue) {
 	switch d.Kind {
 	case dnf.Source:
-		q.ClientIdentity = v.text
+		q.ClientIdentity = v.stringValue
 	case dnf.Method:
-		q.Method = v.text
+		q.Method = v.stringValue
 	case dnf.Host:
-		q.Host = v.text
+		q.Host = v.stringValue
 	case dnf.Path:
-		q.Path = v.text
+		q.Path = v.stringValue
 	case dnf.ServerName:
-		q.ServerName = v.text
+		q.ServerName = v.stringValue
 	case dnf.Port:
 		var n int
-		_, _ = fmt.Sscan(v.text, &n)
+		_, _ = fmt.Sscan(v.stringValue, &n)
 		q.Port = uint16(n) // port candidates fit in 16 bits
 	case dnf.SourceIP:
-		q.SourceIP, _ = netip.ParseAddr(v.text)
+		q.SourceIP, _ = netip.ParseAddr(v.stringValue)
 	case dnf.RemoteIP:
-		q.RemoteIP, _ = netip.ParseAddr(v.text)
+		q.RemoteIP, _ = netip.ParseAddr(v.stringValue)
 	case dnf.DestinationIP:
-		q.DestinationIP, _ = netip.ParseAddr(v.text)
+		q.DestinationIP, _ = netip.ParseAddr(v.stringValue)
 	case dnf.Header:
 		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool {
 			return strings.EqualFold(h.Name, d.Name)
 		})
-		if !v.absent {
-			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.text})
+		if !v.attributeAbsent {
+			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.stringValue})
 		}
 	case dnf.Token:
-		q.Claims = withNestedValue(q.Claims, []string{"iss"}, v.token.issuer, v.absent)
-		q.Claims = withNestedValue(q.Claims, []string{"sub"}, v.token.subject, v.absent)
+		q.Claims = withNestedValue(q.Claims, []string{"iss"}, v.jwtIssuerAndSubject.issuer, v.attributeAbsent)
+		q.Claims = withNestedValue(q.Claims, []string{"sub"}, v.jwtIssuerAndSubject.subject, v.attributeAbsent)
 	case dnf.Claim:
-		q.Claims = withNestedValue(q.Claims, strings.Split(d.Name, "]["), v.claimOrMetadataValue(), v.absent)
+		q.Claims = withNestedValue(q.Claims, strings.Split(d.Name, "]["), v.claimOrMetadataValue(), v.attributeAbsent)
 	case dnf.Metadata:
 		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
 		m := map[string]map[string]any{}
 		for k, values := range q.Metadata {
 			m[k] = values
 		}
-		if m[filter] = withNestedValue(m[filter], []string{key}, v.claimOrMetadataValue(), v.absent); m[filter] == nil {
+		if m[filter] = withNestedValue(m[filter], []string{key}, v.claimOrMetadataValue(),
+			v.attributeAbsent); m[filter] == nil {
 			delete(m, filter)
 		}
 		if q.Metadata = m; len(m) == 0 {
@@ -101,7 +103,7 @@ func (v candidateValue) claimOrMetadataValue() any {
 	if v.structuredValue != nil {
 		return v.structuredValue
 	}
-	return v.text
+	return v.stringValue
 }
 
 // withNestedValue returns a copy of the nested maps m in which the key path is

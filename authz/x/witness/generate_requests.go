@@ -13,65 +13,65 @@ import (
 // requests that are otherwise allowed. All pairs are combined later, without
 // near-miss values. The limit counts each "from" and "to" combination of a rule
 // separately.
-const maxAllowCombinations = 8
+const maxAllowRulesCombinedPerRule = 8
 
 // maxMatchChecks limits how often the request generator evaluates a candidate
 // request against a rule, so that it finishes within seconds even for thousands
 // of rules.
-const maxMatchChecks = 1_500_000
+const maxRuleEvaluations = 1_500_000
 
 // matchChecksPerPair is the amount that is charged against maxMatchChecks for
 // building one request that matches two rule alternatives.
-const matchChecksPerPair = 10
+const evaluationCostPerRulePair = 10
 
 // generateQueries generates the test requests that exercise the policies and
 // adds them to s.result, starting with the most important ones.
-func (s *querySearch) generateQueries() {
+func (s *requestGenerator) generateQueries() {
 	s.addQuery(s.defaultQuery)
-	baseQueries := make([][]query.Query, len(s.alternatives))
-	for i, p := range s.alternatives {
-		base, ok := s.queryMatchingAll(p)
+	baseQueries := make([][]query.Query, len(s.ruleAlternatives))
+	for i, p := range s.ruleAlternatives {
+		base, ok := s.requestMatchingAllRules(p)
 		if !ok || !s.queryMatches(p.matcher, &base) {
-			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, p.Location())
+			s.result.Coverage.UnmatchedAlternatives = append(s.result.Coverage.UnmatchedAlternatives, p.Location())
 			continue
 		}
-		baseQueries[i] = s.baseQueriesFor(p, base)
+		baseQueries[i] = s.baseRequestsForRule(p, base)
 		matched := false
 		for _, q := range baseQueries[i] {
 			matched = s.addQuery(q) || matched
 		}
 		if matched {
-			s.result.Coverage.Matched++
+			s.result.Coverage.MatchedAlternativeCount++
 		}
 	}
 	// Use each constant once before trying variants of any of them.
-	for i, p := range s.alternatives {
+	for i, p := range s.ruleAlternatives {
 		for _, x := range p.attributeMatchers {
 			if len(baseQueries[i]) > 0 {
 				s.addQueryVariations(baseQueries[i][:1], x.attribute,
-					x.acceptedValues[:min(len(x.acceptedValues), x.positiveValueCount)])
+					x.matchingCandidates[:min(len(x.matchingCandidates), x.positiveValueCount)])
 			}
 		}
 	}
-	for i, p := range s.alternatives {
-		s.addClauseFailureQueries(p, baseQueries[i])
+	for i, p := range s.ruleAlternatives {
+		s.addNearMissRequests(p, baseQueries[i])
 	}
-	for i, p := range s.alternatives {
+	for i, p := range s.ruleAlternatives {
 		for _, x := range p.attributeMatchers {
 			s.addQueryVariations(baseQueries[i], x.attribute, x.candidateValues)
 		}
 	}
-	s.addAlternativePairQueries()
+	s.addOverlappingRuleRequests()
 	s.addCrossRuleQueries(baseQueries)
 }
 
 // queryMatchingAll returns a query that matches all of the given rule
 // alternatives. It returns false if it cannot find such a query.
-func (s *querySearch) queryMatchingAll(alternatives ...*compiledAlternative) (query.Query, bool) {
+func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledRuleAlternative) (query.Query, bool) {
 	q := s.defaultQuery
 	for _, p := range alternatives {
 		for _, x := range p.attributeMatchers {
-			good := s.valuesAcceptedByAll(x.attribute, alternatives)
+			good := s.valuesMatchingAllRules(x.attribute, alternatives)
 			if len(good) == 0 {
 				return q, false
 			}
@@ -84,8 +84,8 @@ func (s *querySearch) queryMatchingAll(alternatives ...*compiledAlternative) (qu
 // valuesAcceptedByAll returns the candidate values of the request attribute d
 // that all of the given rule alternatives accept. It returns nil if there are
 // no such values or if no alternative constrains d.
-func (s *querySearch) valuesAcceptedByAll(
-	d dnf.RequestAttribute, alternatives []*compiledAlternative,
+func (s *requestGenerator) valuesMatchingAllRules(
+	d dnf.RequestAttribute, alternatives []*compiledRuleAlternative,
 ) []candidateValue {
 	var out []candidateValue
 	for i, p := range alternatives {
@@ -93,7 +93,7 @@ func (s *querySearch) valuesAcceptedByAll(
 		if x == nil {
 			continue
 		}
-		for _, v := range x.acceptedValues {
+		for _, v := range x.matchingCandidates {
 			ok := true
 			for j, other := range alternatives {
 				if y := other.matcherForAttribute(d); j != i && y != nil && !s.acceptsCandidate(y, v) {
@@ -116,7 +116,7 @@ func (s *querySearch) valuesAcceptedByAll(
 // alternative matches and one that no alternative of another action matches, if
 // these can be found. For other actions, it has requests that an ALLOW
 // alternative matches as well.
-func (s *querySearch) baseQueriesFor(p *compiledAlternative, base query.Query) []query.Query {
+func (s *requestGenerator) baseRequestsForRule(p *compiledRuleAlternative, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
 		if ok {
@@ -124,18 +124,21 @@ func (s *querySearch) baseQueriesFor(p *compiledAlternative, base query.Query) [
 		}
 	}
 	if p.isAllow() {
-		add(s.avoidMatches(base, []*compiledAlternative{p}, func(*compiledAlternative) bool { return true }))
-		add(s.avoidMatches(base, []*compiledAlternative{p}, func(o *compiledAlternative) bool { return !o.isAllow() }))
+		add(s.mutateToAvoidRules(base, []*compiledRuleAlternative{p},
+			func(*compiledRuleAlternative) bool { return true }))
+		add(s.mutateToAvoidRules(base, []*compiledRuleAlternative{p},
+			func(o *compiledRuleAlternative) bool { return !o.isAllow() }))
 		return append(out, base)
 	}
-	add(s.avoidMatches(base, []*compiledAlternative{p}, func(o *compiledAlternative) bool { return !o.isAllow() }))
-	for _, o := range s.alternatives {
-		if !o.isAllow() || len(out) > maxAllowCombinations {
+	add(s.mutateToAvoidRules(base, []*compiledRuleAlternative{p},
+		func(o *compiledRuleAlternative) bool { return !o.isAllow() }))
+	for _, o := range s.ruleAlternatives {
+		if !o.isAllow() || len(out) > maxAllowRulesCombinedPerRule {
 			continue
 		}
-		if both, ok := s.queryMatchingAll(p, o); ok {
-			alone, clear := s.avoidMatches(both, []*compiledAlternative{p, o},
-				func(o *compiledAlternative) bool { return !o.isAllow() })
+		if both, ok := s.requestMatchingAllRules(p, o); ok {
+			alone, clear := s.mutateToAvoidRules(both, []*compiledRuleAlternative{p, o},
+				func(o *compiledRuleAlternative) bool { return !o.isAllow() })
 			add(alone, clear)
 			add(both, !clear)
 		}
@@ -143,7 +146,7 @@ func (s *querySearch) baseQueriesFor(p *compiledAlternative, base query.Query) [
 	return append(out, base)
 }
 
-func (p *compiledAlternative) isAllow() bool {
+func (p *compiledRuleAlternative) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
@@ -151,14 +154,14 @@ func (p *compiledAlternative) isAllow() bool {
 // for which shouldAvoid returns true, but still matches those in mustMatch.
 // Each change can make another alternative match, so avoidMatches returns false
 // if it has not succeeded after a few rounds.
-func (s *querySearch) avoidMatches(
-	q query.Query, mustMatch []*compiledAlternative, shouldAvoid func(*compiledAlternative) bool,
+func (s *requestGenerator) mutateToAvoidRules(
+	q query.Query, mustMatch []*compiledRuleAlternative, shouldAvoid func(*compiledRuleAlternative) bool,
 ) (query.Query, bool) {
 	for range 3 {
 		clear := true
 		r, err := q.ToAuthzRequest(s.options.PathOptions)
-		for _, o := range s.alternatives {
-			if err != nil || isAlternativeIn(o, mustMatch) || !shouldAvoid(o) || !s.countMatchCheck() ||
+		for _, o := range s.ruleAlternatives {
+			if err != nil || isAlternativeIn(o, mustMatch) || !shouldAvoid(o) || !s.countRuleEvaluation() ||
 				!o.matcher.Match(r) {
 				continue
 			}
@@ -176,21 +179,23 @@ func (s *querySearch) avoidMatches(
 // countMatchCheck records that the generator is evaluating one more request
 // against a rule. It returns false if the limit maxMatchChecks has been
 // reached.
-func (s *querySearch) countMatchCheck() bool {
-	if s.matchCheckCount >= maxMatchChecks {
-		s.result.Coverage.Truncated = true
+func (s *requestGenerator) countRuleEvaluation() bool {
+	if s.ruleEvaluationCount >= maxRuleEvaluations {
+		s.result.Coverage.SearchLimitReached = true
 		return false
 	}
-	s.matchCheckCount++
+	s.ruleEvaluationCount++
 	return true
 }
 
 // mutateToAvoidMatch changes one attribute of the request q so that q no longer
 // matches the rule alternative o, but still matches those in mustMatch. It does
 // nothing if no single change achieves that.
-func (s *querySearch) mutateToAvoidMatch(q *query.Query, o *compiledAlternative, mustMatch []*compiledAlternative) {
+func (s *requestGenerator) mutateToAvoidMatch(
+	q *query.Query, o *compiledRuleAlternative, mustMatch []*compiledRuleAlternative,
+) {
 	for _, x := range o.attributeMatchers {
-		values := s.valuesAcceptedByAll(x.attribute, mustMatch)
+		values := s.valuesMatchingAllRules(x.attribute, mustMatch)
 		if values == nil {
 			if !isAttributeUnconstrained(x.attribute, mustMatch) {
 				continue
@@ -206,7 +211,7 @@ func (s *querySearch) mutateToAvoidMatch(q *query.Query, o *compiledAlternative,
 	}
 }
 
-func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledAlternative) bool {
+func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledRuleAlternative) bool {
 	for _, p := range mustMatch {
 		if p.matcherForAttribute(d) != nil {
 			return false
@@ -215,7 +220,7 @@ func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledAlter
 	return true
 }
 
-func isAlternativeIn(p *compiledAlternative, list []*compiledAlternative) bool {
+func isAlternativeIn(p *compiledRuleAlternative, list []*compiledRuleAlternative) bool {
 	for _, o := range list {
 		if o == p {
 			return true
@@ -227,7 +232,7 @@ func isAlternativeIn(p *compiledAlternative, list []*compiledAlternative) bool {
 // addClauseFailureQueries generates requests that narrowly miss the rule
 // alternative p. For each list of values in p, such as paths or notPaths, it
 // adds copies of baseQueries that violate only that list.
-func (s *querySearch) addClauseFailureQueries(p *compiledAlternative, baseQueries []query.Query) {
+func (s *requestGenerator) addNearMissRequests(p *compiledRuleAlternative, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
 	}
@@ -236,7 +241,7 @@ func (s *querySearch) addClauseFailureQueries(p *compiledAlternative, baseQuerie
 			for _, v := range x.candidateValues {
 				if s.failsOnlyClause(x, i, v) {
 					s.addQueryVariations(baseQueries, x.attribute, []candidateValue{v})
-					s.result.Coverage.Isolated++
+					s.result.Coverage.IsolatedClauseCount++
 					break
 				}
 			}
@@ -244,7 +249,7 @@ func (s *querySearch) addClauseFailureQueries(p *compiledAlternative, baseQuerie
 	}
 }
 
-func (s *querySearch) failsOnlyClause(x *attributeMatcher, clause int, v candidateValue) bool {
+func (s *requestGenerator) failsOnlyClause(x *attributeMatcher, clause int, v candidateValue) bool {
 	for i, m := range x.clauseMatchers {
 		if s.valueMatches(m, x.attribute, v) != (i != clause) {
 			return false
@@ -256,7 +261,7 @@ func (s *querySearch) failsOnlyClause(x *attributeMatcher, clause int, v candida
 // addQueryVariations adds one query to the result for each combination of a
 // given query and a given value. The added query is a copy whose request
 // attribute d is set to the value.
-func (s *querySearch) addQueryVariations(queries []query.Query, d dnf.RequestAttribute, values []candidateValue) {
+func (s *requestGenerator) addQueryVariations(queries []query.Query, d dnf.RequestAttribute, values []candidateValue) {
 	for _, q := range queries {
 		for _, v := range values {
 			next := q
@@ -271,18 +276,18 @@ func (s *querySearch) addQueryVariations(queries []query.Query, d dnf.RequestAtt
 // addAlternativePairQueries generates test requests for overlapping rules. For
 // every two rule alternatives that the same request can match, it adds such a
 // request.
-func (s *querySearch) addAlternativePairQueries() {
-	for i, p := range s.alternatives {
-		for _, o := range s.alternatives[:i] {
-			if s.matchCheckCount += matchChecksPerPair; !s.countMatchCheck() {
+func (s *requestGenerator) addOverlappingRuleRequests() {
+	for i, p := range s.ruleAlternatives {
+		for _, o := range s.ruleAlternatives[:i] {
+			if s.ruleEvaluationCount += evaluationCostPerRulePair; !s.countRuleEvaluation() {
 				return
 			}
-			both, ok := s.queryMatchingAll(p, o)
+			both, ok := s.requestMatchingAllRules(p, o)
 			if !ok {
 				continue
 			}
-			if alone, clear := s.avoidMatches(both, []*compiledAlternative{p, o},
-				func(o *compiledAlternative) bool { return !o.isAllow() }); clear {
+			if alone, clear := s.mutateToAvoidRules(both, []*compiledRuleAlternative{p, o},
+				func(o *compiledRuleAlternative) bool { return !o.isAllow() }); clear {
 				both = alone
 			}
 			if !s.addQuery(both) {
@@ -296,13 +301,13 @@ func (s *querySearch) addAlternativePairQueries() {
 // rules. It starts from the first request in baseQueries for each rule
 // alternative, and substitutes the attribute values that appear in any
 // alternative.
-func (s *querySearch) addCrossRuleQueries(baseQueries [][]query.Query) {
+func (s *requestGenerator) addCrossRuleQueries(baseQueries [][]query.Query) {
 	for _, d := range s.constrainedAttributes {
-		if len(s.result.Queries) >= s.options.Limit {
-			s.result.Coverage.Truncated = true
+		if len(s.result.Queries) >= s.options.MaxRequests {
+			s.result.Coverage.SearchLimitReached = true
 			return
 		}
-		values := s.candidatesForAttribute(d, s.constraints[d])
+		values := s.candidatesForAttribute(d, s.constraintsByAttribute[d])
 		for _, list := range baseQueries {
 			if len(list) > 0 {
 				s.addQueryVariations(list[:1], d, values)

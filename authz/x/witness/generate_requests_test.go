@@ -86,7 +86,8 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
 	c := found.Coverage
-	if c.Alternatives != 8 || c.Matched != 8 || c.Isolated != c.Clauses || c.Truncated || len(c.Unmatched) > 0 {
+	if c.RuleAlternativeCount != 8 || c.MatchedAlternativeCount != 8 || c.IsolatedClauseCount != c.ClauseCount ||
+		c.SearchLimitReached || len(c.UnmatchedAlternatives) > 0 {
 		t.Errorf("%+v", c)
 	}
 	allowed := 0
@@ -112,12 +113,12 @@ func TestUnmatchableAlternativesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
 	if got := mustGenerate(t, p,
-		witness.Options{}).Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+		witness.Options{}).Coverage.UnmatchedAlternatives; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
 	found := mustGenerate(t, p, witness.Options{Target: istio.Target{TCP: true}})
-	if got := found.Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+	if got := found.Coverage.UnmatchedAlternatives; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
 	for _, q := range found.Queries {
@@ -129,8 +130,8 @@ func TestUnmatchableAlternativesAreListed(t *testing.T) {
 
 func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields, "action: DENY\n"+strings.TrimPrefix(specWithAllFields, "\n"))
-	a, b := mustGenerate(t, p, witness.Options{Limit: 500}), mustGenerate(t, p, witness.Options{Limit: 500})
-	if len(a.Queries) != 500 || !a.Coverage.Truncated {
+	a, b := mustGenerate(t, p, witness.Options{MaxRequests: 500}), mustGenerate(t, p, witness.Options{MaxRequests: 500})
+	if len(a.Queries) != 500 || !a.Coverage.SearchLimitReached {
 		t.Errorf("%d %+v", len(a.Queries), a.Coverage)
 	}
 	for i := range a.Queries {

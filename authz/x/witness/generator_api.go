@@ -41,7 +41,7 @@ import (
 
 // DefaultLimit is the default maximum number of generated requests. Evaluating
 // that many against a small set of policies takes a second or two.
-const DefaultLimit = 100_000
+const DefaultMaxRequests = 100_000
 
 // Options configures [Generate].
 type Options struct {
@@ -54,17 +54,17 @@ type Options struct {
 	// Defaults provides the request attributes that no policy constrains, such
 	// as the host and port of the service. If it lacks a method or a path, or
 	// an identity that policies need, a value is generated.
-	Defaults query.Query
+	DefaultRequest query.Query
 	// Issuers lists the token issuers that the target's RequestAuthentications
 	// accept. A request with any other token is rejected before policies are
 	// evaluated. If Issuers is nil, any issuer is used.
-	Issuers []string
+	JWTIssuers []string
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// used.
 	Ports []uint16
 	// Limit is the maximum number of requests. Zero means [DefaultLimit]. A
 	// matching request for each alternative, in order, is generated first.
-	Limit int
+	MaxRequests int
 }
 
 // A Result holds the generated requests and their coverage of the policies.
@@ -75,29 +75,29 @@ type Result struct {
 
 // Coverage describes how much of the policies the generated requests exercise.
 type Coverage struct {
-	Alternatives int `json:"alternatives"`
+	RuleAlternativeCount int `json:"alternatives"`
 	// Matched is the number of alternatives for which a matching request was
 	// generated.
-	Matched int `json:"matched"`
+	MatchedAlternativeCount int `json:"matched"`
 	// Clauses is the number of positive and negative value lists in the
 	// alternatives. Isolated is the number of clauses for which a request was
 	// generated that fails only that clause.
-	Clauses  int `json:"clauses"`
-	Isolated int `json:"isolated"`
+	ClauseCount         int `json:"clauses"`
+	IsolatedClauseCount int `json:"isolated"`
 	// Unmatched lists the alternatives for which no matching request was found,
 	// because they are contradictory or use attributes that a TCP connection
 	// does not have.
-	Unmatched []string `json:"unmatched,omitempty"`
+	UnmatchedAlternatives []string `json:"unmatched,omitempty"`
 	// Truncated is true if a limit was reached before the search was complete.
-	Truncated bool `json:"truncated,omitempty"`
-	Requests  int  `json:"requests"`
+	SearchLimitReached bool `json:"truncated,omitempty"`
+	RequestCount       int  `json:"requests"`
 }
 
 func (c Coverage) String() string {
 	s := fmt.Sprintf("%d requests generated; %d of %d rule alternatives were matched, and %d of %d conditions were "+
 		"tested in isolation",
-		c.Requests, c.Matched, c.Alternatives, c.Isolated, c.Clauses)
-	if c.Truncated {
+		c.RequestCount, c.MatchedAlternativeCount, c.RuleAlternativeCount, c.IsolatedClauseCount, c.ClauseCount)
+	if c.SearchLimitReached {
 		s += "; the search stopped at the request limit"
 	}
 	return s
@@ -107,14 +107,14 @@ func (c Coverage) String() string {
 // policies. They include requests that match each rule and requests that
 // narrowly miss it. Generate returns an error if a policy cannot be compiled.
 func Generate(policies []istio.Policy, o Options) (*Result, error) {
-	if o.Limit == 0 {
-		o.Limit = DefaultLimit
+	if o.MaxRequests == 0 {
+		o.MaxRequests = DefaultMaxRequests
 	}
-	s, err := newQuerySearch(dnf.ExpandRules(policies), o)
+	s, err := newRequestGenerator(dnf.ExpandRules(policies), o)
 	if err != nil {
 		return nil, err
 	}
 	s.generateQueries()
-	s.result.Coverage.Requests = len(s.result.Queries)
+	s.result.Coverage.RequestCount = len(s.result.Queries)
 	return &s.result, nil
 }

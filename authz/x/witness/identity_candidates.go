@@ -18,7 +18,7 @@ func (i spiffeIdentity) String() string {
 // accounts are combined into client identities for test requests. Values beyond
 // the limit are still covered, because each rule alternative is also tried with
 // its own values.
-const maxIdentityPartValues = 6
+const maxValuesPerSPIFFEComponent = 6
 
 // identityCandidates returns the client identities to try: the principals in
 // the given constraints, near misses of them, and every combination of the
@@ -26,7 +26,8 @@ const maxIdentityPartValues = 6
 func identityCandidates(constraints []dnf.Constraint, trustDomain string) []candidateValue {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
-		if s != "" && !strings.Contains(s, "/") && len(*list) < maxIdentityPartValues && !slices.Contains(*list, s) {
+		if s != "" && !strings.Contains(s, "/") && len(*list) < maxValuesPerSPIFFEComponent &&
+			!slices.Contains(*list, s) {
 			*list = append(*list, s)
 		}
 	}
@@ -42,7 +43,7 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 				}
 			}
 		case "namespaces", "source.namespace":
-			for _, n := range matchingStrings(c.value) {
+			for _, n := range exampleStringsForPattern(c.value) {
 				add(&namespaces, n)
 			}
 		case "serviceAccounts", "source.serviceAccount":
@@ -53,7 +54,7 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 			add(&namespaces, ns)
 			add(&accounts, sa)
 		case "trustDomains", "source.trustDomain":
-			for _, d := range matchingStrings(strings.ReplaceAll(c.value, "*", "x")) {
+			for _, d := range exampleStringsForPattern(strings.ReplaceAll(c.value, "*", "x")) {
 				add(&domains, d)
 			}
 		}
@@ -84,7 +85,7 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 		stringCandidates(spiffeIdentity{
 			unrelatedValue + ".example", unrelatedName, unrelatedServiceAccount,
 		}.String())...)
-	return append(out, candidateValue{absent: true}) // no identity
+	return append(out, candidateValue{attributeAbsent: true}) // no identity
 }
 
 // constraintNamesAndValues returns each value of the given constraints together
@@ -93,12 +94,12 @@ func constraintNamesAndValues(constraints []dnf.Constraint) []struct{ name, valu
 	var out []struct{ name, value string }
 	for _, t := range constraints {
 		for _, v := range t.Values {
-			out = append(out, struct{ name, value string }{t.Name, v})
+			out = append(out, struct{ name, value string }{t.FieldOrConditionName, v})
 		}
 	}
 	for _, t := range constraints {
 		for _, v := range t.NotValues {
-			out = append(out, struct{ name, value string }{t.Name, v})
+			out = append(out, struct{ name, value string }{t.FieldOrConditionName, v})
 		}
 	}
 	return out
@@ -154,18 +155,20 @@ func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateVa
 	var out []candidateValue
 	add := func(list *[]string, more ...string) {
 		for _, s := range more {
-			if len(*list) < maxIdentityPartValues && !slices.Contains(*list, s) {
+			if len(*list) < maxValuesPerSPIFFEComponent && !slices.Contains(*list, s) {
 				*list = append(*list, s)
 			}
 		}
 	}
-	token := func(issuer, subject string) { out = append(out, candidateValue{token: tokenIdentity{issuer, subject}}) }
+	token := func(issuer, subject string) {
+		out = append(out, candidateValue{jwtIssuerAndSubject: tokenIdentity{issuer, subject}})
+	}
 	for _, c := range constraintNamesAndValues(constraints) {
 		switch {
 		case strings.HasPrefix(c.name, "request.auth.claims[iss"):
-			add(&issuers, matchingStrings(c.value)...)
+			add(&issuers, exampleStringsForPattern(c.value)...)
 		case strings.HasPrefix(c.name, "request.auth.claims[sub"):
-			add(&subjects, matchingStrings(c.value)...)
+			add(&subjects, exampleStringsForPattern(c.value)...)
 		default:
 			i := strings.LastIndexByte(c.value, '/')
 			issuer, subject := c.value, "*"
@@ -174,13 +177,13 @@ func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateVa
 			} else if c.value != "*" && strings.HasPrefix(c.value, "*") {
 				issuer, subject = "*", c.value
 			}
-			for _, iss := range matchingStrings(issuer) {
-				for _, sub := range matchingStrings(subject) {
+			for _, iss := range exampleStringsForPattern(issuer) {
+				for _, sub := range exampleStringsForPattern(subject) {
 					token(iss, sub)
 				}
 				add(&issuers, iss)
 			}
-			add(&subjects, matchingStrings(subject)...)
+			add(&subjects, exampleStringsForPattern(subject)...)
 		}
 	}
 	add(&issuers, "https://"+unrelatedValue+".example")
@@ -190,5 +193,5 @@ func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateVa
 			token(iss, sub)
 		}
 	}
-	return append(out, candidateValue{absent: true})
+	return append(out, candidateValue{attributeAbsent: true})
 }

@@ -14,19 +14,19 @@ import (
 
 // A querySearch holds the state of one call to [Generate], which searches for
 // test requests that exercise a set of policies.
-type querySearch struct {
-	options      Options
-	alternatives []*compiledAlternative
-	defaultQuery query.Query
+type requestGenerator struct {
+	options          Options
+	ruleAlternatives []*compiledRuleAlternative
+	defaultQuery     query.Query
 	// constrainedAttributes lists the dimensions that any alternative
 	// constrains. The map constraints holds all constraints on each of them.
-	constrainedAttributes []dnf.RequestAttribute
-	constraints           map[dnf.RequestAttribute][]dnf.Constraint
+	constrainedAttributes  []dnf.RequestAttribute
+	constraintsByAttribute map[dnf.RequestAttribute][]dnf.Constraint
 
 	result              Result
 	seenQueries         map[string]bool
 	attemptedQueryCount int // queries offered, including duplicates
-	matchCheckCount     int // see maxMatchChecks
+	ruleEvaluationCount int // see maxMatchChecks
 }
 
 // maxAttemptsPerQuery limits the work that is spent on duplicate test requests.
@@ -37,7 +37,7 @@ const maxAttemptsPerQuery = 3
 
 // A compiledAlternative is one alternative of a policy rule in disjunctive
 // normal form, together with its compiled matchers.
-type compiledAlternative struct {
+type compiledRuleAlternative struct {
 	dnf.RuleAlternative
 	matcher           dnf.Matcher
 	attributeMatchers []*attributeMatcher
@@ -46,18 +46,18 @@ type compiledAlternative struct {
 // An attributeMatcher holds the compiled constraints that one rule alternative
 // places on one request attribute (a [dnf.RequestAttribute]).
 type attributeMatcher struct {
-	attribute             dnf.RequestAttribute
-	matcher               dnf.Matcher
-	clauseMatchers        []dnf.Matcher    // one per values or notValues list
-	candidateValues       []candidateValue // derived from the constraints' constants
-	acceptedValues        []candidateValue // the candidates that match
-	positiveValueCount    int              // number of positive values
-	acceptedByCandidateID map[string]bool  // match results by candidateValue.dedupeKey
+	attribute              dnf.RequestAttribute
+	matcher                dnf.Matcher
+	clauseMatchers         []dnf.Matcher    // one per values or notValues list
+	candidateValues        []candidateValue // derived from the constraints' constants
+	matchingCandidates     []candidateValue // the candidates that match
+	positiveValueCount     int              // number of positive values
+	matchResultByDedupeKey map[string]bool  // match results by candidateValue.dedupeKey
 }
 
-func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch, error) {
-	s := &querySearch{
-		options: o, seenQueries: map[string]bool{}, constraints: map[dnf.RequestAttribute][]dnf.Constraint{},
+func newRequestGenerator(alternatives []dnf.RuleAlternative, o Options) (*requestGenerator, error) {
+	s := &requestGenerator{
+		options: o, seenQueries: map[string]bool{}, constraintsByAttribute: map[dnf.RequestAttribute][]dnf.Constraint{},
 	}
 	known := map[string]bool{}
 	for _, a := range alternatives {
@@ -66,23 +66,23 @@ func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch
 		} else {
 			known[key] = true
 		}
-		s.result.Coverage.Alternatives++
+		s.result.Coverage.RuleAlternativeCount++
 		usable, ok := s.applicableConstraints(&a)
 		if !ok {
-			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, a.Location())
+			s.result.Coverage.UnmatchedAlternatives = append(s.result.Coverage.UnmatchedAlternatives, a.Location())
 			continue
 		}
 		a.Constraints = usable
 		for _, t := range usable {
-			if s.constraints[t.Attribute] == nil {
+			if s.constraintsByAttribute[t.Attribute] == nil {
 				s.constrainedAttributes = append(s.constrainedAttributes, t.Attribute)
 			}
-			s.constraints[t.Attribute] = append(s.constraints[t.Attribute], t)
+			s.constraintsByAttribute[t.Attribute] = append(s.constraintsByAttribute[t.Attribute], t)
 		}
-		s.alternatives = append(s.alternatives, &compiledAlternative{RuleAlternative: a})
+		s.ruleAlternatives = append(s.ruleAlternatives, &compiledRuleAlternative{RuleAlternative: a})
 	}
 	s.setDefaults()
-	for _, p := range s.alternatives {
+	for _, p := range s.ruleAlternatives {
 		if err := s.compileAlternative(p); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.Location(), err)
 		}
@@ -94,7 +94,7 @@ func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch
 // the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
 // attributes is dropped, in which case the function returns false. Rules with
 // other actions only lose those attributes.
-func (s *querySearch) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Constraint, bool) {
+func (s *requestGenerator) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Constraint, bool) {
 	if !s.options.Target.TCP {
 		return a.Constraints, true
 	}
@@ -109,7 +109,7 @@ func (s *querySearch) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Const
 	return out, true
 }
 
-func (s *querySearch) trustDomain() string {
+func (s *requestGenerator) trustDomain() string {
 	if len(s.options.Target.TrustDomains) > 0 {
 		return s.options.Target.TrustDomains[0]
 	}
@@ -118,8 +118,8 @@ func (s *querySearch) trustDomain() string {
 
 // setDefaults initializes s.defaultQuery from the options. It generates a value
 // for each constrained request attribute that needs one.
-func (s *querySearch) setDefaults() {
-	q := s.options.Defaults
+func (s *requestGenerator) setDefaults() {
+	q := s.options.DefaultRequest
 	q.TCP = s.options.Target.TCP
 	if !q.TCP {
 		if q.Method == "" {
@@ -147,7 +147,7 @@ func (s *querySearch) setDefaults() {
 	s.defaultQuery = q
 }
 
-func (s *querySearch) compileAlternative(p *compiledAlternative) error {
+func (s *requestGenerator) compileAlternative(p *compiledRuleAlternative) error {
 	target := s.options.Target
 	namespace := p.Policy().Namespace
 	var err error
@@ -155,7 +155,7 @@ func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 		return err
 	}
 	for _, d := range p.ConstrainedAttributes() {
-		x := &attributeMatcher{attribute: d, acceptedByCandidateID: map[string]bool{}}
+		x := &attributeMatcher{attribute: d, matchResultByDedupeKey: map[string]bool{}}
 		var own, clauses []dnf.Constraint
 		for _, t := range p.Constraints {
 			if t.Attribute != d {
@@ -174,7 +174,7 @@ func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 				clauses = append(clauses, only)
 			}
 		}
-		s.result.Coverage.Clauses += len(clauses)
+		s.result.Coverage.ClauseCount += len(clauses)
 		if x.matcher, err = dnf.CompileConstraints(own, namespace, target); err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 		x.candidateValues = s.candidatesForAttribute(d, own)
 		for _, v := range x.candidateValues {
 			if s.acceptsCandidate(x, v) {
-				x.acceptedValues = append(x.acceptedValues, v)
+				x.matchingCandidates = append(x.matchingCandidates, v)
 			}
 		}
 		p.attributeMatchers = append(p.attributeMatchers, x)
@@ -201,7 +201,9 @@ func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 // candidatesForAttribute returns the values that test requests should try for
 // the request attribute d. Ports and JWT issuers are restricted to those that
 // the options permit.
-func (s *querySearch) candidatesForAttribute(d dnf.RequestAttribute, constraints []dnf.Constraint) []candidateValue {
+func (s *requestGenerator) candidatesForAttribute(
+	d dnf.RequestAttribute, constraints []dnf.Constraint,
+) []candidateValue {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
 		var out []candidateValue
 		for _, p := range s.options.Ports {
@@ -209,18 +211,18 @@ func (s *querySearch) candidatesForAttribute(d dnf.RequestAttribute, constraints
 		}
 		return dedupeCandidates(out)
 	}
-	values := candidateValues(d, constraints, s.trustDomain(), s.options.Issuers)
-	if d.Kind != dnf.Token || s.options.Issuers == nil {
+	values := candidateValues(d, constraints, s.trustDomain(), s.options.JWTIssuers)
+	if d.Kind != dnf.Token || s.options.JWTIssuers == nil {
 		return values
 	}
 	return slices.DeleteFunc(values, func(v candidateValue) bool {
-		return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer)
+		return !v.attributeAbsent && !slices.Contains(s.options.JWTIssuers, v.jwtIssuerAndSubject.issuer)
 	})
 }
 
 // valueMatches reports whether a request whose attribute d has the value v
 // satisfies the matcher m. The matcher must test only that attribute.
-func (s *querySearch) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateValue) bool {
+func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateValue) bool {
 	q := s.defaultQuery
 	setQueryAttribute(&q, d, v)
 	return s.queryMatches(m, &q)
@@ -228,23 +230,23 @@ func (s *querySearch) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v cand
 
 // acceptsCandidate reports whether v satisfies all constraints of x. The result
 // is cached.
-func (s *querySearch) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
-	ok, known := x.acceptedByCandidateID[v.dedupeKey]
+func (s *requestGenerator) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
+	ok, known := x.matchResultByDedupeKey[v.dedupeKey]
 	if !known {
 		ok = s.valueMatches(x.matcher, x.attribute, v)
-		x.acceptedByCandidateID[v.dedupeKey] = ok
+		x.matchResultByDedupeKey[v.dedupeKey] = ok
 	}
 	return ok
 }
 
-func (s *querySearch) queryMatches(m dnf.Matcher, q *query.Query) bool {
+func (s *requestGenerator) queryMatches(m dnf.Matcher, q *query.Query) bool {
 	r, err := q.ToAuthzRequest(s.options.PathOptions)
 	return err == nil && m.Match(r)
 }
 
 // matcherForAttribute returns the conditions that the rule alternative p places
 // on the request attribute d, or nil if there are none.
-func (p *compiledAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
+func (p *compiledRuleAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
 	i := slices.IndexFunc(p.attributeMatchers, func(x *attributeMatcher) bool { return x.attribute == d })
 	if i < 0 {
 		return nil
@@ -254,14 +256,14 @@ func (p *compiledAlternative) matcherForAttribute(d dnf.RequestAttribute) *attri
 
 // addQuery adds q to the result, unless it is a duplicate or is not a valid
 // request. It returns false if the limit has been reached.
-func (s *querySearch) addQuery(q query.Query) bool {
-	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.Limit ||
-		s.attemptedQueryCount > maxAttemptsPerQuery*s.options.Limit {
-		s.result.Coverage.Truncated = true
+func (s *requestGenerator) addQuery(q query.Query) bool {
+	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.MaxRequests ||
+		s.attemptedQueryCount > maxAttemptsPerQuery*s.options.MaxRequests {
+		s.result.Coverage.SearchLimitReached = true
 		return false
 	}
-	if len(s.options.Issuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
-		q.Claims = withNestedValue(q.Claims, []string{"iss"}, s.options.Issuers[0], false)
+	if len(s.options.JWTIssuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
+		q.Claims = withNestedValue(q.Claims, []string{"iss"}, s.options.JWTIssuers[0], false)
 	}
 	key := strings.Join(q.CheckCommandArgs(), "\x00")
 	if s.seenQueries[key] {

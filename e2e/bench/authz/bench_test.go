@@ -25,7 +25,7 @@ func BenchmarkEngines(b *testing.B) {
 			b.Run(fmt.Sprintf("engine=%s/policies=%d", name, n), func(b *testing.B) {
 				engine := cachedEngine(b, name, n)
 				runWithCPUTime(b, func() {
-					if allowed, err := engine.Decide(MatchingRequest); err != nil || !allowed {
+					if allowed, err := engine.Decide(RequestMatchingLastPolicy); err != nil || !allowed {
 						b.Fatal(allowed, err)
 					}
 				})
@@ -63,7 +63,7 @@ func BenchmarkTarget(b *testing.B) {
 		rules *rbacv3.RBAC
 		r     Request
 	}{
-		{"set=get-only", GetOnlyRBAC(), Request{Method: "GET", Path: "/"}},
+		{"set=get-only", AllowGETOnlyRBAC(), Request{Method: "GET", Path: "/"}},
 		{"set=exact-10000x10", exactRules, match},
 	} {
 		b.Run("decide/"+c.name, func(b *testing.B) {

@@ -37,24 +37,24 @@ type Request struct{ Method, Path, Principal string }
 
 // MatchingRequest is a request that is allowed only by the last policy of
 // [Rules] in name order.
-var MatchingRequest = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
+var RequestMatchingLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // ExpectedDecisions returns a set of requests and, for each, whether every
 // engine must allow it under GenerateRules(n).
 func ExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
-		MatchingRequest: true,
+		RequestMatchingLastPolicy: true,
 		{"GET", "/service" + last + "/", "spiffe://cluster.local/ns/shop/sa/client" + last}:                   true,
 		{"GET", "/service" + last + "/a/b", "spiffe://cluster.local/ns/shop/sa/client" + last}:                true,
-		{"POST", MatchingRequest.Path, MatchingRequest.Principal}:                                             false,
-		{"DELETE", MatchingRequest.Path, MatchingRequest.Principal}:                                           false,
-		{"GET", "/service0", MatchingRequest.Principal}:                                                       false,
-		{"GET", "/service00/item", MatchingRequest.Principal}:                                                 false,
-		{"GET", "/other/service0/item", MatchingRequest.Principal}:                                            false,
-		{"GET", MatchingRequest.Path, MatchingRequest.Principal + "0000"}:                                     false,
-		{"GET", MatchingRequest.Path, "spiffe://cluster.local/ns/shop/sa/client"}:                             false,
-		{"GET", MatchingRequest.Path, ""}:                                                                     false,
+		{"POST", RequestMatchingLastPolicy.Path, RequestMatchingLastPolicy.Principal}:                         false,
+		{"DELETE", RequestMatchingLastPolicy.Path, RequestMatchingLastPolicy.Principal}:                       false,
+		{"GET", "/service0", RequestMatchingLastPolicy.Principal}:                                             false,
+		{"GET", "/service00/item", RequestMatchingLastPolicy.Principal}:                                       false,
+		{"GET", "/other/service0/item", RequestMatchingLastPolicy.Principal}:                                  false,
+		{"GET", RequestMatchingLastPolicy.Path, RequestMatchingLastPolicy.Principal + "0000"}:                 false,
+		{"GET", RequestMatchingLastPolicy.Path, "spiffe://cluster.local/ns/shop/sa/client"}:                   false,
+		{"GET", RequestMatchingLastPolicy.Path, ""}:                                                           false,
 		{"GET", "/service" + fmt.Sprint(n) + "/", "spiffe://cluster.local/ns/shop/sa/client" + fmt.Sprint(n)}: false,
 	}
 }
@@ -95,7 +95,7 @@ func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 }
 
 // GetOnlyRBAC returns a policy set that allows GET requests from any client.
-func GetOnlyRBAC() *rbacv3.RBAC {
+func AllowGETOnlyRBAC() *rbacv3.RBAC {
 	return &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"ns[default]-policy[allow-get]-rule[0]": {
 		Permissions: []*rbacv3.Permission{allOf(anyOf(headerPermission(":method", exactMatcher("GET"))))},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{

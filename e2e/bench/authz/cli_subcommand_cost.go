@@ -30,15 +30,15 @@ type Subcommand struct {
 	Args []string
 	// TimeLimits holds the maximum run time for each of
 	// ManifestDirPolicyCounts.
-	TimeLimits [2]time.Duration
+	TimeLimitByPolicyCount [2]time.Duration
 	// ExitCode is the expected exit status. It confirms that the subcommand
 	// produced the expected findings.
-	ExitCode int
+	WantExitCode int
 }
 
 // lintMemoryLimit is the maximum memory that lint may use on the largest
 // directory, in bytes.
-const lintMemoryLimit = 500e6
+const lintMemoryLimitBytes = 500e6
 
 // Subcommands lists the subcommands that read large directories.
 var Subcommands = []Subcommand{
@@ -68,8 +68,8 @@ cases:
 
 // CommandResourceUsage is the time and memory used by one run of a subcommand.
 type CommandResourceUsage struct {
-	Wall, CPU  time.Duration // CPU is summed over all cores
-	PeakMemory int64         // peak resident bytes
+	WallTime, CPUTime time.Duration // CPU is summed over all cores
+	PeakResidentBytes int64         // peak resident bytes
 }
 
 // MeasureSubcommands generates a directory with n policies and measures each of
@@ -87,9 +87,9 @@ func MeasureSubcommands(
 	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES",
 		filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
 	if err := errors.Join(
-		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, Varied: true}),
+		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, VaryNamespaces: true}),
 		meshgen.WriteManifests(filepath.Join(dir, "new"),
-			meshgen.Options{PolicyCount: n, Varied: true, ChangeOneRule: true}),
+			meshgen.Options{PolicyCount: n, VaryNamespaces: true, ChangeOneRule: true}),
 		os.WriteFile(filepath.Join(dir, "old", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "new", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(sampleTestCasesYAML), 0o600),
@@ -109,7 +109,7 @@ func MeasureSubcommands(
 				return nil, err
 			}
 			fmt.Fprintf(os.Stderr, "waypoint authz %s, %d policies: %v, %v of processor time, %d MB\n", v.Name, n,
-				run.Wall, run.CPU, run.PeakMemory/1e6)
+				run.WallTime, run.CPUTime, run.PeakResidentBytes/1e6)
 			runs[v.Name] = append(runs[v.Name], run)
 		}
 	}
@@ -165,9 +165,9 @@ func (v *Subcommand) run(ctx context.Context, binaryPath string, args []string) 
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
 		return CommandResourceUsage{}, err
 	}
-	if code := cmd.ProcessState.ExitCode(); code != v.ExitCode {
+	if code := cmd.ProcessState.ExitCode(); code != v.WantExitCode {
 		return CommandResourceUsage{},
-			fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode,
+			fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.WantExitCode,
 				out.Bytes()[:min(out.Len(), 2000)])
 	}
 	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
@@ -184,7 +184,7 @@ func (v *Subcommand) run(ctx context.Context, binaryPath string, args []string) 
 func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 	var times []time.Duration
 	for _, run := range r.SubcommandRuns[n][subcommand] {
-		times = append(times, min(run.Wall, run.CPU))
+		times = append(times, min(run.WallTime, run.CPUTime))
 	}
 	if len(times) == 0 {
 		return 0, fmt.Errorf("waypoint authz %s was not measured with %d policies", subcommand, n)
@@ -204,19 +204,19 @@ func (r *Report) checkSubcommands() ([]TargetResult, error) {
 			}
 			t := PerformanceTarget{
 				Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)),
-				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimits[i].Seconds(),
-				LimitLabel: "< " + v.TimeLimits[i].String(),
+				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimitByPolicyCount[i].Seconds(),
+				FormattedLimit: "< " + v.TimeLimitByPolicyCount[i].String(),
 			}
 			out = append(out, TargetResult{t, got, got <= t.Limit})
 		}
 	}
 	most := 0.0
 	for _, run := range r.SubcommandRuns[ManifestDirPolicyCounts[1]]["lint"] {
-		most = max(most, float64(run.PeakMemory))
+		most = max(most, float64(run.PeakResidentBytes))
 	}
 	t := PerformanceTarget{
 		Description: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint",
-		Unit: "heap-bytes", Limit: lintMemoryLimit, LimitLabel: "< 500 MB",
+		Unit: "heap-bytes", Limit: lintMemoryLimitBytes, FormattedLimit: "< 500 MB",
 	}
 	return append(out, TargetResult{t, most, most <= t.Limit}), nil
 }
@@ -237,7 +237,7 @@ func (r *Report) subcommandTable() (string, error) {
 		}
 		last := r.SubcommandRuns[ManifestDirPolicyCounts[1]][v.Name]
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]),
-			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakMemory), "B/op"))
+			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakResidentBytes), "B/op"))
 	}
 	return b.String(), nil
 }

@@ -32,19 +32,19 @@ const loadConnectionCount = 8
 // Envoy is a running Envoy process with one listener for each policy count,
 // plus one listener without RBAC.
 type Envoy struct {
-	process       *envoy.Process
-	listenerAddrs map[int]string
+	process                   *envoy.Process
+	listenerAddrByPolicyCount map[int]string
 }
 
 // NoRBAC can be passed in place of a policy count to the methods of [Envoy]. It
 // selects the baseline listener, which has no RBAC filter.
-const NoRBAC = 0
+const NoRBACPolicyCount = 0
 
 // StartEnvoy starts an Envoy with one worker and a listener for each policy
 // count in sizes.
 func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	var listeners []any
-	for _, n := range append([]int{NoRBAC}, sizes...) {
+	for _, n := range append([]int{NoRBACPolicyCount}, sizes...) {
 		l, err := buildListener(n)
 		if err != nil {
 			return nil, err
@@ -59,9 +59,9 @@ func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Envoy{process: p, listenerAddrs: map[int]string{}}
-	for _, n := range append([]int{NoRBAC}, sizes...) {
-		if e.listenerAddrs[n], err = p.ListenerAddress(ctx, listenerName(n)); err != nil {
+	e := &Envoy{process: p, listenerAddrByPolicyCount: map[int]string{}}
+	for _, n := range append([]int{NoRBACPolicyCount}, sizes...) {
+		if e.listenerAddrByPolicyCount[n], err = p.ListenerAddress(ctx, listenerName(n)); err != nil {
 			return nil, errors.Join(err, p.Stop())
 		}
 	}
@@ -85,7 +85,7 @@ func buildListener(n int) (any, error) {
 			"format_string": object{"text_format_source": object{"inline_string": "%REQ(" + principalHeader + ")%"}},
 		}},
 	})}
-	if n != NoRBAC {
+	if n != NoRBACPolicyCount {
 		rules, err := toJSON(RulesToRBAC(GenerateRules(n)))
 		if err != nil {
 			return nil, err
@@ -123,7 +123,7 @@ func toJSON(rules *rbacv3.RBAC) (json.RawMessage, error) { return protojson.Mars
 // Decide sends r to the listener with n policies and reports whether Envoy
 // allowed it.
 func (e *Envoy) Decide(n int, r Request) (bool, error) {
-	c, err := dialKeepAliveClient(e.listenerAddrs[n], r)
+	c, err := dialKeepAliveClient(e.listenerAddrByPolicyCount[n], r)
 	if err != nil {
 		return false, err
 	}
@@ -133,12 +133,12 @@ func (e *Envoy) Decide(n int, r Request) (bool, error) {
 
 // CPUCost is the CPU time that Envoy used for a number of requests.
 type CPUCost struct {
-	Requests int64
-	CPU      time.Duration // user and system time of the process
+	RequestCount int64
+	CPUTime      time.Duration // user and system time of the process
 }
 
 // PerRequest returns the average CPU time per request.
-func (c CPUCost) PerRequest() time.Duration { return c.CPU / time.Duration(max(c.Requests, 1)) }
+func (c CPUCost) PerRequest() time.Duration { return c.CPUTime / time.Duration(max(c.RequestCount, 1)) }
 
 // Measure sends [MatchingRequest] in a closed loop to the listener with n
 // policies, and returns the CPU time that Envoy used over the duration window.
@@ -149,7 +149,7 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (CPUCo
 	var wg sync.WaitGroup
 	errs := make(chan error, loadConnectionCount)
 	for range loadConnectionCount {
-		c, err := dialKeepAliveClient(e.listenerAddrs[n], MatchingRequest)
+		c, err := dialKeepAliveClient(e.listenerAddrByPolicyCount[n], RequestMatchingLastPolicy)
 		if err != nil {
 			return CPUCost{}, err
 		}

@@ -30,8 +30,8 @@ func TestEnvoyAgrees(t *testing.T) {
 			}
 		}
 	}
-	cost, err := e.Measure(ctx, NoRBAC, 300*time.Millisecond)
-	if err != nil || cost.Requests == 0 || cost.CPU == 0 {
+	cost, err := e.Measure(ctx, NoRBACPolicyCount, 300*time.Millisecond)
+	if err != nil || cost.RequestCount == 0 || cost.CPUTime == 0 {
 		t.Errorf("%+v, %v", cost, err)
 	}
 }

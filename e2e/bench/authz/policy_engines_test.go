@@ -31,7 +31,7 @@ func TestMatchingPolicyIsLast(t *testing.T) {
 		t.Fatal(err)
 	}
 	engine := o.(*authzEngine)
-	if allowed, _ := engine.Decide(MatchingRequest); !allowed {
+	if allowed, _ := engine.Decide(RequestMatchingLastPolicy); !allowed {
 		t.Fatal("denied")
 	}
 	if x := engine.policySet.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {

@@ -21,13 +21,13 @@ type Report struct {
 	Command string
 	// EngineOutput is the output of go test -bench for this module.
 	// LibraryOutput is the output for packages authz and authz/rbac.
-	EngineOutput, LibraryOutput []byte
+	EngineBenchmarkOutput, LibraryBenchmarkOutput []byte
 	// EngineBenchstat and LibraryBenchstat are the benchstat summaries of
 	// EngineOutput and LibraryOutput.
 	EngineBenchstat, LibraryBenchstat string
 	// EnvoyCosts holds the result of each round by policy count, including
 	// NoRBAC.
-	EnvoyCosts map[int][]CPUCost
+	EnvoyCPUCostsByPolicyCount map[int][]CPUCost
 	// SubcommandRuns holds the runs of "waypoint authz" by policy count and
 	// subcommand name.
 	SubcommandRuns map[int]map[string][]CommandResourceUsage
@@ -45,7 +45,7 @@ type PerformanceTarget struct {
 	Description     string
 	Benchmark, Unit string
 	Limit           float64 // expressed in Unit
-	LimitLabel      string  // Limit as shown in the report
+	FormattedLimit  string  // Limit as shown in the report
 }
 
 // PerformanceTargets lists the performance targets of the policy library. The
@@ -73,14 +73,14 @@ var PerformanceTargets = []PerformanceTarget{
 type TargetResult struct {
 	PerformanceTarget
 	MeasuredValue float64
-	Met           bool
+	TargetMet     bool
 }
 
 // Medians returns the median over all runs in r.EngineOutput, by benchmark name
 // and unit.
-func (r *Report) Medians() (map[string]map[string]float64, error) {
+func (r *Report) MedianBenchmarkResults() (map[string]map[string]float64, error) {
 	all := map[string]map[string][]float64{}
-	reader := benchfmt.NewReader(bytes.NewReader(r.EngineOutput), "own")
+	reader := benchfmt.NewReader(bytes.NewReader(r.EngineBenchmarkOutput), "own")
 	for reader.Scan() {
 		switch record := reader.Result().(type) {
 		case *benchfmt.SyntaxError:
@@ -117,7 +117,7 @@ func median[T float64 | time.Duration](values []T) T {
 // CheckTargets compares the measurements with the targets. It returns an error
 // if a benchmark is missing, because its target could not be checked.
 func (r *Report) CheckTargets() ([]TargetResult, error) {
-	medians, err := r.Medians()
+	medians, err := r.MedianBenchmarkResults()
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (r *Report) CheckTargets() ([]TargetResult, error) {
 
 // Write writes the report to w as Markdown.
 func (r *Report) Write(w io.Writer) error {
-	medians, err := r.Medians()
+	medians, err := r.MedianBenchmarkResults()
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	}
 	fmt.Fprint(&b, "\n|---|"+strings.Repeat("---|", len(PolicyCounts))+"\n")
 	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n",
-		strings.Repeat(" "+formatSeconds(r.envoyCPUSecondsPerRequest(NoRBAC))+" |", len(PolicyCounts)))
+		strings.Repeat(" "+formatSeconds(r.envoyCPUSecondsPerRequest(NoRBACPolicyCount))+" |", len(PolicyCounts)))
 	ours := func(n int) float64 { return medians[engineBenchmarkName("gowaypoint", n)][cpuSecondsUnit] }
 	row := func(name string, of func(n int) float64) {
 		fmt.Fprintf(&b, "| %s |", name)
@@ -203,7 +203,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	}
 	b.WriteByte('\n')
 	row("Envoy, RBAC only", func(n int) float64 {
-		return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(NoRBAC)
+		return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(NoRBACPolicyCount)
 	})
 	for _, name := range []string{"cedar-go", "OPA", "gowaypoint"} {
 		row(name, func(n int) float64 { return medians[engineBenchmarkName(name, n)][cpuSecondsUnit] })
@@ -226,10 +226,10 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		"| Result |\n|---|---|---|---|\n")
 	for _, x := range results {
 		met := "met"
-		if !x.Met {
+		if !x.TargetMet {
 			met = "**missed**"
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel,
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.FormattedLimit,
 			formatValue(x.MeasuredValue, x.Unit), met)
 	}
 	fmt.Fprintf(&b,
@@ -256,7 +256,7 @@ func formatRatio(ratio float64) string {
 // policies, in seconds.
 func (r *Report) envoyCPUSecondsPerRequest(n int) float64 {
 	var rounds []time.Duration
-	for _, c := range r.EnvoyCosts[n] {
+	for _, c := range r.EnvoyCPUCostsByPolicyCount[n] {
 		rounds = append(rounds, c.PerRequest())
 	}
 	if len(rounds) == 0 {

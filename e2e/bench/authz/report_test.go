@@ -35,7 +35,7 @@ func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResource
 	for i, n := range ManifestDirPolicyCounts {
 		out[n] = map[string][]CommandResourceUsage{}
 		for _, v := range Subcommands {
-			took := v.TimeLimits[i] / 2
+			took := v.TimeLimitByPolicyCount[i] / 2
 			out[n][v.Name] = []CommandResourceUsage{{took, 2 * took, 300e6}}
 		}
 		out[n]["lint"] = []CommandResourceUsage{{lint, 2 * lint, 500e6}}
@@ -45,11 +45,11 @@ func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResource
 
 func TestReport(t *testing.T) {
 	r := &Report{
-		SubcommandRuns: fakeSubcommandRuns(2 * time.Second),
-		EngineOutput:   fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n",
+		SubcommandRuns:        fakeSubcommandRuns(2 * time.Second),
+		EngineBenchmarkOutput: fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n",
 		Command: "make bench-authz",
-		EnvoyCosts: map[int][]CPUCost{
-			NoRBAC: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
+		EnvoyCPUCostsByPolicyCount: map[int][]CPUCost{
+			NoRBACPolicyCount: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
 			1_000:  {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}},
 			10_000: {{10, 40 * time.Millisecond}},
 		},
@@ -59,7 +59,7 @@ func TestReport(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, x := range results {
-		if !x.Met {
+		if !x.TargetMet {
 			t.Errorf("%s: %v was not met", x.Description, x.MeasuredValue)
 		}
 	}
@@ -86,14 +86,16 @@ func TestReport(t *testing.T) {
 }
 
 func TestCheckReportsMissedTargets(t *testing.T) {
-	r := &Report{EngineOutput: fakeBenchmarkOutput("1001"), SubcommandRuns: fakeSubcommandRuns(4 * time.Second)}
+	r := &Report{
+		EngineBenchmarkOutput: fakeBenchmarkOutput("1001"), SubcommandRuns: fakeSubcommandRuns(4 * time.Second),
+	}
 	results, err := r.CheckTargets()
 	if err != nil {
 		t.Fatal(err)
 	}
 	missed := 0
 	for _, x := range results {
-		if !x.Met {
+		if !x.TargetMet {
 			missed++
 			if x.Benchmark != "Target/decide/set=exact-10000x10" &&
 				x.Description != "`waypoint authz lint` with 2,000 policies" {
@@ -105,7 +107,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		t.Errorf("%d missed", missed)
 	}
 	// A report without benchmark results must not pass.
-	if _, err := (&Report{EngineOutput: []byte("PASS\n")}).CheckTargets(); err == nil {
+	if _, err := (&Report{EngineBenchmarkOutput: []byte("PASS\n")}).CheckTargets(); err == nil {
 		t.Error("no benchmark at all passes")
 	}
 }

@@ -56,14 +56,14 @@ func H2Options() h2.Options {
 // destination ztunnel, which accepts HBONE tunnels, and the application that
 // responds inside them.
 type Server struct {
-	listener  net.Listener
-	acceptor  *hbone.Acceptor
-	authority string
-	cancel    context.CancelFunc
-	done      chan struct{}
+	listener                net.Listener
+	acceptor                *hbone.Acceptor
+	allowedConnectAuthority string
+	cancel                  context.CancelFunc
+	done                    chan struct{}
 
 	requestCount, tunnelCount, connCount atomic.Int64
-	firstErr                             atomic.Pointer[error]
+	firstUnexpectedRequestErr            atomic.Pointer[error]
 	requiredHeader                       atomic.Pointer[[]byte]
 }
 
@@ -75,7 +75,7 @@ func Start(addr, authority string, config *tls.Config) (*Server, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Server{listener: l, authority: authority, cancel: cancel, done: make(chan struct{})}
+	s := &Server{listener: l, allowedConnectAuthority: authority, cancel: cancel, done: make(chan struct{})}
 	s.acceptor = &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return config, nil }, H2Options: H2Options,
 		Handler: func(st *h2.Stream, _ *hbone.Conn) { s.serveConnect(st) },
@@ -97,18 +97,18 @@ func (s *Server) Close() {
 }
 
 // Requests returns the number of requests received inside tunnels since Start.
-func (s *Server) Requests() int64 { return s.requestCount.Load() }
+func (s *Server) RequestCount() int64 { return s.requestCount.Load() }
 
 // Tunnels returns the number of CONNECT requests that were accepted with status 200.
-func (s *Server) Tunnels() int64 { return s.tunnelCount.Load() }
+func (s *Server) TunnelCount() int64 { return s.tunnelCount.Load() }
 
 // Connections returns the number of accepted HBONE connections.
-func (s *Server) Connections() int64 { return s.connCount.Load() }
+func (s *Server) ConnectionCount() int64 { return s.connCount.Load() }
 
 // Err returns an error that describes the first unexpected request from the
 // proxy, or nil if there was none.
 func (s *Server) Err() error {
-	if e := s.firstErr.Load(); e != nil {
+	if e := s.firstUnexpectedRequestErr.Load(); e != nil {
 		return *e
 	}
 	return nil
@@ -123,7 +123,7 @@ func (s *Server) RequireHeader(field string) {
 }
 
 func (s *Server) failStream(st *h2.Stream, err error) {
-	s.firstErr.CompareAndSwap(nil, &err)
+	s.firstUnexpectedRequestErr.CompareAndSwap(nil, &err)
 	st.Reset(message.ProtocolError)
 }
 
@@ -132,8 +132,8 @@ func (s *Server) serveConnect(st *h2.Stream) {
 	if _, err := st.ReadHead(&h); err != nil {
 		return // the client disconnected
 	}
-	if h.Method != http.MethodConnect || h.Authority != s.authority {
-		s.failStream(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.authority))
+	if h.Method != http.MethodConnect || h.Authority != s.allowedConnectAuthority {
+		s.failStream(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.allowedConnectAuthority))
 		return
 	}
 	if st.WriteHead(&message.Head{Status: 200}, false) != nil {
@@ -191,13 +191,13 @@ func (s *Server) serveTunnel(st *h2.Stream) {
 }
 
 var (
-	crlfcrlf        = []byte("\r\n\r\n")
-	getRootPrefix   = []byte("GET / HTTP/1.1\r\n")
-	getShopPrefix   = []byte("GET /shop/")
-	getBytesPrefix  = []byte("GET /bytes/")
-	uploadPrefix    = []byte("POST /upload HTTP/1.1\r\n")
-	defaultResponse = append(responseHeader(DefaultBodyLength), bytes.Repeat([]byte("x"), DefaultBodyLength)...)
-	bodyChunk       = bytes.Repeat([]byte("x"), 64<<10)
+	crlfcrlf              = []byte("\r\n\r\n")
+	getRootRequestPrefix  = []byte("GET / HTTP/1.1\r\n")
+	getShopRequestPrefix  = []byte("GET /shop/")
+	getBytesRequestPrefix = []byte("GET /bytes/")
+	uploadRequestPrefix   = []byte("POST /upload HTTP/1.1\r\n")
+	defaultResponse       = append(responseHeader(DefaultBodyLength), bytes.Repeat([]byte("x"), DefaultBodyLength)...)
+	bodyChunk             = bytes.Repeat([]byte("x"), 64<<10)
 )
 
 func responseHeader(length int64) []byte {
@@ -214,17 +214,17 @@ func (s *Server) respond(st *h2.Stream, request, extraBytes []byte) (read int, e
 		s.failStream(st, err)
 		return 0, err
 	}
-	if bytes.HasPrefix(request, getRootPrefix) || bytes.HasPrefix(request, getShopPrefix) {
+	if bytes.HasPrefix(request, getRootRequestPrefix) || bytes.HasPrefix(request, getShopRequestPrefix) {
 		_, err := st.Write(defaultResponse)
 		return 0, err
 	}
-	if extraBytes, ok := bytes.CutPrefix(request, getBytesPrefix); ok {
+	if extraBytes, ok := bytes.CutPrefix(request, getBytesRequestPrefix); ok {
 		digits, _, _ := bytes.Cut(extraBytes, []byte(" "))
 		if n, err := strconv.ParseInt(string(digits), 10, 64); err == nil && n >= 0 {
 			return 0, writeSizedResponse(st, n)
 		}
 	}
-	if bytes.HasPrefix(request, uploadPrefix) {
+	if bytes.HasPrefix(request, uploadRequestPrefix) {
 		return s.serveUpload(st, request, extraBytes)
 	}
 	err = fmt.Errorf("unexpected request %q", request)

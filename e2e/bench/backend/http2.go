@@ -49,7 +49,7 @@ func isHTTP2(head []byte) bool { return string(head) == h2lite.Preface[:len("PRI
 // serveHTTP2 serves an HTTP/2 connection inside the tunnel st. The argument
 // read holds the bytes that have already been read from st.
 func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
-	c := &http2Conn{server: s, pendingCalls: map[uint32]bool{}}
+	c := &http2Conn{server: s, incompleteGRPCStreams: map[uint32]bool{}}
 	c.Conn = h2lite.NewServer(st, read)
 	for {
 		switch err := c.ReadAndHandleFrames(c); {
@@ -71,8 +71,8 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 // An http2Conn is the server side of an HTTP/2 connection inside a tunnel.
 type http2Conn struct {
 	*h2lite.Conn
-	server       *Server
-	pendingCalls map[uint32]bool // gRPC streams with an incomplete request
+	server                *Server
+	incompleteGRPCStreams map[uint32]bool // gRPC streams with an incomplete request
 }
 
 var errUnexpectedRequest = errors.New("unexpected request")
@@ -94,7 +94,7 @@ func (c *http2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end boo
 		c.QueueHeaders(stream, getResponseHeaders, 0, false)
 		c.QueueData(stream, defaultResponse[len(defaultResponse)-DefaultBodyLength:], true)
 	case method == "POST" && path == UnaryMethod && !end:
-		c.pendingCalls[stream] = true
+		c.incompleteGRPCStreams[stream] = true
 	default:
 		return fmt.Errorf("%w: %s %s in HTTP/2", errUnexpectedRequest, method, path)
 	}
@@ -106,10 +106,10 @@ func (c *http2Conn) OnData(stream uint32, _ []byte, end bool) error {
 	if !end {
 		return nil
 	}
-	if !c.pendingCalls[stream] {
+	if !c.incompleteGRPCStreams[stream] {
 		return fmt.Errorf("%w: data on stream %d", errUnexpectedRequest, stream)
 	}
-	delete(c.pendingCalls, stream)
+	delete(c.incompleteGRPCStreams, stream)
 	c.server.requestCount.Add(1)
 	c.QueueHeaders(stream, grpcResponseHeaders, 0, false)
 	c.QueueData(stream, grpcBody, false)

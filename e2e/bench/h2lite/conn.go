@@ -28,7 +28,7 @@ const (
 	frameData         = 0
 	frameHeaders      = 1
 	framePriority     = 2
-	frameReset        = 3
+	frameRSTStream    = 3
 	frameSettings     = 4
 	framePing         = 6
 	frameGoAway       = 7
@@ -40,9 +40,9 @@ const (
 	flagPadded     = 0x8
 	flagPriority   = 0x20
 
-	settingTableSize     = 1
-	settingEnablePush    = 2
-	settingInitialWindow = 4
+	settingHeaderTableSize = 1
+	settingEnablePush      = 2
+	settingInitialWindow   = 4
 
 	frameHeaderLen        = 9
 	maxFrameSize          = 16 << 10 // for this side; the protocol default
@@ -56,20 +56,20 @@ const (
 // A Conn is one side of an HTTP/2 connection. It is not safe for concurrent
 // use.
 type Conn struct {
-	rw             io.ReadWriter
-	pendingPreface string // part of the preface not yet received
+	rw                     io.ReadWriter
+	remainingClientPreface string // part of the preface not yet received
 
-	readBuf       []byte
-	readLen       int // readBuf[:readLen] is a partial frame
-	writeBuf      []byte
-	blockedFrames []byte // frames waiting for window, in order
-	sendWindow    int64  // the peer's connection window
-	unackedBytes  uint32 // DATA bytes since the last WINDOW_UPDATE
+	readBuf                  []byte
+	bufferedReadBytes        int // readBuf[:readLen] is a partial frame
+	writeBuf                 []byte
+	flowControlBlockedFrames []byte // frames waiting for window, in order
+	sendWindow               int64  // the peer's connection window
+	bytesSinceWindowUpdate   uint32 // DATA bytes since the last WINDOW_UPDATE
 
-	hpackDecoder      *hpack.Decoder
-	decodedHeaders    []hpack.HeaderField
-	indexedBlocks     *HeaderBlocks
-	indexedBlocksSent int // number of indexedBlocks already sent
+	hpackDecoder             *hpack.Decoder
+	decodedHeaders           []hpack.HeaderField
+	hpackIndexedHeaderBlocks *HeaderBlocks
+	hpackIndexedBlockCount   int // number of indexedBlocks already sent
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
@@ -85,8 +85,8 @@ func NewClient(rw io.ReadWriter) *Conn {
 // holds any bytes that have already been read from rw, and may be nil.
 func NewServer(rw io.ReadWriter, read []byte) *Conn {
 	c := newConn(rw)
-	c.pendingPreface = Preface
-	c.readLen = copy(c.readBuf, read)
+	c.remainingClientPreface = Preface
+	c.bufferedReadBytes = copy(c.readBuf, read)
 	c.queueSettings(settingInitialWindow, streamWindow)
 	return c
 }
@@ -142,8 +142,8 @@ func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 // small, the frame and all later frames are held in blockedFrames.
 func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 	switch {
-	case len(c.blockedFrames) > 0 || typ == frameData && int64(len(p)) > c.sendWindow:
-		c.blockedFrames = appendFrame(c.blockedFrames, typ, flags, stream, p)
+	case len(c.flowControlBlockedFrames) > 0 || typ == frameData && int64(len(p)) > c.sendWindow:
+		c.flowControlBlockedFrames = appendFrame(c.flowControlBlockedFrames, typ, flags, stream, p)
 		return
 	case typ == frameData:
 		c.sendWindow -= int64(len(p))
@@ -155,18 +155,18 @@ func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 // peer's window allows.
 func (c *Conn) releaseBlockedFrames() {
 	at := 0
-	for at < len(c.blockedFrames) {
-		n, typ := frameLen(c.blockedFrames[at:]), c.blockedFrames[at+3]
+	for at < len(c.flowControlBlockedFrames) {
+		n, typ := frameLen(c.flowControlBlockedFrames[at:]), c.flowControlBlockedFrames[at+3]
 		if typ == frameData {
 			if int64(n) > c.sendWindow {
 				break
 			}
 			c.sendWindow -= int64(n)
 		}
-		c.writeBuf = append(c.writeBuf, c.blockedFrames[at:at+frameHeaderLen+n]...)
+		c.writeBuf = append(c.writeBuf, c.flowControlBlockedFrames[at:at+frameHeaderLen+n]...)
 		at += frameHeaderLen + n
 	}
-	c.blockedFrames = append(c.blockedFrames[:0], c.blockedFrames[at:]...)
+	c.flowControlBlockedFrames = append(c.flowControlBlockedFrames[:0], c.flowControlBlockedFrames[at:]...)
 }
 
 func frameLen(b []byte) int { return int(b[0])<<16 | int(b[1])<<8 | int(b[2]) }
@@ -194,10 +194,10 @@ func (c *Conn) ReadAndHandleFrames(h Handler) error {
 		return err
 	}
 	if len(c.writeBuf) == 0 {
-		n, err := c.rw.Read(c.readBuf[c.readLen:])
-		c.readLen += n
+		n, err := c.rw.Read(c.readBuf[c.bufferedReadBytes:])
+		c.bufferedReadBytes += n
 		if err != nil {
-			if errors.Is(err, io.EOF) && c.readLen > 0 {
+			if errors.Is(err, io.EOF) && c.bufferedReadBytes > 0 {
 				return io.ErrUnexpectedEOF
 			}
 			return err
@@ -211,12 +211,12 @@ func (c *Conn) ReadAndHandleFrames(h Handler) error {
 
 // handleFrames handles all complete frames in the read buffer.
 func (c *Conn) handleFrames(h Handler) error {
-	b := c.readBuf[:c.readLen]
-	if n := min(len(b), len(c.pendingPreface)); n > 0 {
-		if string(b[:n]) != c.pendingPreface[:n] {
+	b := c.readBuf[:c.bufferedReadBytes]
+	if n := min(len(b), len(c.remainingClientPreface)); n > 0 {
+		if string(b[:n]) != c.remainingClientPreface[:n] {
 			return fmt.Errorf("h2lite: no preface: %q", b[:n])
 		}
-		b, c.pendingPreface = b[n:], c.pendingPreface[n:]
+		b, c.remainingClientPreface = b[n:], c.remainingClientPreface[n:]
 	}
 	for len(b) >= frameHeaderLen {
 		n := frameLen(b)
@@ -232,11 +232,11 @@ func (c *Conn) handleFrames(h Handler) error {
 		}
 		b = b[frameHeaderLen+n:]
 	}
-	c.readLen = copy(c.readBuf, b)
-	if c.unackedBytes >= windowUpdateThreshold {
+	c.bufferedReadBytes = copy(c.readBuf, b)
+	if c.bytesSinceWindowUpdate >= windowUpdateThreshold {
 		c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0,
-			binary.BigEndian.AppendUint32(nil, c.unackedBytes))
-		c.unackedBytes = 0
+			binary.BigEndian.AppendUint32(nil, c.bytesSinceWindowUpdate))
+		c.bytesSinceWindowUpdate = 0
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 	end := flags&flagEndStream != 0
 	switch typ {
 	case frameData:
-		c.unackedBytes += uint32(len(p)) // at most maxFrameSize
+		c.bytesSinceWindowUpdate += uint32(len(p)) // at most maxFrameSize
 		p, err := stripFramePadding(flags, p, 0)
 		if err != nil {
 			return err
@@ -268,7 +268,7 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 		return nil
 	case framePriority:
 		return nil
-	case frameReset:
+	case frameRSTStream:
 		return fmt.Errorf("h2lite: stream %d was reset: %x", stream, p)
 	case frameGoAway:
 		return fmt.Errorf("h2lite: the peer goes away: %q", p)
@@ -322,7 +322,7 @@ func (c *Conn) handleSettings(flags byte, p []byte) error {
 	for ; len(p) >= 6; p = p[6:] {
 		id, value := binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])
 		switch {
-		case id == settingTableSize && value < hpackTableSize:
+		case id == settingHeaderTableSize && value < hpackTableSize:
 			return fmt.Errorf("h2lite: the peer's header table has %d bytes only", value)
 		case id == settingInitialWindow && value < maxFrameSize:
 			return fmt.Errorf("h2lite: the peer's streams take %d bytes only", value)

@@ -23,27 +23,27 @@ type collectingClient struct {
 	conn              *h2lite.Conn
 	headers           *h2lite.HeaderBlocks
 	remainingRequests int
-	stream            uint32
-	status            []string
+	streamID          uint32
+	responseStatuses  []string
 	body              bytes.Buffer
 }
 
-func (k *collectingClient) sendNext() {
+func (k *collectingClient) sendNextRequest() {
 	if k.remainingRequests--; k.remainingRequests >= 0 {
-		k.stream += 2
-		k.conn.QueueHeaders(k.stream, k.headers, 0, false)
-		k.conn.QueueData(k.stream, []byte("ping"), true)
+		k.streamID += 2
+		k.conn.QueueHeaders(k.streamID, k.headers, 0, false)
+		k.conn.QueueData(k.streamID, []byte("ping"), true)
 	}
 }
 
 func (k *collectingClient) OnHeaders(_ uint32, fields []hpack.HeaderField, end bool) error {
 	for _, f := range fields {
 		if f.Name == ":status" {
-			k.status = append(k.status, f.Value)
+			k.responseStatuses = append(k.responseStatuses, f.Value)
 		}
 	}
 	if end {
-		k.sendNext()
+		k.sendNextRequest()
 	}
 	return nil
 }
@@ -51,7 +51,7 @@ func (k *collectingClient) OnHeaders(_ uint32, fields []hpack.HeaderField, end b
 func (k *collectingClient) OnData(_ uint32, p []byte, end bool) error {
 	k.body.Write(p)
 	if end {
-		k.sendNext()
+		k.sendNextRequest()
 	}
 	return nil
 }
@@ -90,25 +90,25 @@ func TestClientAgainstXNet(t *testing.T) {
 			_, _ = w.Write(bytes.Repeat([]byte("x"), size))
 		}),
 	})
-	k := &collectingClient{t: t, conn: h2lite.NewClient(client), remainingRequests: requests, stream: ^uint32(0),
+	k := &collectingClient{t: t, conn: h2lite.NewClient(client), remainingRequests: requests, streamID: ^uint32(0),
 		headers: h2lite.EncodeHeaders([]hpack.HeaderField{
 			{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"},
 			{Name: ":authority", Value: "service"},
 			{Name: "x-long", Value: "some value"},
 		})}
-	k.sendNext()
+	k.sendNextRequest()
 	for k.remainingRequests >= 0 {
 		if err := k.conn.ReadAndHandleFrames(k); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for i, s := range k.status {
+	for i, s := range k.responseStatuses {
 		if s != "200" {
 			t.Fatalf("answer %d is %s", i, s)
 		}
 	}
-	if len(k.status) != requests || k.body.Len() != requests*size {
-		t.Errorf("%d answers with %d bytes", len(k.status), k.body.Len())
+	if len(k.responseStatuses) != requests || k.body.Len() != requests*size {
+		t.Errorf("%d answers with %d bytes", len(k.responseStatuses), k.body.Len())
 	}
 }
 

@@ -44,14 +44,14 @@ func encodeBlock(b *bytes.Buffer, enc *hpack.Encoder, list []hpack.HeaderField, 
 // c's dynamic table. Only the first HeaderBlocks sent on c uses the dynamic
 // table.
 func (c *Conn) encodedBlock(h *HeaderBlocks, i int) []byte {
-	if c.indexedBlocks == nil {
-		c.indexedBlocks = h
+	if c.hpackIndexedHeaderBlocks == nil {
+		c.hpackIndexedHeaderBlocks = h
 	}
 	switch {
-	case c.indexedBlocks != h || i > c.indexedBlocksSent:
+	case c.hpackIndexedHeaderBlocks != h || i > c.hpackIndexedBlockCount:
 		return h.unindexedEncodings[i]
-	case i == c.indexedBlocksSent:
-		c.indexedBlocksSent++
+	case i == c.hpackIndexedBlockCount:
+		c.hpackIndexedBlockCount++
 		return h.firstUseEncodings[i]
 	default:
 		return h.repeatUseEncodings[i]

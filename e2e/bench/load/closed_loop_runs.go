@@ -24,9 +24,9 @@ type MeasurementWindow struct {
 // A Result holds the request count and the latencies that the load generator
 // recorded during the measurement period of a run.
 type Result struct {
-	Requests uint64
-	Elapsed  time.Duration
-	Latency  Distribution
+	RequestCount uint64
+	Elapsed      time.Duration
+	Latency      Distribution
 	// ScheduleDelay records, for open loops only, how late each request was
 	// handed to its tunnel. This is the part of Latency that the load generator
 	// causes.
@@ -40,7 +40,7 @@ type Distribution interface {
 }
 
 // RequestsPerSecond returns the number of requests per second.
-func (r *Result) RequestsPerSecond() float64 { return float64(r.Requests) / r.Elapsed.Seconds() }
+func (r *Result) RequestsPerSecond() float64 { return float64(r.RequestCount) / r.Elapsed.Seconds() }
 
 const (
 	phaseWarmup = iota
@@ -93,7 +93,7 @@ var errRunStopped = errors.New("the run has stopped")
 
 // runPhases takes the run through its warm-up and measurement periods, waits
 // for the requests still in flight, and returns the result.
-func (r *loadRun) runPhases(ctx context.Context, w MeasurementWindow) (*Result, error) {
+func (r *loadRun) runWarmupAndMeasurement(ctx context.Context, w MeasurementWindow) (*Result, error) {
 	err := r.wait(ctx, w.Warmup)
 	if w.OnStart != nil {
 		w.OnStart()
@@ -108,7 +108,9 @@ func (r *loadRun) runPhases(ctx context.Context, w MeasurementWindow) (*Result, 
 	if w.OnEnd != nil {
 		w.OnEnd()
 	}
-	return &Result{Requests: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.scheduleDelay},
+	return &Result{
+			RequestCount: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.scheduleDelay,
+		},
 		errors.Join(err, r.waitForWorkers())
 }
 
@@ -170,7 +172,7 @@ func closedLoop[C any](ctx context.Context, clients []C, w MeasurementWindow, do
 			return nil
 		})
 	}
-	return run.runPhases(ctx, w)
+	return run.runWarmupAndMeasurement(ctx, w)
 }
 
 // RunTunnelChurn runs a closed loop in which every request uses a new tunnel:
@@ -196,7 +198,7 @@ func RunTunnelChurn(
 			})
 		}
 	}
-	return run.runPhases(ctx, w)
+	return run.runWarmupAndMeasurement(ctx, w)
 }
 
 // RunConnectionChurn runs a closed loop in which every request uses a new TLS
@@ -247,7 +249,7 @@ func RunOncePerTunnel(ctx context.Context, tunnels []*Tunnel, r *Request, w Meas
 	if w.OnEnd != nil {
 		w.OnEnd()
 	}
-	return &Result{Requests: run.latency.Count(), Elapsed: elapsed, Latency: &run.latency}, run.waitForWorkers()
+	return &Result{RequestCount: run.latency.Count(), Elapsed: elapsed, Latency: &run.latency}, run.waitForWorkers()
 }
 
 // DialAll opens n connections to t sequentially.
@@ -275,7 +277,7 @@ func CloseAll(conns []*Conn) {
 // opened or checked. It is low because, during a burst of new tunnels, Envoy
 // opens a new upstream connection for each tunnel until one connection has
 // spare capacity. Envoy never closes those extra connections.
-const setupConcurrency = 4
+const tunnelSetupConcurrency = 4
 
 // OpenTunnels opens tunnelsPerConn tunnels on each connection in conns, a few
 // at a time, and sends r once on every tunnel.
@@ -328,7 +330,7 @@ func SendOnEachTunnel(ctx context.Context, tunnels []*Tunnel, r *Request) error 
 // concurrent calls. It stops at the first error.
 func forEachConcurrently[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
 	g, inner := errgroup.WithContext(ctx)
-	g.SetLimit(setupConcurrency)
+	g.SetLimit(tunnelSetupConcurrency)
 	for _, item := range items {
 		if inner.Err() != nil {
 			break

@@ -16,8 +16,8 @@ import (
 // over a DelayedLink therefore shows only how the proxy and HTTP/2 flow control
 // cope with the latency.
 type DelayedLink struct {
-	Delay time.Duration // one-way delay
-	Rate  float64       // bytes per second in each direction
+	OneWayDelay    time.Duration // one-way delay
+	BytesPerSecond float64       // bytes per second in each direction
 
 	serverAddr string
 	listener   net.Listener
@@ -35,7 +35,7 @@ func NewDelayedLink(addr, to string, delay time.Duration, rate float64) (*Delaye
 	if err != nil {
 		return nil, err
 	}
-	l := &DelayedLink{Delay: delay, Rate: rate, serverAddr: to, listener: listener}
+	l := &DelayedLink{OneWayDelay: delay, BytesPerSecond: rate, serverAddr: to, listener: listener}
 	l.goroutines.Go(l.serve)
 	return l, nil
 }
@@ -62,7 +62,7 @@ func (l *DelayedLink) serve() {
 			return
 		}
 		local, _ := near.RemoteAddr().(*net.TCPAddr)
-		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: local.IP}, Control: deferPortSelection}
+		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: local.IP}, Control: deferLocalPortSelection}
 		far, err := d.Dial("tcp", l.serverAddr)
 		if err != nil {
 			_ = near.Close() // the client sees EOF
@@ -82,9 +82,9 @@ func (l *DelayedLink) serve() {
 // A delayedChunk is the data from one read, together with the time at which it
 // is due for delivery.
 type delayedChunk struct {
-	buf *[chunkSize]byte
-	n   int
-	due time.Time
+	buf          *[chunkSize]byte
+	length       int
+	deliveryTime time.Time
 }
 
 const chunkSize = 64 << 10
@@ -93,13 +93,13 @@ const chunkSize = 64 << 10
 // no faster than l.Rate, so that no more data is in flight than a real link of
 // that length would hold.
 func (l *DelayedLink) relay(to, from net.Conn) {
-	chunksInFlight := int(l.Rate*l.Delay.Seconds())/chunkSize*2 + 16
+	chunksInFlight := int(l.BytesPerSecond*l.OneWayDelay.Seconds())/chunkSize*2 + 16
 	inFlight, free := make(chan delayedChunk, chunksInFlight*8),
 		sync.Pool{New: func() any { return new([chunkSize]byte) }}
 	l.goroutines.Go(func() {
 		for p := range inFlight {
-			time.Sleep(time.Until(p.due))
-			_, _ = to.Write(p.buf[:p.n]) // an error also ends the other direction
+			time.Sleep(time.Until(p.deliveryTime))
+			_, _ = to.Write(p.buf[:p.length]) // an error also ends the other direction
 			free.Put(p.buf)
 		}
 		if c, ok := to.(interface{ CloseWrite() error }); ok {
@@ -115,8 +115,8 @@ func (l *DelayedLink) relay(to, from net.Conn) {
 			sent = now
 		}
 		if n > 0 {
-			sent = sent.Add(time.Duration(float64(n) / l.Rate * float64(time.Second)))
-			inFlight <- delayedChunk{b, n, sent.Add(l.Delay)}
+			sent = sent.Add(time.Duration(float64(n) / l.BytesPerSecond * float64(time.Second)))
+			inFlight <- delayedChunk{b, n, sent.Add(l.OneWayDelay)}
 		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {

@@ -28,11 +28,11 @@ const RequestTimeout = 30 * time.Second
 
 // A Target describes a proxy and the service to request through it.
 type Target struct {
-	Addr      string      // address of the HBONE port
-	TLS       *tls.Config // client TLS configuration
-	Authority string      // CONNECT authority (VIP:port)
-	LocalAddr net.Addr    // source address; nil means any
-	Host      string      // Host header of the requests
+	Addr             string      // address of the HBONE port
+	TLS              *tls.Config // client TLS configuration
+	ConnectAuthority string      // CONNECT authority (VIP:port)
+	LocalAddr        net.Addr    // source address; nil means any
+	Host             string      // Host header of the requests
 	// GrantWindowOnRead makes the client grant flow-control credit only after
 	// the application has read a third of the window, as ztunnel does, and not
 	// as soon as data arrives. Unread streams then use up the connection
@@ -51,24 +51,24 @@ func h2Options() h2.Options {
 
 // Conn is an HBONE connection.
 type Conn struct {
-	target   Target
-	h2       *h2.Conn
-	peerConn *hbonepeer.Conn // replaces h2 if GrantWindowOnRead is set
+	target          Target
+	h2Conn          *h2.Conn
+	grantOnReadConn *hbonepeer.Conn // replaces h2 if GrantWindowOnRead is set
 }
 
 // Dial opens an HBONE connection to the proxy.
 func Dial(ctx context.Context, t Target) (*Conn, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.LocalAddr, Control: deferPortSelection}, Config: t.TLS}
+	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.LocalAddr, Control: deferLocalPortSelection}, Config: t.TLS}
 	raw, err := d.DialContext(ctx, "tcp", t.Addr)
 	if err != nil {
 		return nil, err
 	}
 	if t.GrantWindowOnRead {
 		c, err := hbonepeer.NewClientConn(raw)
-		return &Conn{target: t, peerConn: c}, err
+		return &Conn{target: t, grantOnReadConn: c}, err
 	}
-	c := &Conn{target: t, h2: h2.NewClient(raw, h2Options())}
-	go func() { _ = c.h2.Serve() }() // errors surface on the streams
+	c := &Conn{target: t, h2Conn: h2.NewClient(raw, h2Options())}
+	go func() { _ = c.h2Conn.Serve() }() // errors surface on the streams
 	return c, nil
 }
 
@@ -76,7 +76,7 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 // when the destination is known. Otherwise, a socket with a bound address needs
 // a port that no connection has used in the last minute, and a scenario with a
 // new connection for each request runs out of ports.
-func deferPortSelection(_, _ string, c syscall.RawConn) error {
+func deferLocalPortSelection(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
@@ -85,12 +85,12 @@ func deferPortSelection(_, _ string, c syscall.RawConn) error {
 
 // Close closes the connection and its tunnels.
 func (c *Conn) Close() {
-	if c.peerConn != nil {
-		c.peerConn.Close()
+	if c.grantOnReadConn != nil {
+		c.grantOnReadConn.Close()
 		return
 	}
-	c.h2.Close(nil)
-	<-c.h2.Done()
+	c.h2Conn.Close(nil)
+	<-c.h2Conn.Done()
 }
 
 // OpenTunnel opens a tunnel to the target's authority. The CONNECT request has
@@ -103,18 +103,18 @@ func (c *Conn) OpenTunnel() (*Tunnel, error) {
 		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Host},
 		{"traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"},
 	}
-	if c.peerConn != nil {
-		s, err := c.peerConn.Connect(c.target.Authority, fields...)
+	if c.grantOnReadConn != nil {
+		s, err := c.grantOnReadConn.Connect(c.target.ConnectAuthority, fields...)
 		if err != nil {
 			return nil, err
 		}
-		return &Tunnel{stream: peerStream{s}}, nil
+		return &Tunnel{stream: grantWindowOnReadStream{s}}, nil
 	}
-	s, err := c.h2.Open()
+	s, err := c.h2Conn.Open()
 	if err != nil {
 		return nil, err
 	}
-	h := message.Head{Method: "CONNECT", Authority: c.target.Authority}
+	h := message.Head{Method: "CONNECT", Authority: c.target.ConnectAuthority}
 	for _, f := range fields {
 		h.Fields.Append(f[0], f[1])
 	}
@@ -124,14 +124,14 @@ func (c *Conn) OpenTunnel() (*Tunnel, error) {
 	for {
 		end, err := s.ReadHead(&h)
 		if err != nil {
-			return nil, fmt.Errorf("CONNECT %s: %w", c.target.Authority, err)
+			return nil, fmt.Errorf("CONNECT %s: %w", c.target.ConnectAuthority, err)
 		}
 		if h.IsInformational() {
 			continue
 		}
 		if h.Status != 200 || end {
 			s.Reset(message.Cancel)
-			return nil, fmt.Errorf("CONNECT %s: status %d", c.target.Authority, h.Status)
+			return nil, fmt.Errorf("CONNECT %s: status %d", c.target.ConnectAuthority, h.Status)
 		}
 		return &Tunnel{stream: s}, nil
 	}
@@ -140,9 +140,9 @@ func (c *Conn) OpenTunnel() (*Tunnel, error) {
 // A Request is a serialized HTTP/1.1 request together with its expected
 // response.
 type Request struct {
-	Raw        []byte
-	WantStatus int
-	WantLength int64
+	WireBytes      []byte
+	WantStatus     int
+	WantBodyLength int64
 	// WantBody is the expected response body. If it is nil, only the length is
 	// checked.
 	WantBody []byte
@@ -180,14 +180,14 @@ func (t Target) NewUploadRequest(size int64) *Request {
 	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
 		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
 	return &Request{
-		Raw: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200,
-		WantLength: backend.DefaultBodyLength,
+		WireBytes: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200,
+		WantBodyLength: backend.DefaultBodyLength,
 	}
 }
 
 // AddHeader adds field, given as "name: value", to the request's headers.
 func (r *Request) AddHeader(field string) {
-	r.Raw = bytes.Replace(r.Raw, crlfcrlf, []byte("\r\n"+field+"\r\n\r\n"), 1)
+	r.WireBytes = bytes.Replace(r.WireBytes, crlfcrlf, []byte("\r\n"+field+"\r\n\r\n"), 1)
 }
 
 func (t Target) newRequest(method, path string, status int, length int64, body []byte) *Request {
@@ -196,9 +196,9 @@ func (t Target) newRequest(method, path string, status int, length int64, body [
 		length0 = "content-length: 0\r\n"
 	}
 	return &Request{
-		Raw: fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method,
+		WireBytes: fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method,
 			path, t.Host, length0),
-		WantStatus: status, WantLength: length, WantBody: body,
+		WantStatus: status, WantBodyLength: length, WantBody: body,
 	}
 }
 
@@ -232,7 +232,7 @@ func (t *Tunnel) DoWithoutReadingBody(r *Request) error {
 // sendAndReadHeaders sends r, then reads and checks the response headers. It
 // returns the part of the body that was read along with them.
 func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
-	if _, err := t.stream.Write(r.Raw); err != nil {
+	if _, err := t.stream.Write(r.WireBytes); err != nil {
 		return nil, err
 	}
 	if t.buf == nil {
@@ -254,9 +254,9 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if status != r.WantStatus || length != r.WantLength {
+	if status != r.WantStatus || length != r.WantBodyLength {
 		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus,
-			r.WantLength, t.buf[:have])
+			r.WantBodyLength, t.buf[:have])
 	}
 	return t.buf[end+len(crlfcrlf) : have], nil
 }
@@ -265,12 +265,12 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 // expectations of r. bodyStart holds the body bytes that were already read
 // along with the headers.
 func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
-	if int64(len(bodyStart)) > r.WantLength {
-		return fmt.Errorf("%d bytes after the answer's end", int64(len(bodyStart))-r.WantLength)
+	if int64(len(bodyStart)) > r.WantBodyLength {
+		return fmt.Errorf("%d bytes after the answer's end", int64(len(bodyStart))-r.WantBodyLength)
 	}
 	if r.WantBody != nil {
 		got := bytes.Clone(bodyStart)
-		rest := make([]byte, r.WantLength-int64(len(bodyStart)))
+		rest := make([]byte, r.WantBodyLength-int64(len(bodyStart)))
 		if _, err := io.ReadFull(t.stream, rest); err != nil {
 			return fmt.Errorf("within the answer's body: %w", eofAsUnexpected(err))
 		}
@@ -279,7 +279,7 @@ func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 		}
 		return nil
 	}
-	left := r.WantLength - int64(len(bodyStart))
+	left := r.WantBodyLength - int64(len(bodyStart))
 	buf := t.buf
 	if left > int64(len(buf)) {
 		buf = make([]byte, 64<<10)
@@ -292,7 +292,7 @@ func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 			return fmt.Errorf("%d bytes before the answer's end: %w", left, eofAsUnexpected(err))
 		}
 		if r.ReadBytesPerSecond > 0 {
-			due := time.Duration(float64(r.WantLength-left) / float64(r.ReadBytesPerSecond) * float64(time.Second))
+			due := time.Duration(float64(r.WantBodyLength-left) / float64(r.ReadBytesPerSecond) * float64(time.Second))
 			time.Sleep(due - time.Since(began))
 		}
 	}
@@ -339,7 +339,7 @@ func (t *Tunnel) Close() error {
 // is in flight.
 func ignoreBenignReset(err error) error {
 	var reset *message.ResetError
-	if errors.As(err, &reset) && reset.Remote && (reset.Code == message.NoError || reset.Code == message.Cancel) {
+	if errors.As(err, &reset) && reset.ResetByPeer && (reset.Code == message.NoError || reset.Code == message.Cancel) {
 		return nil
 	}
 	var strict *hbonepeer.ResetError

@@ -16,20 +16,20 @@ type Histogram struct {
 
 const subBucketBits = 7 // 2^7 buckets per power of two: 1/128 < 1%
 
-func bucketOf(ns uint64) int {
+func histogramBucketIndex(ns uint64) int {
 	shift := max(bits.Len64(ns)-subBucketBits-1, 0)
 	return shift<<subBucketBits + int(ns>>shift) // less than 2^(subBucketBits+1)
 }
 
 // bucketMax returns the largest value that falls into bucket.
-func bucketMax(bucket int) uint64 {
+func bucketUpperBound(bucket int) uint64 {
 	shift := max(bucket>>subBucketBits-1, 0)
 	return uint64(bucket-shift<<subBucketBits+1)<<shift - 1 // never negative
 }
 
 // Add records d. A negative duration is recorded as 0.
 func (h *Histogram) Add(d time.Duration) {
-	h.buckets[bucketOf(uint64(max(d, 0)))].Add(1) // never negative
+	h.buckets[histogramBucketIndex(uint64(max(d, 0)))].Add(1) // never negative
 	h.count.Add(1)
 }
 
@@ -56,5 +56,5 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 	if sum == 0 {
 		return 0
 	}
-	return time.Duration(bucketMax(last)) // derived from a Duration, so it fits
+	return time.Duration(bucketUpperBound(last)) // derived from a Duration, so it fits
 }

@@ -28,9 +28,9 @@ func TestQuantilesAgainstSorting(t *testing.T) {
 
 func TestBucketsAreContiguous(t *testing.T) {
 	for _, v := range []uint64{0, 1, 127, 128, 129, 255, 256, 257, 1 << 20, 1<<20 + 1, 1<<40 - 1, 1<<63 - 1} {
-		b := bucketOf(v)
-		if bucketMax(b) < v || b > 0 && bucketMax(b-1) >= v {
-			t.Errorf("%d is in bucket %d, which is from %d to %d", v, b, bucketMax(b-1)+1, bucketMax(b))
+		b := histogramBucketIndex(v)
+		if bucketUpperBound(b) < v || b > 0 && bucketUpperBound(b-1) >= v {
+			t.Errorf("%d is in bucket %d, which is from %d to %d", v, b, bucketUpperBound(b-1)+1, bucketUpperBound(b))
 		}
 	}
 }

@@ -16,11 +16,11 @@ import (
 
 // An HTTP2Request is an HTTP/2 request together with its expected response.
 type HTTP2Request struct {
-	Name       string // used in error messages
-	Headers    *h2lite.HeaderBlocks
-	Body       []byte // if nil, the headers end the stream
-	WantStatus string
-	WantLength int // length of the response body
+	Name           string // used in error messages
+	Headers        *h2lite.HeaderBlocks
+	Body           []byte // if nil, the headers end the stream
+	WantStatus     string
+	WantBodyLength int // length of the response body
 	// WantGRPCStatus is the expected grpc-status. If it is empty, the response
 	// must not have one.
 	WantGRPCStatus string
@@ -30,7 +30,7 @@ type HTTP2Request struct {
 // response body of the given length in bytes.
 func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 	return &HTTP2Request{
-		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length,
+		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantBodyLength: length,
 	}
 }
 
@@ -39,17 +39,17 @@ func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403",
-		WantLength: len(deniedBody),
+		WantBodyLength: len(deniedBody),
 	}
 }
 
 // UnaryCall returns a unary gRPC call to method. requestBytes and responseBytes
 // are the sizes of the request message and of the expected response message,
 // excluding the gRPC prefix.
-func (t Target) UnaryCall(method string, requestBytes, responseBytes int) *HTTP2Request {
+func (t Target) NewUnaryGRPCRequest(method string, requestBytes, responseBytes int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(requestBytes),
-		WantStatus: "200", WantLength: backend.GRPCPrefixLength + responseBytes, WantGRPCStatus: "0",
+		WantStatus: "200", WantBodyLength: backend.GRPCPrefixLength + responseBytes, WantGRPCStatus: "0",
 	}
 }
 
@@ -167,10 +167,10 @@ func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
 
 func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	m := c.request
-	if e.status != m.WantStatus || e.bodyLength != m.WantLength || e.grpcStatus != m.WantGRPCStatus {
+	if e.status != m.WantStatus || e.bodyLength != m.WantBodyLength || e.grpcStatus != m.WantGRPCStatus {
 		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.bodyLength) + " bytes and grpc-status " +
 			strconv.Quote(e.grpcStatus) +
-			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantLength) + " and " +
+			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantBodyLength) + " and " +
 			strconv.Quote(m.WantGRPCStatus))
 	}
 	delete(c.openStreams, stream)
@@ -191,7 +191,7 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, countPerConn int, m *HTT
 // RunStreamLoop generates load by sending the request m again as soon as a
 // response completes. It keeps countPerConn streams in flight on each of
 // http2Conns, and returns the results for the period w.
-func RunStreamLoop(
+func RunHTTP2ClosedLoop(
 	ctx context.Context, http2Conns []*HTTP2Conn, countPerConn int, m *HTTP2Request, w MeasurementWindow,
 ) (*Result, error) {
 	run := newLoadRun()
@@ -214,5 +214,5 @@ func RunStreamLoop(
 			}
 		})
 	}
-	return run.runPhases(ctx, w)
+	return run.runWarmupAndMeasurement(ctx, w)
 }

@@ -34,7 +34,7 @@ func startBackend(t *testing.T) (load.Target, *backend.Server) {
 	}
 	t.Cleanup(b.Close)
 	return load.Target{
-		Addr: b.Addr(), TLS: client.TLSConfig(pod.SPIFFE), Authority: "127.0.0.2:8080", Host: "helloworld",
+		Addr: b.Addr(), TLS: client.TLSConfig(pod.SPIFFE), ConnectAuthority: "127.0.0.2:8080", Host: "helloworld",
 	}, b
 }
 
@@ -57,19 +57,19 @@ func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.Con
 func TestClosedLoopCountMatchesBackend(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
-	before := b.Requests()
+	before := b.RequestCount()
 	r, err := load.RunClosedLoop(context.Background(), tunnels, target.NewGetRequest("/", backend.DefaultBodyLength),
 		load.MeasurementWindow{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	served := uint64(b.Requests() - before)
+	served := uint64(b.RequestCount() - before)
 	// Requests before the window don't count.
-	if r.Requests == 0 || r.Requests > served || r.Requests < served/2 {
-		t.Errorf("%d requests counted, %d served", r.Requests, served)
+	if r.RequestCount == 0 || r.RequestCount > served || r.RequestCount < served/2 {
+		t.Errorf("%d requests counted, %d served", r.RequestCount, served)
 	}
-	if b.Tunnels() != 20 || b.Connections() != 2 || b.Err() != nil {
-		t.Errorf("%d tunnels on %d connections, error %v", b.Tunnels(), b.Connections(), b.Err())
+	if b.TunnelCount() != 20 || b.ConnectionCount() != 2 || b.Err() != nil {
+		t.Errorf("%d tunnels on %d connections, error %v", b.TunnelCount(), b.ConnectionCount(), b.Err())
 	}
 	if p50, p99 := r.Latency.Quantile(0.5), r.Latency.Quantile(0.99); p50 <= 0 || p99 < p50 {
 		t.Errorf("p50 %v, p99 %v", p50, p99)
@@ -118,8 +118,8 @@ func TestChurnOpensATunnelForEachRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Requests == 0 || b.Tunnels() != b.Requests() {
-		t.Errorf("%d requests counted, %d served through %d tunnels", r.Requests, b.Requests(), b.Tunnels())
+	if r.RequestCount == 0 || b.TunnelCount() != b.RequestCount() {
+		t.Errorf("%d requests counted, %d served through %d tunnels", r.RequestCount, b.RequestCount(), b.TunnelCount())
 	}
 }
 
@@ -135,8 +135,8 @@ func TestEchoLoop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if served := uint64(b.Requests()); r.Requests == 0 || r.Requests > served || r.Requests < served/2 {
-		t.Errorf("%d messages counted, %d came", r.Requests, served)
+	if served := uint64(b.RequestCount()); r.RequestCount == 0 || r.RequestCount > served || r.RequestCount < served/2 {
+		t.Errorf("%d messages counted, %d came", r.RequestCount, served)
 	}
 }
 
@@ -165,8 +165,8 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if b.Err() != nil || b.Requests() != 5 {
-		t.Errorf("%d requests, error %v", b.Requests(), b.Err())
+	if b.Err() != nil || b.RequestCount() != 5 {
+		t.Errorf("%d requests, error %v", b.RequestCount(), b.Err())
 	}
 }
 
@@ -178,9 +178,10 @@ func TestConnectionChurnDialsPerRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Requests == 0 || b.Connections() != b.Requests() || b.Tunnels() != b.Requests() {
-		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections", r.Requests, b.Requests(),
-			b.Tunnels(), b.Connections())
+	if r.RequestCount == 0 || b.ConnectionCount() != b.RequestCount() || b.TunnelCount() != b.RequestCount() {
+		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections", r.RequestCount,
+			b.RequestCount(),
+			b.TunnelCount(), b.ConnectionCount())
 	}
 }
 
@@ -192,8 +193,8 @@ func TestRunOnceReadsWholeBodies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Requests != 4 {
-		t.Errorf("%d answers, want 4", r.Requests)
+	if r.RequestCount != 4 {
+		t.Errorf("%d answers, want 4", r.RequestCount)
 	}
 }
 
@@ -201,9 +202,9 @@ func TestWrongResponseFailsRun(t *testing.T) {
 	target, _ := startBackend(t)
 	for name, r := range map[string]*load.Request{
 		"length": target.NewGetRequest("/", 499),
-		"status": {Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 403, WantLength: 500},
+		"status": {WireBytes: target.NewGetRequest("/", 500).WireBytes, WantStatus: 403, WantBodyLength: 500},
 		"content": {
-			Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 200, WantLength: 500,
+			WireBytes: target.NewGetRequest("/", 500).WireBytes, WantStatus: 200, WantBodyLength: 500,
 			WantBody: []byte("RBAC: access denied"),
 		},
 	} {
@@ -222,7 +223,7 @@ func TestBackendRejectsUnknownAuthority(t *testing.T) {
 	target, b := startBackend(t)
 	conns, _ := dialTunnels(t, target, 1, 0)
 	_ = conns
-	target.Authority = "127.0.0.9:8080"
+	target.ConnectAuthority = "127.0.0.9:8080"
 	other, err := load.Dial(context.Background(), target)
 	if err != nil {
 		t.Fatal(err)
@@ -240,7 +241,7 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 	target, b := startBackend(t)
 	conns, _ := dialTunnels(t, target, 2, 0)
 	for _, m := range []*load.HTTP2Request{
-		target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize),
+		target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize),
 		target.HTTP2Get("/", backend.DefaultBodyLength),
 	} {
 		t.Run(m.Name, func(t *testing.T) {
@@ -248,16 +249,16 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			before := b.Requests()
-			r, err := load.RunStreamLoop(context.Background(), inners, 25, m,
+			before := b.RequestCount()
+			r, err := load.RunHTTP2ClosedLoop(context.Background(), inners, 25, m,
 				load.MeasurementWindow{Duration: 200 * time.Millisecond})
 			if err != nil {
 				t.Fatal(err)
 			}
-			served := uint64(b.Requests() - before)
+			served := uint64(b.RequestCount() - before)
 			// Requests outside the window don't count.
-			if r.Requests > served || r.Requests < served/2 {
-				t.Errorf("%d requests counted, %d served", r.Requests, served)
+			if r.RequestCount > served || r.RequestCount < served/2 {
+				t.Errorf("%d requests counted, %d served", r.RequestCount, served)
 			}
 			if b.Err() != nil {
 				t.Error(b.Err())
@@ -269,8 +270,8 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 func TestWrongHTTP2ResponseFailsRun(t *testing.T) {
 	target, _ := startBackend(t)
 	conns, _ := dialTunnels(t, target, 1, 0)
-	short := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize-1)
-	status := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+	short := target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize-1)
+	status := target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 	status.WantGRPCStatus = "7"
 	for _, m := range []*load.HTTP2Request{short, status, target.NewDeniedHTTP2Request("GET", "/")} {
 		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil ||

@@ -57,7 +57,7 @@ func openLoop(
 			run.fail(err)
 		}
 	})
-	return run.runPhases(ctx, w)
+	return run.runWarmupAndMeasurement(ctx, w)
 }
 
 // scheduleRequests sends the due time of each request to the queues,

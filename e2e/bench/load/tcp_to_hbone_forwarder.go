@@ -17,9 +17,9 @@ type Forwarder struct {
 	listener   net.Listener
 	goroutines sync.WaitGroup
 
-	mu        sync.Mutex
-	conns     []*Conn
-	tunnelErr error
+	mu            sync.Mutex
+	conns         []*Conn
+	tunnelOpenErr error
 }
 
 // NewForwarder returns a Forwarder that listens on addr and opens tunnels to t
@@ -60,7 +60,7 @@ func (e *Forwarder) Close() {
 func (e *Forwarder) Err() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.tunnelErr
+	return e.tunnelOpenErr
 }
 
 func (e *Forwarder) forward(c net.Conn) {
@@ -68,7 +68,7 @@ func (e *Forwarder) forward(c net.Conn) {
 	if err != nil {
 		_ = c.Close() // the client sees EOF
 		e.mu.Lock()
-		e.tunnelErr = errors.Join(e.tunnelErr, err)
+		e.tunnelOpenErr = errors.Join(e.tunnelOpenErr, err)
 		e.mu.Unlock()
 		return
 	}
@@ -91,7 +91,7 @@ func (e *Forwarder) openTunnel() (*Tunnel, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock() // held while dialing, to share the result
 	for _, c := range e.conns {
-		if c.h2.CanOpen() {
+		if c.h2Conn.CanOpen() {
 			return c.OpenTunnel()
 		}
 	}

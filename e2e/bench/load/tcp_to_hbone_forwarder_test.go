@@ -42,7 +42,7 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if e.Err() != nil || b.Tunnels() != conns || b.Connections() < 3 {
-		t.Errorf("%d tunnels on %d connections, error %v", b.Tunnels(), b.Connections(), e.Err())
+	if e.Err() != nil || b.TunnelCount() != conns || b.ConnectionCount() < 3 {
+		t.Errorf("%d tunnels on %d connections, error %v", b.TunnelCount(), b.ConnectionCount(), e.Err())
 	}
 }

@@ -12,7 +12,7 @@ func TestParseWrkOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Requests != 1000 || r.RequestsPerSecond() != 500 || r.Latency.Quantile(0.99) != 900*time.Microsecond ||
+	if r.RequestCount != 1000 || r.RequestsPerSecond() != 500 || r.Latency.Quantile(0.99) != 900*time.Microsecond ||
 		r.Latency.Quantile(0.999) != 1200*time.Microsecond {
 		t.Errorf("%+v", r)
 	}

@@ -14,10 +14,10 @@ import (
 // SpanCounter is a Zipkin collector that counts the JSON spans posted to
 // /api/v2/spans.
 type SpanCounter struct {
-	server  *http.Server
-	addr    string
-	count   atomic.Int64
-	buffers sync.Pool
+	server         *http.Server
+	addr           string
+	count          atomic.Int64
+	bodyBufferPool sync.Pool
 }
 
 var traceIDKey = []byte(`"traceId"`)
@@ -28,7 +28,7 @@ func NewSpanCounter(addr string) (*SpanCounter, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &SpanCounter{addr: l.Addr().String(), buffers: sync.Pool{New: func() any { return new(bytes.Buffer) }}}
+	s := &SpanCounter{addr: l.Addr().String(), bodyBufferPool: sync.Pool{New: func() any { return new(bytes.Buffer) }}}
 	s.server = &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second}
 	go func() { _ = s.server.Serve(l) }() // stopped by Close
 	return s, nil
@@ -40,8 +40,8 @@ func (s *SpanCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	b := s.buffers.Get().(*bytes.Buffer)
-	defer s.buffers.Put(b)
+	b := s.bodyBufferPool.Get().(*bytes.Buffer)
+	defer s.bodyBufferPool.Put(b)
 	b.Reset()
 	if _, err := b.ReadFrom(r.Body); err != nil && !errors.Is(err, io.EOF) {
 		http.Error(w, err.Error(), http.StatusBadRequest)

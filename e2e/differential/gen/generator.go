@@ -28,10 +28,10 @@ func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
 }
 
 // A valueKind identifies the request attribute that a string represents.
-type valueKind uint8
+type requestAttributeKind uint8
 
 const (
-	kindHeaderValue valueKind = iota
+	kindHeaderValue requestAttributeKind = iota
 	kindMethod
 	kindHost
 	kindPath
@@ -80,7 +80,7 @@ var headerNames = []string{
 
 // randomWord returns a string for use in a generated policy: one of the sample
 // values of kind k, such as a path or a host, or a substring of one.
-func (w Generator) randomWord(k valueKind) string {
+func (w Generator) randomWord(k requestAttributeKind) string {
 	s := pickRandom(w, sampleValuesByKind[k])
 	if w.chanceOneIn(4) && len(s) > 1 {
 		from := w.IntN(len(s))
@@ -91,7 +91,7 @@ func (w Generator) randomWord(k valueKind) string {
 
 // nonEmptyWord is like randomWord but never returns "", which some API fields
 // do not allow.
-func (w Generator) nonEmptyWord(k valueKind) string {
+func (w Generator) randomNonEmptyWord(k requestAttributeKind) string {
 	for {
 		if s := w.randomWord(k); s != "" {
 			return s

@@ -18,10 +18,10 @@ func TestSetsCompile(t *testing.T) {
 	for i := range uint64(generatedSetCount) {
 		w := New(1, i)
 		network := i%5 == 0
-		s := w.RawRBACSet(network)
+		s := w.RandomRBACPolicySet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.IstioPolicySet(network); err != nil {
+			if s, err = w.RandomIstioPolicySet(network); err != nil {
 				t.Fatalf("%d: %v", i, err)
 			}
 		}
@@ -44,7 +44,7 @@ func TestSameSeedSamePairs(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
 			w := New(3, i)
-			s := w.RawRBACSet(false)
+			s := w.RandomRBACPolicySet(false)
 			var b []byte
 			for _, r := range w.RandomRequests(s, 20) {
 				b = r.AppendHTTP1(b, "0")
@@ -64,7 +64,7 @@ func TestRequestsAreWellFormed(t *testing.T) {
 	repeated, odd := 0, 0
 	for i := range uint64(generatedSetCount) {
 		w := New(5, i)
-		for _, r := range w.RandomRequests(w.RawRBACSet(false), 10) {
+		for _, r := range w.RandomRequests(w.RandomRBACPolicySet(false), 10) {
 			wire := r.AppendHTTP1(nil, "7")
 			if !head.Match(wire) {
 				t.Fatalf("seed 5, stream %d: %q", i, wire)
@@ -94,7 +94,7 @@ func TestRequestsOftenMatchPolicies(t *testing.T) {
 	matched, total := 0, 0
 	for i := range uint64(generatedSetCount) {
 		w := New(9, i)
-		s := w.RawRBACSet(false)
+		s := w.RandomRBACPolicySet(false)
 		compiled, err := s.Compile()
 		if err != nil {
 			t.Fatal(err)

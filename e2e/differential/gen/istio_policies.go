@@ -19,7 +19,7 @@ import (
 // filters that istiod would build from them for a waypoint. If network is true,
 // they are network filters. It retries with new objects if the translation
 // fails, because some Istio releases reject some names.
-func (w Generator) IstioPolicySet(network bool) (*pair.PolicySet, error) {
+func (w Generator) RandomIstioPolicySet(network bool) (*pair.PolicySet, error) {
 	var err error
 	for range 50 {
 		target := istio.Target{
@@ -141,15 +141,16 @@ func (w Generator) randomValuesOrNil(value func() string) []string {
 
 func (w Generator) randomSource() *securityv1beta1.Source {
 	s := &securityv1beta1.Source{
-		Principals: w.randomValuesOrNil(w.principalPattern), NotPrincipals: w.randomValuesOrNil(w.principalPattern),
-		RequestPrincipals:    w.randomValuesOrNil(w.requestPrincipalPattern),
-		NotRequestPrincipals: w.randomValuesOrNil(w.requestPrincipalPattern),
-		Namespaces:           w.randomValuesOrNil(w.namespacePattern),
-		NotNamespaces:        w.randomValuesOrNil(w.namespacePattern),
+		Principals:           w.randomValuesOrNil(w.randomPrincipalPattern),
+		NotPrincipals:        w.randomValuesOrNil(w.randomPrincipalPattern),
+		RequestPrincipals:    w.randomValuesOrNil(w.randomRequestPrincipalPattern),
+		NotRequestPrincipals: w.randomValuesOrNil(w.randomRequestPrincipalPattern),
+		Namespaces:           w.randomValuesOrNil(w.randomNamespacePattern),
+		NotNamespaces:        w.randomValuesOrNil(w.randomNamespacePattern),
 		IpBlocks:             w.randomValuesOrNil(w.randomIPBlock), NotIpBlocks: w.randomValuesOrNil(w.randomIPBlock),
 		RemoteIpBlocks: w.randomValuesOrNil(w.randomIPBlock), NotRemoteIpBlocks: w.randomValuesOrNil(w.randomIPBlock),
-		TrustDomains:    w.randomValuesOrNil(w.trustDomainPattern),
-		NotTrustDomains: w.randomValuesOrNil(w.trustDomainPattern),
+		TrustDomains:    w.randomValuesOrNil(w.randomTrustDomainPattern),
+		NotTrustDomains: w.randomValuesOrNil(w.randomTrustDomainPattern),
 	}
 	if w.chanceOneIn(4) { // excludes principals and namespaces
 		return &securityv1beta1.Source{
@@ -167,7 +168,7 @@ func (w Generator) randomOperation() *securityv1beta1.Operation {
 		Ports:    w.randomValuesOrNil(w.randomPortString), NotPorts: w.randomValuesOrNil(w.randomPortString),
 		Methods:    w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
 		NotMethods: w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
-		Paths:      w.randomValuesOrNil(w.pathPattern), NotPaths: w.randomValuesOrNil(w.pathPattern),
+		Paths:      w.randomValuesOrNil(w.randomPathPattern), NotPaths: w.randomValuesOrNil(w.randomPathPattern),
 	}
 }
 
@@ -181,10 +182,10 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 		{"request.headers[User-Agent]", w.wildcardPatternFunc(kindHeaderValue)},
 		{"request.headers[:method]", w.wildcardPatternFunc(kindMethod)},
 		{"request.headers[host]", w.wildcardPatternFunc(kindHost)},
-		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.namespacePattern},
-		{"source.principal", w.principalPattern},
-		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.trustDomainPattern},
-		{"request.auth.principal", w.requestPrincipalPattern},
+		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.randomNamespacePattern},
+		{"source.principal", w.randomPrincipalPattern},
+		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.randomTrustDomainPattern},
+		{"request.auth.principal", w.randomRequestPrincipalPattern},
 		{"request.auth.audiences", w.wildcardPatternFunc(kindClaim)},
 		{"request.auth.presenter", w.wildcardPatternFunc(kindClaim)},
 		{"request.auth.claims[groups]", w.wildcardPatternFunc(kindClaim)},
@@ -208,9 +209,9 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 
 // wildcardPatternFunc returns a function that generates values of kind k in the
 // forms that Istio's API allows: x, x*, *x or *.
-func (w Generator) wildcardPatternFunc(k valueKind) func() string {
+func (w Generator) wildcardPatternFunc(k requestAttributeKind) func() string {
 	return func() string {
-		s := strings.Trim(w.nonEmptyWord(k), "*")
+		s := strings.Trim(w.randomNonEmptyWord(k), "*")
 		if s == "" {
 			return "*"
 		}
@@ -226,21 +227,21 @@ func (w Generator) wildcardPatternFunc(k valueKind) func() string {
 	}
 }
 
-func (w Generator) principalPattern() string {
+func (w Generator) randomPrincipalPattern() string {
 	if s := strings.TrimPrefix(w.wildcardPatternFunc(kindPrincipal)(), "spiffe://"); s != "" {
 		return s
 	}
 	return "*"
 }
 
-func (w Generator) requestPrincipalPattern() string {
+func (w Generator) randomRequestPrincipalPattern() string {
 	return pickRandom(w, []string{
 		"*", "issuer/subject", "https://issuer.example/subject", "issuer/*", "*/subject", "*ssuer/subject",
 		"issuer/sub*", "iss*", "*ject", "issuer",
 	})
 }
 
-func (w Generator) namespacePattern() string {
+func (w Generator) randomNamespacePattern() string {
 	return pickRandom(w, []string{"shop", "default", "sh*", "*op", "*", "shop-2", "s*p"})
 }
 
@@ -248,7 +249,7 @@ func (w Generator) randomServiceAccount() string {
 	return pickRandom(w, []string{"web", "api", "shop/web", "default/web", "shop-2/web.v2", "shop/x"})
 }
 
-func (w Generator) trustDomainPattern() string {
+func (w Generator) randomTrustDomainPattern() string {
 	return pickRandom(w, []string{"cluster.local", "td.example", "*", "td.*", "*.local", "clusterXlocal"})
 }
 
@@ -262,7 +263,7 @@ func (w Generator) randomIPBlock() string {
 	return fmt.Sprintf("%s/%d", addr, pickRandom(w, []int{0, 8, 16, 24, 31, 32, 64, 96, 128})%(addr.BitLen()+1))
 }
 
-func (w Generator) pathPattern() string {
+func (w Generator) randomPathPattern() string {
 	if w.chanceOneIn(4) {
 		return pickRandom(w, []string{
 			"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}",

@@ -21,7 +21,7 @@ var samplePorts = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
 
 // ClientPeers lists the identities of the client certificates that package
 // reference issues. The last ones have only a subject and no SANs.
-var ClientPeers = []authz.Peer{
+var ClientCertIdentities = []authz.Peer{
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][0]}},
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][1], sampleValuesByKind[kindPrincipal][3]}},
 	{
@@ -45,7 +45,7 @@ func (w Generator) randomPort() uint16 { return pickRandom(w, samplePorts) }
 
 // randomProxyAddr returns an address and port that are valid in a PROXY header,
 // which means neither unspecified nor broadcast.
-func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
+func (w Generator) randomProxyProtocolAddr(v6 bool) netip.AddrPort {
 	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
 	for {
 		if a := pickRandom(w, sampleAddrs); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
@@ -75,12 +75,12 @@ func (w Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSpec {
 			c.ServerName = w.randomServerName()
 		}
 		if !w.chanceOneIn(4) {
-			client := pickRandom(w, ClientPeers)
+			client := pickRandom(w, ClientCertIdentities)
 			c.ClientCert = &client
 		}
 	case l == nil || w.chanceOneIn(2):
 		v6 := w.chanceOneIn(3)
-		c.ProxySource, c.ProxyDestination = w.randomProxyAddr(v6), w.randomProxyAddr(v6)
+		c.ProxyProtocolSource, c.ProxyProtocolDestination = w.randomProxyProtocolAddr(v6), w.randomProxyProtocolAddr(v6)
 	}
 	return c
 }

@@ -26,7 +26,7 @@ func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
 	c := w.extractPolicyLiterals(s)
 	all := make([]*pair.Request, 0, n)
 	for range n {
-		r := &pair.Request{IsHTTP: !s.IsNetworkFilter, Principal: w.principalValue(c)}
+		r := &pair.Request{IsHTTP: !s.IsNetworkFilter, Principal: w.randomRequestIdentity(c)}
 		if r.IsHTTP {
 			w.fillHTTPRequest(c, r)
 		} else {
@@ -38,12 +38,13 @@ func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
 }
 
 func (w Generator) fillHTTPRequest(c *policyLiterals, r *pair.Request) {
-	r.Method = w.methodValue(c)
-	r.Target = w.requestTarget(c)
-	r.Host = sanitizeHeaderValue(w.valueNearLiteral(slices.Concat(c.headers[":authority"], c.headers["host"]),
+	r.Method = w.randomMethod(c)
+	r.RequestTarget = w.randomRequestTarget(c)
+	r.Host = sanitizeHeaderValue(w.randomValueNearPolicyLiteral(slices.Concat(c.headers[":authority"],
+		c.headers["host"]),
 		kindHost))
 	if w.chanceOneIn(6) {
-		r.Host = w.hostVariant(r.Host)
+		r.Host = w.randomHostSpelling(r.Host)
 	}
 	if !w.chanceOneIn(20) {
 		r.Host = sanitizeHost(r.Host)
@@ -52,7 +53,7 @@ func (w Generator) fillHTTPRequest(c *policyLiterals, r *pair.Request) {
 		r.Claims = dropOversizedMetadata(w.randomClaims(c))
 	}
 	if w.chanceOneIn(6) {
-		r.NonJWTMetadata = dropOversizedMetadata(w.claimValue(c.claims[pair.NonJWTMetadataKey], 1))
+		r.NonJWTMetadata = dropOversizedMetadata(w.randomClaimValue(c.claims[pair.NonJWTMetadataKey], 1))
 	}
 	if w.chanceOneIn(6) {
 		r.FilterStateAddress = pickRandom(w, sampleAddrs).String()
@@ -94,7 +95,7 @@ func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name strin
 			spelled = strings.ToUpper(name)
 		}
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: spelled, Value: sanitizeHeaderValue(w.valueNearLiteral(values, kindHeaderValue)),
+			Name: spelled, Value: sanitizeHeaderValue(w.randomValueNearPolicyLiteral(values, kindHeaderValue)),
 		})
 	}
 }
@@ -102,23 +103,23 @@ func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name strin
 // valueNearLiteral returns a request value that matches a policy or narrowly
 // misses it. It picks one of the given policy values or a built-in sample value
 // of kind k, and may apply small random edits.
-func (w Generator) valueNearLiteral(constants []string, k valueKind) string {
+func (w Generator) randomValueNearPolicyLiteral(constants []string, k requestAttributeKind) string {
 	if len(constants) == 0 || w.chanceOneIn(5) {
 		constants = sampleValuesByKind[k]
 	}
 	return w.mutateString(pickRandom(w, constants))
 }
 
-func (w Generator) principalValue(c *policyLiterals) string {
+func (w Generator) randomRequestIdentity(c *policyLiterals) string {
 	if w.chanceOneIn(5) {
 		return ""
 	}
-	return sanitizeHeaderValue(w.valueNearLiteral(c.principals, kindPrincipal))
+	return sanitizeHeaderValue(w.randomValueNearPolicyLiteral(c.principals, kindPrincipal))
 }
 
 // methodValue returns a request method that contains only token characters (RFC
 // 9110, Section 5.6.2).
-func (w Generator) methodValue(c *policyLiterals) string {
+func (w Generator) randomMethod(c *policyLiterals) string {
 	m := pickRandom(w, sampleValuesByKind[kindMethod])
 	if from := c.headers[":method"]; len(from) > 0 && !w.chanceOneIn(4) {
 		m = w.mutateString(pickRandom(w, from))
@@ -149,7 +150,7 @@ func sanitizeHost(s string) string {
 
 // hostVariant returns another spelling of the host s, which some
 // implementations treat as equivalent and others do not.
-func (w Generator) hostVariant(s string) string {
+func (w Generator) randomHostSpelling(s string) string {
 	return pickRandom(w, []string{
 		s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"),
 		"x." + s, s + ":0",
@@ -157,7 +158,7 @@ func (w Generator) hostVariant(s string) string {
 }
 
 // requestTarget returns a random path with an optional query.
-func (w Generator) requestTarget(c *policyLiterals) string {
+func (w Generator) randomRequestTarget(c *policyLiterals) string {
 	s := pickRandom(w, sampleValuesByKind[kindPath])
 	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.chanceOneIn(5) {
 		s = pickRandom(w, from)
@@ -224,11 +225,11 @@ func (w Generator) randomClaims(c *policyLiterals) *structpb.Value {
 	fields := map[string]*structpb.Value{}
 	for _, name := range claimNames {
 		if len(c.claims[name]) > 0 || w.chanceOneIn(3) {
-			fields[name] = w.claimValue(c.claims[name], 2)
+			fields[name] = w.randomClaimValue(c.claims[name], 2)
 		}
 	}
 	if w.chanceOneIn(20) {
-		return w.claimValue(nil, 1)
+		return w.randomClaimValue(nil, 1)
 	}
 	return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 }
@@ -242,7 +243,7 @@ func dropOversizedMetadata(v *structpb.Value) *structpb.Value {
 	return v
 }
 
-func (w Generator) claimValue(constants []string, depth int) *structpb.Value {
+func (w Generator) randomClaimValue(constants []string, depth int) *structpb.Value {
 	switch n := w.IntN(12); {
 	case n == 0:
 		return structpb.NewNullValue()
@@ -252,14 +253,14 @@ func (w Generator) claimValue(constants []string, depth int) *structpb.Value {
 		return structpb.NewNumberValue(pickRandom(w, sampleNumbers) + pickRandom(w, []float64{0, 0, 0.25}))
 	case depth > 0 && n < 5:
 		return structpb.NewListValue(&structpb.ListValue{
-			Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.claimValue(constants, depth-1) }),
+			Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.randomClaimValue(constants, depth-1) }),
 		})
 	case depth > 0 && n == 5:
 		fields := map[string]*structpb.Value{}
 		for _, name := range randomSlice(w, 0, 3, func() string { return pickRandom(w, claimNames) }) {
-			fields[name] = w.claimValue(constants, depth-1)
+			fields[name] = w.randomClaimValue(constants, depth-1)
 		}
 		return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 	}
-	return structpb.NewStringValue(validUTF8(w.valueNearLiteral(constants, kindClaim)))
+	return structpb.NewStringValue(validUTF8(w.randomValueNearPolicyLiteral(constants, kindClaim)))
 }

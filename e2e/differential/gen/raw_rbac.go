@@ -16,7 +16,7 @@ import (
 // RawRBACSet returns a set of RBAC protobufs that no control plane would
 // generate, with any matcher in any position and with nesting. If network is
 // true, it omits HTTP matchers, which Envoy's network filter rejects.
-func (w Generator) RawRBACSet(network bool) *pair.PolicySet {
+func (w Generator) RandomRBACPolicySet(network bool) *pair.PolicySet {
 	s := &pair.PolicySet{IsNetworkFilter: network}
 	r := rbacGenerator{w, network}
 	for range pickRandom(w, []int{1, 1, 1, 2, 3, pair.MaxRBACFilters}) {
@@ -86,11 +86,11 @@ func (w rbacGenerator) randomPermission(depth int) *rbacv3.Permission {
 	}
 	switch n {
 	case 0, 1, 2:
-		m.Rule = &rbacv3.Permission_Header{Header: w.headerMatcher()}
+		m.Rule = &rbacv3.Permission_Header{Header: w.randomHeaderMatcher()}
 	case 3, 4, 5:
-		m.Rule = &rbacv3.Permission_UrlPath{UrlPath: w.pathMatcher()}
+		m.Rule = &rbacv3.Permission_UrlPath{UrlPath: w.randomPathMatcher()}
 	case 6, 7:
-		m.Rule = &rbacv3.Permission_UriTemplate{UriTemplate: w.templateMatcher()}
+		m.Rule = &rbacv3.Permission_UriTemplate{UriTemplate: w.randomURITemplateMatcher()}
 	case 8:
 		m.Rule = &rbacv3.Permission_DestinationIp{DestinationIp: w.randomCIDR()}
 	case 9:
@@ -101,12 +101,12 @@ func (w rbacGenerator) randomPermission(depth int) *rbacv3.Permission {
 			DestinationPortRange: &typev3.Int32Range{Start: start, End: start + 1 + int32(w.IntN(65536-int(start)))},
 		}
 	case 11:
-		m.Rule = &rbacv3.Permission_RequestedServerName{RequestedServerName: w.stringMatcher(kindServerName)}
+		m.Rule = &rbacv3.Permission_RequestedServerName{RequestedServerName: w.randomStringMatcher(kindServerName)}
 	case 12:
 		if w.chanceOneIn(2) {
-			m.Rule = &rbacv3.Permission_Metadata{Metadata: w.metadataMatcher()}
+			m.Rule = &rbacv3.Permission_Metadata{Metadata: w.randomMetadataMatcher()}
 		} else {
-			m.Rule = &rbacv3.Permission_SourcedMetadata{SourcedMetadata: w.sourcedMetadataMatcher()}
+			m.Rule = &rbacv3.Permission_SourcedMetadata{SourcedMetadata: w.randomSourcedMetadataMatcher()}
 		}
 	default:
 		m.Rule = &rbacv3.Permission_Any{Any: true}
@@ -138,9 +138,9 @@ func (w rbacGenerator) randomPrincipal(depth int) *rbacv3.Principal {
 	}
 	switch n {
 	case 0, 1, 2:
-		m.Identifier = &rbacv3.Principal_Header{Header: w.headerMatcher()}
+		m.Identifier = &rbacv3.Principal_Header{Header: w.randomHeaderMatcher()}
 	case 3:
-		m.Identifier = &rbacv3.Principal_UrlPath{UrlPath: w.pathMatcher()}
+		m.Identifier = &rbacv3.Principal_UrlPath{UrlPath: w.randomPathMatcher()}
 	case 4:
 		m.Identifier = &rbacv3.Principal_SourceIp{SourceIp: w.randomCIDR()}
 	case 5:
@@ -150,23 +150,24 @@ func (w rbacGenerator) randomPrincipal(depth int) *rbacv3.Principal {
 	case 7:
 		a := &rbacv3.Principal_Authenticated{}
 		if !w.chanceOneIn(4) {
-			a.PrincipalName = w.stringMatcher(pickRandom(w.Generator, []valueKind{kindPrincipal, kindSubject}))
+			a.PrincipalName = w.randomStringMatcher(pickRandom(w.Generator,
+				[]requestAttributeKind{kindPrincipal, kindSubject}))
 		}
 		m.Identifier = &rbacv3.Principal_Authenticated_{Authenticated: a}
 	case 8, 9:
-		m.Identifier = &rbacv3.Principal_FilterState{FilterState: w.filterStateMatcher()}
+		m.Identifier = &rbacv3.Principal_FilterState{FilterState: w.randomFilterStateMatcher()}
 	case 10, 11:
-		m.Identifier = &rbacv3.Principal_Metadata{Metadata: w.metadataMatcher()}
+		m.Identifier = &rbacv3.Principal_Metadata{Metadata: w.randomMetadataMatcher()}
 	case 12:
-		m.Identifier = &rbacv3.Principal_SourcedMetadata{SourcedMetadata: w.sourcedMetadataMatcher()}
+		m.Identifier = &rbacv3.Principal_SourcedMetadata{SourcedMetadata: w.randomSourcedMetadataMatcher()}
 	default:
 		m.Identifier = &rbacv3.Principal_Any{Any: true}
 	}
 	return m
 }
 
-func (w rbacGenerator) pathMatcher() *matcherv3.PathMatcher {
-	return &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: w.stringMatcher(kindPath)}}
+func (w rbacGenerator) randomPathMatcher() *matcherv3.PathMatcher {
+	return &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: w.randomStringMatcher(kindPath)}}
 }
 
 var pathTemplates = []string{
@@ -175,7 +176,7 @@ var pathTemplates = []string{
 	"/a/**/c", "/**/c.html", "/api/{v=v1/*}/1", "/{x}/{y}.json", "/~a/*", "/a%2fb/*", "/*/**",
 }
 
-func (w rbacGenerator) templateMatcher() *corev3.TypedExtensionConfig {
+func (w rbacGenerator) randomURITemplateMatcher() *corev3.TypedExtensionConfig {
 	a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: pickRandom(w.Generator, pathTemplates)})
 	if err != nil {
 		panic(fmt.Sprint("marshalling a template: ", err)) // cannot happen

@@ -14,7 +14,7 @@ import (
 )
 
 // headerValueKind returns the kind of value that the named header carries.
-func headerValueKind(header string) valueKind {
+func headerValueKind(header string) requestAttributeKind {
 	switch header {
 	case ":method":
 		return kindMethod
@@ -28,7 +28,7 @@ func headerValueKind(header string) valueKind {
 
 // headerMatcher returns a random header matcher, which may use current or
 // deprecated fields.
-func (w rbacGenerator) headerMatcher() *routev3.HeaderMatcher {
+func (w rbacGenerator) randomHeaderMatcher() *routev3.HeaderMatcher {
 	name := pickRandom(w.Generator, headerNames)
 	k := headerValueKind(name)
 	m := &routev3.HeaderMatcher{Name: name, InvertMatch: w.chanceOneIn(4), TreatMissingHeaderAsEmpty: w.chanceOneIn(4)}
@@ -44,20 +44,20 @@ func (w rbacGenerator) headerMatcher() *routev3.HeaderMatcher {
 	case 4:
 		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ExactMatch{ExactMatch: w.randomWord(k)}
 	case 5:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PrefixMatch{PrefixMatch: w.nonEmptyWord(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PrefixMatch{PrefixMatch: w.randomNonEmptyWord(k)}
 	case 6:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SuffixMatch{SuffixMatch: w.nonEmptyWord(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SuffixMatch{SuffixMatch: w.randomNonEmptyWord(k)}
 	case 7:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: w.nonEmptyWord(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: w.randomNonEmptyWord(k)}
 	case 8:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SafeRegexMatch{SafeRegexMatch: w.regexMatcher(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SafeRegexMatch{SafeRegexMatch: w.randomRegexMatcher(k)}
 	default:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: w.stringMatcher(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: w.randomStringMatcher(k)}
 	}
 	return m
 }
 
-func (w rbacGenerator) filterStateMatcher() *matcherv3.FilterStateMatcher {
+func (w rbacGenerator) randomFilterStateMatcher() *matcherv3.FilterStateMatcher {
 	if w.chanceOneIn(4) && !w.forNetworkFilter {
 		ranges := randomSlice(w.Generator, 1, 2, func() *xdscorev3.CidrRange {
 			r := w.randomCIDR()
@@ -73,12 +73,12 @@ func (w rbacGenerator) filterStateMatcher() *matcherv3.FilterStateMatcher {
 		key = "differential.absent"
 	}
 	return &matcherv3.FilterStateMatcher{
-		Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.stringMatcher(kindPrincipal)},
+		Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.randomStringMatcher(kindPrincipal)},
 	}
 }
 
-func (w rbacGenerator) sourcedMetadataMatcher() *rbacv3.SourcedMetadata {
-	m := &rbacv3.SourcedMetadata{MetadataMatcher: w.metadataMatcher()}
+func (w rbacGenerator) randomSourcedMetadataMatcher() *rbacv3.SourcedMetadata {
+	m := &rbacv3.SourcedMetadata{MetadataMatcher: w.randomMetadataMatcher()}
 	if !w.chanceOneIn(3) {
 		m.MetadataSource = rbacv3.MetadataSource_ROUTE
 		m.MetadataMatcher.Filter = pair.RouteMetadataNamespace
@@ -99,9 +99,9 @@ func metadataPath(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
 	return all
 }
 
-func (w rbacGenerator) metadataMatcher() *matcherv3.MetadataMatcher {
+func (w rbacGenerator) randomMetadataMatcher() *matcherv3.MetadataMatcher {
 	m := &matcherv3.MetadataMatcher{
-		Filter: pair.JWTMetadataNamespace, Invert: w.chanceOneIn(4), Value: w.valueMatcher(2),
+		Filter: pair.JWTMetadataNamespace, Invert: w.chanceOneIn(4), Value: w.randomValueMatcher(2),
 	}
 	switch w.IntN(8) {
 	case 0:
@@ -116,19 +116,19 @@ func (w rbacGenerator) metadataMatcher() *matcherv3.MetadataMatcher {
 	return m
 }
 
-func (w rbacGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
+func (w rbacGenerator) randomValueMatcher(depth int) *matcherv3.ValueMatcher {
 	m := &matcherv3.ValueMatcher{}
 	switch n := w.IntN(10); {
 	case depth > 0 && n == 0:
 		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{
 			ListMatch: &matcherv3.ListMatcher{
-				MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.valueMatcher(depth - 1)},
+				MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.randomValueMatcher(depth - 1)},
 			},
 		}
 	case depth > 0 && n == 1:
 		m.MatchPattern = &matcherv3.ValueMatcher_OrMatch{OrMatch: &matcherv3.OrMatcher{
 			ValueMatchers: randomSlice(w.Generator, 2, 3, func() *matcherv3.ValueMatcher {
-				return w.valueMatcher(depth - 1)
+				return w.randomValueMatcher(depth - 1)
 			}),
 		}}
 	case n == 2:
@@ -151,7 +151,7 @@ func (w rbacGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
 		}
 		m.MatchPattern = &matcherv3.ValueMatcher_DoubleMatch{DoubleMatch: d}
 	default:
-		m.MatchPattern = &matcherv3.ValueMatcher_StringMatch{StringMatch: w.stringMatcher(kindClaim)}
+		m.MatchPattern = &matcherv3.ValueMatcher_StringMatch{StringMatch: w.randomStringMatcher(kindClaim)}
 	}
 	return m
 }

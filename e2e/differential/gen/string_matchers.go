@@ -13,27 +13,27 @@ import (
 func validUTF8(s string) string { return strings.ToValidUTF8(s, "") }
 
 // stringMatcher returns a random string matcher for values of kind k.
-func (w Generator) stringMatcher(k valueKind) *matcherv3.StringMatcher {
+func (w Generator) randomStringMatcher(k requestAttributeKind) *matcherv3.StringMatcher {
 	m := &matcherv3.StringMatcher{IgnoreCase: w.chanceOneIn(4)}
 	switch w.IntN(6) {
 	case 0, 1:
 		m.MatchPattern = &matcherv3.StringMatcher_Exact{Exact: w.randomWord(k)}
 	case 2:
-		m.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: w.nonEmptyWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: w.randomNonEmptyWord(k)}
 	case 3:
-		m.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: w.nonEmptyWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: w.randomNonEmptyWord(k)}
 	case 4:
-		m.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: w.nonEmptyWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: w.randomNonEmptyWord(k)}
 	default:
 		m.IgnoreCase = false // Envoy rejects ignore_case with a regex
-		m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: w.regexMatcher(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: w.randomRegexMatcher(k)}
 	}
 	return m
 }
 
 // regexMatcher returns a random regular expression matcher. It uses only syntax
 // on which RE2 and its descendant, Go's regexp, agree.
-func (w Generator) regexMatcher(k valueKind) *matcherv3.RegexMatcher {
+func (w Generator) randomRegexMatcher(k requestAttributeKind) *matcherv3.RegexMatcher {
 	m := &matcherv3.RegexMatcher{Regex: w.randomRegex(k, 2)}
 	if w.chanceOneIn(8) {
 		m.Regex = "(?i)" + m.Regex
@@ -44,7 +44,7 @@ func (w Generator) regexMatcher(k valueKind) *matcherv3.RegexMatcher {
 	return m
 }
 
-func (w Generator) randomRegex(k valueKind, depth int) string {
+func (w Generator) randomRegex(k requestAttributeKind, depth int) string {
 	var b strings.Builder
 	for range 1 + w.IntN(3) {
 		switch n := w.IntN(14); {

@@ -103,14 +103,15 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	prefix := netip.MustParseAddr(m.GetAddressPrefix())
 	bits := min(int(m.GetPrefixLen().GetValue()), prefix.BitLen())
 	rng := netip.PrefixFrom(prefix, bits).Masked()
-	return rng.Contains(addr) || w.deviations&DeviationMappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
+	return rng.Contains(addr) ||
+		w.enabledDeviations&DeviationIPv4MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
 // matchUnknownAddr reports whether a condition on an address or port matches a
 // request for which that value is unknown. The parameter certain is true if the
 // condition must match whatever the value is; see evaluator.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
-	return w.deviations&DeviationUnknownAddress != 0 && !certain
+	return w.enabledDeviations&DeviationUnknownAddress != 0 && !certain
 }
 
 func (w *evaluator) matchPortRange(from, to int32, certain bool) bool {
@@ -125,7 +126,7 @@ func (w *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
 	if w.Peer == nil {
 		// The connection has no TLS, or TLS without a client certificate. In
 		// the second case, Envoy sees a peer without names.
-		return w.Scheme == "https" && w.deviations&DeviationNoCertificate == 0 &&
+		return w.Scheme == "https" && w.enabledDeviations&DeviationNoCertificate == 0 &&
 			(m.GetPrincipalName() == nil || matchString(m.GetPrincipalName(), ""))
 	}
 	if m.GetPrincipalName() == nil {

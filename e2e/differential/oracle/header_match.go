@@ -74,11 +74,12 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	}
 	invert := m.GetInvertMatch()
 	// The matcher only has to possibly match.
-	if certain == invert && w.deviations&DeviationHostCase != 0 && (name == ":authority" || name == "host") {
+	if certain == invert && w.enabledDeviations&DeviationHostCaseInsensitive != 0 &&
+		(name == ":authority" || name == "host") {
 		m = caseInsensitiveMatcher(m)
 	}
 	test := func(v string) bool { return matchHeaderValue(m, v) != invert }
-	if w.deviations&DeviationRepeatedHeader == 0 || len(values) == 1 {
+	if w.enabledDeviations&DeviationRepeatedHeader == 0 || len(values) == 1 {
 		if slices.Contains(InlineHeaders, name) {
 			values = []string{joinHeaderValues(name, values)}
 		}

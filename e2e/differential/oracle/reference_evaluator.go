@@ -41,28 +41,28 @@ const (
 	// ::ffff:10.0.0.1, possibly match as the IPv4 address too. Envoy matches it
 	// only against IPv6 ranges, although the sender of x-forwarded-for can
 	// choose either form.
-	DeviationMappedAddress
+	DeviationIPv4MappedAddress
 	// DeviationHostCase ignores the case of a host wherever a possible match is
 	// sufficient, even if the matcher is case-sensitive.
-	DeviationHostCase
+	DeviationHostCaseInsensitive
 	// DeviationForwardedAddress makes a DENY on remote_ip also match the peer's
 	// address when x-forwarded-for names another client.
 	DeviationForwardedAddress
 
 	// AllDeviations enables every exception, which gives the behavior of authz.
 	AllDeviations = DeviationRepeatedHeader | DeviationUnknownAddress | DeviationNoCertificate |
-		DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
+		DeviationIPv4MappedAddress | DeviationHostCaseInsensitive | DeviationForwardedAddress
 )
 
 // DeviationNames maps each deliberate difference between package authz and
 // Envoy to a short description.
 var DeviationNames = map[EnvoyDeviation]string{
-	DeviationRepeatedHeader:   "a header on several lines",
-	DeviationUnknownAddress:   "an address that is not known",
-	DeviationNoCertificate:    "a TLS client without a certificate",
-	DeviationMappedAddress:    "an IPv4 address in IPv6 form",
-	DeviationHostCase:         "the letters of a host",
-	DeviationForwardedAddress: "the peer behind x-forwarded-for",
+	DeviationRepeatedHeader:      "a header on several lines",
+	DeviationUnknownAddress:      "an address that is not known",
+	DeviationNoCertificate:       "a TLS client without a certificate",
+	DeviationIPv4MappedAddress:   "an IPv4 address in IPv6 form",
+	DeviationHostCaseInsensitive: "the letters of a host",
+	DeviationForwardedAddress:    "the peer behind x-forwarded-for",
 }
 
 // Decide returns the outcome of the RBAC filter chain s for the request r. It
@@ -91,7 +91,7 @@ func Decide(s *pair.PolicySet, r *authz.Request, deviations EnvoyDeviation) pair
 		}
 		out.MatchedPolicy, out.Result = policy, result
 	}
-	a.ClearUnobservable(last, s.IsNetworkFilter)
+	a.ClearFieldsEnvoyOmits(last, s.IsNetworkFilter)
 	return a
 }
 
@@ -137,8 +137,8 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviati
 // sufficient. Without deviations, the parameter has no effect.
 type evaluator struct {
 	*authz.Request
-	deviations  EnvoyDeviation
-	isDenyOrLog bool // the action is DENY or LOG
+	enabledDeviations EnvoyDeviation
+	actionIsDenyOrLog bool // the action is DENY or LOG
 }
 
 func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
@@ -206,7 +206,8 @@ func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
 	case *rbacv3.Principal_DirectRemoteIp:
 		return w.matchCIDR(w.DirectRemoteIP, m.DirectRemoteIp, certain)
 	case *rbacv3.Principal_RemoteIp:
-		also := w.isDenyOrLog && !certain && w.deviations&DeviationForwardedAddress != 0 && w.AlsoRemoteIP.IsValid()
+		also := w.actionIsDenyOrLog && !certain && w.enabledDeviations&DeviationForwardedAddress != 0 &&
+			w.AlsoRemoteIP.IsValid()
 		return w.matchCIDR(w.RemoteIP, m.RemoteIp, certain) || also && w.matchCIDR(w.AlsoRemoteIP, m.RemoteIp, certain)
 	case *rbacv3.Principal_Authenticated_:
 		return w.matchAuthenticated(m.Authenticated)

@@ -19,10 +19,10 @@ func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
 	for i := range uint64(3000) {
 		w := gen.New(11, i)
 		network := i%7 == 0
-		s := w.RawRBACSet(network)
+		s := w.RandomRBACPolicySet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.IstioPolicySet(network); err != nil {
+			if s, err = w.RandomIstioPolicySet(network); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -51,10 +51,10 @@ type HeaderLine struct{ Name, Value string }
 // A Request is an HTTP/1.1 request without a body or, if IsHTTP is false, a TCP
 // session.
 type Request struct {
-	IsHTTP         bool
-	Method, Target string
-	Host           string
-	HeaderLines    []HeaderLine
+	IsHTTP                bool
+	Method, RequestTarget string
+	Host                  string
+	HeaderLines           []HeaderLine
 	// Principal is the peer's identity in filter state. It may be empty.
 	Principal string
 	// FilterStateAddress is an IP address stored in filter state under
@@ -68,7 +68,7 @@ type Request struct {
 // AppendHTTP1 appends the HTTP/1.1 encoding of r to b, with a header that
 // selects the policy set named set.
 func (r *Request) AppendHTTP1(b []byte, set string) []byte {
-	b = append(append(append(b, r.Method...), ' '), r.Target...)
+	b = append(append(append(b, r.Method...), ' '), r.RequestTarget...)
 	b = append(b, " HTTP/1.1\r\n"...)
 	line := func(name, value string) {
 		b = append(append(append(append(b, name...), ": "...), value...), "\r\n"...)
@@ -116,7 +116,7 @@ func (r *Request) ToAuthzRequest(c *ConnSpec, listenPort uint16) (view *authz.Re
 	if !r.IsHTTP {
 		return v, true
 	}
-	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.Target), c.Listener.PathNormalization)
+	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.RequestTarget), c.Listener.PathNormalization)
 	v.HTTP, v.Method, v.Scheme, v.Authority, v.Path, v.PathNormalized = true, r.Method, "http", r.Host, path, true
 	v.Headers, v.Metadata = (*requestHeaders)(r), (*requestMetadata)(r)
 	if c.Listener.UnixSocket {

@@ -35,7 +35,7 @@ func TestRemoteAddress(t *testing.T) {
 		{"merge", "10.0.0.1", "127.0.0.2"},
 		{"decode", "10.0.0.1, 10.0.0.2", "10.0.0.2"},
 	} {
-		r := &pair.Request{IsHTTP: true, Method: "GET", Target: "/"}
+		r := &pair.Request{IsHTTP: true, Method: "GET", RequestTarget: "/"}
 		if c.forwarded != "" {
 			r.HeaderLines = []pair.HeaderLine{{Name: "X-Forwarded-For", Value: c.forwarded}}
 		}
@@ -52,11 +52,11 @@ func TestView(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
 	c := &pair.ConnSpec{
-		Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxySource: proxied,
-		ProxyDestination: proxied,
+		Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxyProtocolSource: proxied,
+		ProxyProtocolDestination: proxied,
 	}
 	r := &pair.Request{
-		IsHTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x",
+		IsHTTP: true, Method: "GET", RequestTarget: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x",
 		HeaderLines: []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}},
 	}
 	view, ok := r.ToAuthzRequest(c, 80)
@@ -75,7 +75,7 @@ func TestView(t *testing.T) {
 	if v, ok := view.FilterState.FilterState(authz.PeerPrincipal); !ok || v != "spiffe://x" {
 		t.Errorf("principal %q", v)
 	}
-	r.Target = "/%00"
+	r.RequestTarget = "/%00"
 	if _, ok := r.ToAuthzRequest(c, 80); ok {
 		t.Error("an escaped NUL can be normalised")
 	}
@@ -83,7 +83,7 @@ func TestView(t *testing.T) {
 
 func TestAppendWire(t *testing.T) {
 	r := &pair.Request{
-		IsHTTP: true, Method: "get", Target: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
+		IsHTTP: true, Method: "get", RequestTarget: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
 	}
 	const want = "get * HTTP/1.1\r\nhost: h\r\nx-set: 3\r\nX-A: \xff\r\n\r\n"
 	if got := string(r.AppendHTTP1(nil, "3")); got != want {

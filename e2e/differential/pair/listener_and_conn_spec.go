@@ -46,7 +46,7 @@ type ConnSpec struct {
 	Source, Destination netip.Addr
 	// ProxySource and ProxyDestination are the addresses in a version 2 PROXY
 	// header. Either both or neither are set.
-	ProxySource, ProxyDestination netip.AddrPort
+	ProxyProtocolSource, ProxyProtocolDestination netip.AddrPort
 	// ServerName is the SNI of a TLS connection. ClientCert describes the
 	// client certificate, and is nil if there is none.
 	ServerName string
@@ -54,7 +54,7 @@ type ConnSpec struct {
 }
 
 // HasProxyHeader reports whether the connection begins with a PROXY header.
-func (c *ConnSpec) HasProxyHeader() bool { return c.ProxySource.IsValid() }
+func (c *ConnSpec) HasProxyProtocolHeader() bool { return c.ProxyProtocolSource.IsValid() }
 
 func (c *ConnSpec) String() string {
 	name := "tcp"
@@ -62,8 +62,8 @@ func (c *ConnSpec) String() string {
 		name = c.Listener.Name
 	}
 	s := fmt.Sprintf("listener %s from %v to %v", name, c.Source, c.Destination)
-	if c.HasProxyHeader() {
-		s += fmt.Sprintf(", PROXY from %v to %v", c.ProxySource, c.ProxyDestination)
+	if c.HasProxyProtocolHeader() {
+		s += fmt.Sprintf(", PROXY from %v to %v", c.ProxyProtocolSource, c.ProxyProtocolDestination)
 	}
 	if c.ServerName != "" || c.ClientCert != nil {
 		s += fmt.Sprintf(", TLS for %q by %+v", c.ServerName, c.ClientCert)
@@ -73,8 +73,8 @@ func (c *ConnSpec) String() string {
 
 // peerAddr returns the remote address of the connection as Envoy sees it.
 func (c *ConnSpec) peerAddr() netip.Addr {
-	if c.HasProxyHeader() {
-		return c.ProxySource.Addr()
+	if c.HasProxyProtocolHeader() {
+		return c.ProxyProtocolSource.Addr()
 	}
 	return c.Source
 }
@@ -82,8 +82,8 @@ func (c *ConnSpec) peerAddr() netip.Addr {
 // destination returns the local address of the connection as Envoy sees it.
 // listenPort is the listener's port.
 func (c *ConnSpec) destination(listenPort uint16) netip.AddrPort {
-	if c.HasProxyHeader() {
-		return c.ProxyDestination
+	if c.HasProxyProtocolHeader() {
+		return c.ProxyProtocolDestination
 	}
 	return netip.AddrPortFrom(c.Destination, listenPort)
 }

@@ -23,7 +23,7 @@ type PolicySet struct {
 	// not see HTTP attributes.
 	IsNetworkFilter bool
 	// Origin describes the generator and the seed that produced the set.
-	Origin string
+	GeneratorAndSeed string
 }
 
 // An RBACFilter holds the rules of one Envoy RBAC filter. If Rules is nil, the
@@ -107,7 +107,7 @@ type FilterOutcome struct {
 // that denies a request records its results only after it has sent the
 // response, too late for the response to include them. ResponseCodeDetails
 // still describes the denial.
-func (a *ChainOutcome) ClearUnobservable(lastFilterIndex int, network bool) {
+func (a *ChainOutcome) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) {
 	if network {
 		for i := range a.Filters {
 			a.Filters[i].MatchedPolicy, a.Filters[i].Result = "", ""
@@ -140,7 +140,7 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainOutcome
 		}
 		f.MatchedPolicy, f.Result = d.Policy, rbac.Result(d)
 	}
-	a.ClearUnobservable(lastFilterIndex, c.isNetworkFilter)
+	a.ClearFieldsEnvoyOmits(lastFilterIndex, c.isNetworkFilter)
 	v := c.chain.Decide(r)
 	if v.Allowed != a.Allowed || v.Details != a.ResponseCodeDetails {
 		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)

@@ -27,23 +27,23 @@ func typedExtension(name, typeURL string, config jsonObject) jsonObject {
 // Names of the response headers in which Envoy echoes the filters' decisions
 // and the attributes that they saw.
 const (
-	echoDetailsHeader      = "d"
-	echoRBACMetadataHeader = "m" // metadata of the RBAC filters
-	pathHeader             = "p"
-	hostHeader             = "a"
-	methodHeader           = "v"
-	schemeHeader           = "s"
-	echoAddressesHeader    = "i"
-	generationRoutePrefix  = "generation"
+	echoDetailsHeader        = "d"
+	echoRBACMetadataHeader   = "m" // metadata of the RBAC filters
+	echoPathHeader           = "p"
+	echoHostHeader           = "a"
+	echoMethodHeader         = "v"
+	echoSchemeHeader         = "s"
+	echoAddressesHeader      = "i"
+	configVersionRoutePrefix = "generation"
 )
 
 var echoHeaders = jsonList{
 	headerOption(echoDetailsHeader, "%RESPONSE_CODE_DETAILS%"),
 	headerOption(echoRBACMetadataHeader, "%DYNAMIC_METADATA(envoy.filters.http.rbac)%"),
-	headerOption(pathHeader, ">%REQ(:PATH)%"),
-	headerOption(hostHeader, ">%REQ(:AUTHORITY)%"),
-	headerOption(methodHeader, ">%REQ(:METHOD)%"),
-	headerOption(schemeHeader, ">%REQ(:SCHEME)%"),
+	headerOption(echoPathHeader, ">%REQ(:PATH)%"),
+	headerOption(echoHostHeader, ">%REQ(:AUTHORITY)%"),
+	headerOption(echoMethodHeader, ">%REQ(:METHOD)%"),
+	headerOption(echoSchemeHeader, ">%REQ(:SCHEME)%"),
 	headerOption(echoAddressesHeader,
 		"%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%|%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%|%DOWNSTREAM_LOCAL_ADDRESS%|%REQUESTED_SERVER_NAME%"),
 }

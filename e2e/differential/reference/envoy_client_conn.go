@@ -54,8 +54,9 @@ func (c *Conn) handshake(ctx context.Context) error {
 	if err := c.netConn.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return err
 	}
-	if c.spec.HasProxyHeader() {
-		if _, err := c.netConn.Write(proxyHeader(c.spec.ProxySource, c.spec.ProxyDestination, nil)); err != nil {
+	if c.spec.HasProxyProtocolHeader() {
+		if _, err := c.netConn.Write(proxyProtocolV2Header(c.spec.ProxyProtocolSource, c.spec.ProxyProtocolDestination,
+			nil)); err != nil {
 			return err
 		}
 	}
@@ -90,12 +91,12 @@ func (c *Conn) send(b []byte) error {
 
 // A proxyTLV is a type-length-value field of a PROXY header.
 type proxyTLV struct {
-	kind  byte
-	value string
+	tlvType byte
+	value   string
 }
 
 // proxyHeader returns a PROXY protocol version 2 header.
-func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
+func proxyProtocolV2Header(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	var body []byte
 	family := byte(0x11) // TCP over IPv4
 	if source.Addr().Is6() {
@@ -105,7 +106,7 @@ func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	body = binary.BigEndian.AppendUint16(body, source.Port())
 	body = binary.BigEndian.AppendUint16(body, destination.Port())
 	for _, f := range fields {
-		body = append(binary.BigEndian.AppendUint16(append(body, f.kind), uint16(len(f.value))),
+		body = append(binary.BigEndian.AppendUint16(append(body, f.tlvType), uint16(len(f.value))),
 			f.value...) // values are short
 	}
 	b := append([]byte("\r\n\r\n\x00\r\nQUIT\n"), 0x21, family)

@@ -22,7 +22,7 @@ import (
 type Envoy struct {
 	process            *envoy.Process
 	dir                string
-	ports              map[string]uint16 // by listener name
+	portsByListener    map[string]uint16 // by listener name
 	routeConfigVersion int
 	ca                 *certAuthority
 
@@ -36,7 +36,7 @@ func Start(ctx context.Context) (_ *Envoy, err error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Envoy{dir: dir, ports: map[string]uint16{}, clientCerts: map[string]tls.Certificate{}}
+	e := &Envoy{dir: dir, portsByListener: map[string]uint16{}, clientCerts: map[string]tls.Certificate{}}
 	defer func() {
 		if err != nil {
 			e.Stop()
@@ -73,7 +73,7 @@ func (e *Envoy) recordListenerPort(ctx context.Context, listener string) error {
 		return err
 	}
 	addr, err := netip.ParseAddrPort(text)
-	e.ports[listener] = addr.Port()
+	e.portsByListener[listener] = addr.Port()
 	return err
 }
 
@@ -86,7 +86,7 @@ func (e *Envoy) Stop() {
 }
 
 // Port returns the port that the listener l is bound to.
-func (e *Envoy) Port(l *pair.EnvoyListener) uint16 { return e.ports[l.Name] }
+func (e *Envoy) Port(l *pair.EnvoyListener) uint16 { return e.portsByListener[l.Name] }
 
 func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 
@@ -136,14 +136,14 @@ func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.PolicySet) erro
 // update. logOffset is the length of the log before the update.
 func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListener, logOffset int) error {
 	loopback := netip.MustParseAddr("127.0.0.1")
-	probe := &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "probe"}
+	probe := &pair.Request{IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "probe"}
 	c, err := e.Dial(ctx, &pair.ConnSpec{Listener: l, Source: loopback, Destination: loopback})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for {
-		r, err := c.roundTrip(probe.AppendHTTP1(nil, fmt.Sprint(generationRoutePrefix, e.routeConfigVersion)), false)
+		r, err := c.roundTrip(probe.AppendHTTP1(nil, fmt.Sprint(configVersionRoutePrefix, e.routeConfigVersion)), false)
 		if err != nil {
 			return err
 		}

@@ -122,10 +122,10 @@ func (r *Reply) DiffRequestAttributes(v *authz.Request) string {
 			diffs = append(diffs, fmt.Sprintf("%s: envoy has %q, we have %q", name, got, want))
 		}
 	}
-	check("path", r.headers[pathHeader], ">"+v.Path)
-	check("authority", r.headers[hostHeader], ">"+v.Authority)
-	check("method", r.headers[methodHeader], ">"+v.Method)
-	check("scheme", r.headers[schemeHeader], ">"+v.Scheme)
+	check("path", r.headers[echoPathHeader], ">"+v.Path)
+	check("authority", r.headers[echoHostHeader], ">"+v.Authority)
+	check("method", r.headers[echoMethodHeader], ">"+v.Method)
+	check("scheme", r.headers[echoSchemeHeader], ">"+v.Scheme)
 	if !v.DirectRemoteIP.IsValid() {
 		return strings.Join(diffs, "; ") // Envoy names a Unix socket by its path
 	}

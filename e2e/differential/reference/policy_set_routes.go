@@ -48,7 +48,7 @@ func marshalRoutes(sets []*pair.PolicySet, generation int) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if err := add(fmt.Sprint(generationRoutePrefix, generation), &routev3.Route{}); err != nil {
+	if err := add(fmt.Sprint(configVersionRoutePrefix, generation), &routev3.Route{}); err != nil {
 		return nil, err
 	}
 	input, err := anypb.New(&envoymatcherv3.HttpRequestHeaderMatchInput{HeaderName: pair.PolicySetHeader})

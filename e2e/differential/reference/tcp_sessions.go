@@ -34,15 +34,15 @@ type TCPSession struct {
 // firstSourcePort is the source port in the PROXY header that selects the first
 // policy set. The source port can be used to select a policy set because no
 // policy can match on it.
-const firstSourcePort = 1000
+const policySetSourcePortBase = 1000
 
 // TLV types of the PROXY header, and the metadata that the listener filter
 // stores their values in.
 const (
-	principalTLVType = 0xE0
-	sessionTLVType   = 0xE1
-	tlvNamespace     = "differential.proxy"
-	sessionKey       = "session"
+	principalTLVType     = 0xE0
+	sessionTLVType       = 0xE1
+	tlvMetadataNamespace = "differential.proxy"
+	sessionMetadataKey   = "session"
 )
 
 // maxConcurrentSessions is the number of sessions that are open at the same
@@ -111,9 +111,10 @@ func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 	if s.Request.Principal != "" {
 		fields = append(fields, proxyTLV{principalTLVType, s.Request.Principal})
 	}
-	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(),
-		firstSourcePort+uint16(s.PolicySetIndex)) // there are only a few hundred sets
-	if _, err := c.Write(append(proxyHeader(source, s.Conn.ProxyDestination, fields), 'x')); err != nil {
+	source := netip.AddrPortFrom(s.Conn.ProxyProtocolSource.Addr(),
+		policySetSourcePortBase+uint16(s.PolicySetIndex)) // there are only a few hundred sets
+	if _, err := c.Write(append(proxyProtocolV2Header(source, s.Conn.ProxyProtocolDestination, fields),
+		'x')); err != nil {
 		return false, err
 	}
 	_, err = io.ReadFull(c, make([]byte, 1))
@@ -131,7 +132,7 @@ func tcpBootstrap(sets []*pair.PolicySet, log string) ([]byte, error) {
 				jsonObject{"on_new_connection": jsonList{jsonObject{
 					"object_key": authz.PeerPrincipal, "factory_key": "envoy.string", "skip_if_empty": true,
 					"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
-						"inline_string": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + authz.PeerPrincipal + ")%",
+						"inline_string": "%DYNAMIC_METADATA(" + tlvMetadataNamespace + ":" + authz.PeerPrincipal + ")%",
 					}},
 				}, peerAddressRule()}}),
 		}
@@ -150,12 +151,12 @@ func tcpBootstrap(sets []*pair.PolicySet, log string) ([]byte, error) {
 		filters = append(filters, typedExtension("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
 		chains = append(chains, jsonObject{
 			"name": strconv.Itoa(i), "filters": filters,
-			"filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePort + i}},
+			"filter_chain_match": jsonObject{"source_ports": jsonList{policySetSourcePortBase + i}},
 		})
 	}
 	field := func(kind int, key string) jsonObject {
 		return jsonObject{
-			"tlv_type": kind, "on_tlv_present": jsonObject{"metadata_namespace": tlvNamespace, "key": key},
+			"tlv_type": kind, "on_tlv_present": jsonObject{"metadata_namespace": tlvMetadataNamespace, "key": key},
 		}
 	}
 	return json.Marshal(jsonObject{
@@ -167,13 +168,13 @@ func tcpBootstrap(sets []*pair.PolicySet, log string) ([]byte, error) {
 			"name": "tcp", "address": wildcardAddress(), "filter_chains": chains,
 			"listener_filters": jsonList{
 				proxyProtocolFilter(jsonList{
-					field(principalTLVType, authz.PeerPrincipal), field(sessionTLVType, sessionKey),
+					field(principalTLVType, authz.PeerPrincipal), field(sessionTLVType, sessionMetadataKey),
 				}),
 			},
 			"access_log": jsonList{
 				typedExtension("file", "envoy.extensions.access_loggers.file.v3.FileAccessLog", jsonObject{
 					"path": log, "log_format": jsonObject{"json_format": jsonObject{
-						"session": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + sessionKey + ")%",
+						"session": "%DYNAMIC_METADATA(" + tlvMetadataNamespace + ":" + sessionMetadataKey + ")%",
 						"details": "%CONNECTION_TERMINATION_DETAILS%",
 						"rbac":    "%DYNAMIC_METADATA(envoy.filters.network.rbac)%",
 					}},

@@ -29,7 +29,7 @@ func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {
 	for {
-		candidates := smallerPairs(p)
+		candidates := shrunkTestCases(p)
 		found := -1
 		for chunk := range slices.Chunk(candidates, limit) {
 			i, err := findFailing(chunk)
@@ -49,7 +49,7 @@ func Shrink(
 
 // smallerPairs returns the variants of p with one element removed or
 // simplified, largest changes first.
-func smallerPairs(p PolicyRequestPair) []PolicyRequestPair {
+func shrunkTestCases(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
 	set := func(filters []pair.RBACFilter) {
 		s := *p.PolicySet
@@ -72,20 +72,20 @@ func smallerPairs(p PolicyRequestPair) []PolicyRequestPair {
 			with(pair.RBACFilter{Rules: f.Rules})
 			with(pair.RBACFilter{ShadowRules: f.ShadowRules})
 		}
-		for _, rules := range smallerRules(f.Rules) {
+		for _, rules := range shrunkRBACVariants(f.Rules) {
 			with(pair.RBACFilter{Rules: rules, ShadowRules: f.ShadowRules})
 		}
-		for _, rules := range smallerRules(f.ShadowRules) {
+		for _, rules := range shrunkRBACVariants(f.ShadowRules) {
 			with(pair.RBACFilter{Rules: f.Rules, ShadowRules: rules})
 		}
 	}
-	for _, r := range smallerRequests(p.Request) {
+	for _, r := range shrunkRequestVariants(p.Request) {
 		out = append(out, PolicyRequestPair{p.PolicySet, r})
 	}
 	return out
 }
 
-func smallerRules(rules *rbacv3.RBAC) []*rbacv3.RBAC {
+func shrunkRBACVariants(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	var out []*rbacv3.RBAC
 	for name, policy := range rules.GetPolicies() {
 		without := proto.Clone(rules).(*rbacv3.RBAC)
@@ -96,10 +96,10 @@ func smallerRules(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 			smaller.Policies[name] = p
 			out = append(out, smaller)
 		}
-		for _, list := range smallerLists(policy.GetPermissions(), smallerPermissions) {
+		for _, list := range shrunkListVariants(policy.GetPermissions(), shrunkPermissionVariants) {
 			with(&rbacv3.Policy{Permissions: list, Principals: policy.GetPrincipals()})
 		}
-		for _, list := range smallerLists(policy.GetPrincipals(), smallerPrincipals) {
+		for _, list := range shrunkListVariants(policy.GetPrincipals(), shrunkPrincipalVariants) {
 			with(&rbacv3.Policy{Permissions: policy.GetPermissions(), Principals: list})
 		}
 	}
@@ -109,7 +109,7 @@ func smallerRules(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 // smallerLists returns the variants of list in which one element is removed, or
 // is replaced by a simpler element that the function smaller returns. No
 // variant is empty, because the API does not allow that.
-func smallerLists[M any](list []M, smaller func(M) []M) [][]M {
+func shrunkListVariants[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {
 		if len(list) > 1 {
@@ -124,7 +124,7 @@ func smallerLists[M any](list []M, smaller func(M) []M) [][]M {
 	return out
 }
 
-func smallerPermissions(m *rbacv3.Permission) []*rbacv3.Permission {
+func shrunkPermissionVariants(m *rbacv3.Permission) []*rbacv3.Permission {
 	nothing := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
 	out := []*rbacv3.Permission{nothing}
 	switch rule := m.GetRule().(type) {
@@ -132,28 +132,28 @@ func smallerPermissions(m *rbacv3.Permission) []*rbacv3.Permission {
 		return nil
 	case *rbacv3.Permission_AndRules:
 		out = append(out, rule.AndRules.GetRules()...)
-		for _, list := range smallerLists(rule.AndRules.GetRules(), smallerPermissions) {
+		for _, list := range shrunkListVariants(rule.AndRules.GetRules(), shrunkPermissionVariants) {
 			out = append(out, &rbacv3.Permission{
 				Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: list}},
 			})
 		}
 	case *rbacv3.Permission_OrRules:
 		out = append(out, rule.OrRules.GetRules()...)
-		for _, list := range smallerLists(rule.OrRules.GetRules(), smallerPermissions) {
+		for _, list := range shrunkListVariants(rule.OrRules.GetRules(), shrunkPermissionVariants) {
 			out = append(out, &rbacv3.Permission{
 				Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: list}},
 			})
 		}
 	case *rbacv3.Permission_NotRule:
 		out = append(out, rule.NotRule)
-		for _, one := range smallerPermissions(rule.NotRule) {
+		for _, one := range shrunkPermissionVariants(rule.NotRule) {
 			out = append(out, &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: one}})
 		}
 	}
 	return out
 }
 
-func smallerPrincipals(m *rbacv3.Principal) []*rbacv3.Principal {
+func shrunkPrincipalVariants(m *rbacv3.Principal) []*rbacv3.Principal {
 	nothing := &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 	out := []*rbacv3.Principal{nothing}
 	switch id := m.GetIdentifier().(type) {
@@ -161,28 +161,28 @@ func smallerPrincipals(m *rbacv3.Principal) []*rbacv3.Principal {
 		return nil
 	case *rbacv3.Principal_AndIds:
 		out = append(out, id.AndIds.GetIds()...)
-		for _, list := range smallerLists(id.AndIds.GetIds(), smallerPrincipals) {
+		for _, list := range shrunkListVariants(id.AndIds.GetIds(), shrunkPrincipalVariants) {
 			out = append(out, &rbacv3.Principal{
 				Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: list}},
 			})
 		}
 	case *rbacv3.Principal_OrIds:
 		out = append(out, id.OrIds.GetIds()...)
-		for _, list := range smallerLists(id.OrIds.GetIds(), smallerPrincipals) {
+		for _, list := range shrunkListVariants(id.OrIds.GetIds(), shrunkPrincipalVariants) {
 			out = append(out, &rbacv3.Principal{
 				Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: list}},
 			})
 		}
 	case *rbacv3.Principal_NotId:
 		out = append(out, id.NotId)
-		for _, one := range smallerPrincipals(id.NotId) {
+		for _, one := range shrunkPrincipalVariants(id.NotId) {
 			out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: one}})
 		}
 	}
 	return out
 }
 
-func smallerRequests(r *pair.Request) []*pair.Request {
+func shrunkRequestVariants(r *pair.Request) []*pair.Request {
 	var out []*pair.Request
 	with := func(change func(*pair.Request)) {
 		next := *r
@@ -214,13 +214,13 @@ func smallerRequests(r *pair.Request) []*pair.Request {
 	if r.Host != "h" {
 		with(func(r *pair.Request) { r.Host = "h" })
 	}
-	if r.Target != "/" {
-		with(func(r *pair.Request) { r.Target = "/" })
-		if path, _, ok := strings.Cut(r.Target, "?"); ok {
-			with(func(r *pair.Request) { r.Target = path })
+	if r.RequestTarget != "/" {
+		with(func(r *pair.Request) { r.RequestTarget = "/" })
+		if path, _, ok := strings.Cut(r.RequestTarget, "?"); ok {
+			with(func(r *pair.Request) { r.RequestTarget = path })
 		}
-		for i := 1; i < min(len(r.Target), 100); i++ {
-			with(func(r *pair.Request) { r.Target = r.Target[:i] + r.Target[i+1:] })
+		for i := 1; i < min(len(r.RequestTarget), 100); i++ {
+			with(func(r *pair.Request) { r.RequestTarget = r.RequestTarget[:i] + r.RequestTarget[i+1:] })
 		}
 	}
 	for i, l := range r.HeaderLines {

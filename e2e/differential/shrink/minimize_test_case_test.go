@@ -19,12 +19,12 @@ func TestShrink(t *testing.T) {
 		for _, f := range p.PolicySet.Filters {
 			text += f.Rules.String() + f.ShadowRules.String()
 		}
-		return strings.Contains(text, "uri_template") && strings.Contains(p.Request.Target, "%")
+		return strings.Contains(text, "uri_template") && strings.Contains(p.Request.RequestTarget, "%")
 	}
 	shrunk := 0
 	for i := range uint64(200) {
 		w := gen.New(13, i)
-		s := w.RawRBACSet(false)
+		s := w.RandomRBACPolicySet(false)
 		p := shrink.PolicyRequestPair{PolicySet: s, Request: w.RandomRequests(s, 1)[0]}
 		if !faulty(p) {
 			continue
@@ -47,7 +47,7 @@ func TestShrink(t *testing.T) {
 		if !faulty(got) {
 			t.Fatal("what is left does not fail")
 		}
-		if len(got.Request.HeaderLines) > 0 || got.Request.Target != "/%" || got.Request.Claims != nil ||
+		if len(got.Request.HeaderLines) > 0 || got.Request.RequestTarget != "/%" || got.Request.Claims != nil ||
 			countPolicies(got.PolicySet) > 1 {
 			t.Errorf("stream %d: left are %d policies, %+v", i, countPolicies(got.PolicySet), got.Request)
 		}

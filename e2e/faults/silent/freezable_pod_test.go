@@ -40,13 +40,13 @@ type podConfig struct {
 
 // startPod starts a copy of the test binary that acts as an upstream pod and
 // listens on addr.
-func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
+func startPod(t *testing.T, s *sidebyside.ProxySide, addr string) *podProcess {
 	t.Helper()
-	id := s.PodTLS().Certificates[0]
+	id := s.PodTLSConfig().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(id.PrivateKey)
 	testutil.NoError(t, err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env, cmd.Stderr = append(os.Environ(), podModeEnv+"=1"), os.Stderr
+	cmd.Env, cmd.Stderr = append(os.Environ(), runAsPodEnvVar+"=1"), os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	in, err := cmd.StdinPipe()
 	testutil.NoError(t, err)
@@ -65,7 +65,7 @@ func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
 }
 
 // servePod is the main function of a pod process.
-func servePod() error {
+func runPodProcess() error {
 	var o podConfig
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err
@@ -86,13 +86,13 @@ func servePod() error {
 		MinVersion:   tls.VersionTLS13, NextProtos: []string{"h2"}, ClientAuth: tls.RequireAnyClientCert,
 	}
 	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		sidebyside.AcceptTunnel(w, r, serveOK)
+		sidebyside.AcceptTunnel(w, r, serveOKResponses)
 	}))
 	return errors.New("the listener is closed")
 }
 
 // serveOK is the pod's application. It responds to every request on c with 200.
-func serveOK(c *sidebyside.Conn) {
+func serveOKResponses(c *sidebyside.Conn) {
 	c.ServeHTTP1(func(*http.Request) bool {
 		_, err := io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")
 		return err == nil
@@ -109,7 +109,7 @@ func (p *podProcess) thaw() error { return p.cmd.Process.Signal(syscall.SIGCONT)
 // resets and acknowledgments, as if its node were down.
 func (p *podProcess) dropPackets() error { return netlink.RuleAdd(p.blackholeRule()) }
 
-func (p *podProcess) restorePackets() error { return netlink.RuleDel(p.blackholeRule()) }
+func (p *podProcess) stopDroppingPackets() error { return netlink.RuleDel(p.blackholeRule()) }
 
 func (p *podProcess) blackholeRule() *netlink.Rule {
 	r := netlink.NewRule()

@@ -33,21 +33,21 @@ import (
 // copy act as an upstream pod, or mark it as running inside the test's network
 // namespace.
 const (
-	podModeEnv     = "SILENT_POD"    // if set, run as a pod
-	inNamespaceEnv = "SILENT_INSIDE" // if set, already in the network namespace
+	runAsPodEnvVar    = "SILENT_POD"    // if set, run as a pod
+	insideNetnsEnvVar = "SILENT_INSIDE" // if set, already in the network namespace
 )
 
 func TestMain(m *testing.M) {
 	var err error
 	switch {
-	case os.Getenv(podModeEnv) != "":
-		err = servePod()
-	case os.Getenv(inNamespaceEnv) != "":
+	case os.Getenv(runAsPodEnvVar) != "":
+		err = runPodProcess()
+	case os.Getenv(insideNetnsEnvVar) != "":
 		if err = errors.Join(netns.SetLinkUp("lo"), demoteLocalRoutingRule()); err == nil {
 			sidebyside.Main(m)
 		}
 	default:
-		err = runInNamespace()
+		err = rerunTestsInNetns()
 	}
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -61,7 +61,7 @@ func TestMain(m *testing.M) {
 
 // runInNamespace obtains the proxy binaries, which may require a download, and
 // then reruns the tests in a new network namespace.
-func runInNamespace() error {
+func rerunTestsInNetns() error {
 	if os.Geteuid() != 0 {
 		const reason = "NOT RUN: making a network namespace needs root"
 		if os.Getenv("CI") == "true" {
@@ -90,7 +90,7 @@ func runInNamespace() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
-	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1", "WAYPOINT_BINARY="+waypoint, envoy.BinaryEnvVar+"="+theirs)
+	cmd.Env = append(os.Environ(), insideNetnsEnvVar+"=1", "WAYPOINT_BINARY="+waypoint, envoy.BinaryEnvVar+"="+theirs)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	return cmd.Run()
@@ -106,17 +106,19 @@ type jsonObject = map[string]any
 func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		AllowedMethod: http.MethodGet,
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.NetworkPrefix) },
-		ServeTunnel:   func(_ *sidebyside.Side, c *sidebyside.Conn) { serveOK(c) },
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+			addExtraPodEndpoints(r, s.LoopbackNetworkPrefix)
+		},
+		ServeTunnel: func(_ *sidebyside.ProxySide, c *sidebyside.Conn) { serveOKResponses(c) },
 	})
-	pods := map[*sidebyside.Side][]*podProcess{}
-	lab.ForEachSide(func(s *sidebyside.Side) {
+	pods := map[*sidebyside.ProxySide][]*podProcess{}
+	lab.ForEachSide(func(s *sidebyside.ProxySide) {
 		for _, host := range extraPodAddrSuffixes {
-			pods[s] = append(pods[s], startPod(t, s, s.NetworkPrefix+host))
+			pods[s] = append(pods[s], startPod(t, s, s.LoopbackNetworkPrefix+host))
 		}
 	})
 	type podFault struct{ begin, end func(*podProcess) error }
-	dead, stopped := podFault{(*podProcess).dropPackets, (*podProcess).restorePackets},
+	dead, stopped := podFault{(*podProcess).dropPackets, (*podProcess).stopDroppingPackets},
 		podFault{(*podProcess).freeze, (*podProcess).thaw}
 	for _, tt := range []struct {
 		name string
@@ -127,15 +129,15 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var mu sync.Mutex
-			slow := map[*sidebyside.Side]float64{}
-			lab.ForEachSideParallel(func(s *sidebyside.Side) {
+			slow := map[*sidebyside.ProxySide]float64{}
+			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
 				l := newOpenLoopClients(s)
-				l.measureSlowFraction(time.Second) // warm up the connections
+				l.measureSlowRequestFraction(time.Second) // warm up the connections
 				for i, fault := range tt.pods {
 					testutil.NoError(t, fault.begin(pods[s][i]))
 				}
-				first := l.measureSlowFraction(3 * time.Second)
-				slowFraction := l.measureSlowFraction(6 * time.Second)
+				first := l.measureSlowRequestFraction(3 * time.Second)
+				slowFraction := l.measureSlowRequestFraction(6 * time.Second)
 				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*slowFraction)
 				if s == lab.Waypoint {
 					if got := countUnresponsiveEndpoints(t, s); got != len(tt.pods) {
@@ -157,7 +159,7 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 				if time.Now().After(end) {
 					t.Fatal("endpoints that answer again are still avoided")
 				}
-				newOpenLoopClients(lab.Waypoint).measureSlowFraction(100 * time.Millisecond)
+				newOpenLoopClients(lab.Waypoint).measureSlowRequestFraction(100 * time.Millisecond)
 			}
 		})
 	}
@@ -167,7 +169,7 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 // adds to the one in the default configuration.
 var extraPodAddrSuffixes = []string{".4", ".5", ".6"}
 
-func addEndpoints(r *testmesh.Resources, network string) {
+func addExtraPodEndpoints(r *testmesh.Resources, network string) {
 	locality := r.Endpoints[0]["endpoints"].([]any)[0].(jsonObject)
 	first := locality["lb_endpoints"].([]any)[0]
 	text, err := json.Marshal(first)
@@ -185,7 +187,7 @@ func addEndpoints(r *testmesh.Resources, network string) {
 
 // countUnresponsiveEndpoints returns the number of endpoints that the
 // waypoint's /clusters endpoint flags as unresponsive.
-func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.Side) int {
+func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.ProxySide) int {
 	t.Helper()
 	text, err := s.Proxy.(interface {
 		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
@@ -199,7 +201,7 @@ func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.Side) int {
 // tunnels with stalled requests do not exhaust a connection's stream limit.
 type openLoopClients [8]*http.Client
 
-func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
+func newOpenLoopClients(s *sidebyside.ProxySide) *openLoopClients {
 	l := &openLoopClients{}
 	for i := range l {
 		c := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
@@ -211,7 +213,7 @@ func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
 
 // measureSlowFraction sends 200 requests per second for the given duration. It
 // returns the fraction of requests that failed or took more than a second.
-func (l *openLoopClients) measureSlowFraction(duration time.Duration) float64 {
+func (l *openLoopClients) measureSlowRequestFraction(duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
 	n := int(duration / every)
 	took := make([]time.Duration, n)

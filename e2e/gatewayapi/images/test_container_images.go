@@ -70,19 +70,21 @@ func Echo(ctx context.Context) (runner.Image, error) {
 	if err != nil {
 		return runner.Image{}, err
 	}
-	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/server"}, Files: map[string]string{
-		"/usr/local/bin/server": echoServerProgram.Path(), "/usr/local/bin/client": echoClientProgram.Path(),
-		"/cert.crt":      filepath.Join(certificates, "cert-chain.pem"),
-		"/cert.key":      filepath.Join(certificates, "key.pem"),
-		"/root-cert.pem": filepath.Join(certificates, "root-cert.pem"),
-	}})
+	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/server"},
+		HostFileByImagePath: map[string]string{
+			"/usr/local/bin/server": echoServerProgram.Path(), "/usr/local/bin/client": echoClientProgram.Path(),
+			"/cert.crt":      filepath.Join(certificates, "cert-chain.pem"),
+			"/cert.key":      filepath.Join(certificates, "key.pem"),
+			"/root-cert.pem": filepath.Join(certificates, "root-cert.pem"),
+		}})
 }
 
 // EchoBasic returns the image of the Gateway API's echo server, which responds
 // to every request with 200. The environment variables in env set its ports.
 func EchoBasic(env ...string) (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
-		Entrypoint: []string{"/echo-basic"}, Files: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
+		Entrypoint:          []string{"/echo-basic"},
+		HostFileByImagePath: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
 	})
 }
 
@@ -98,7 +100,7 @@ func Envoy(ctx context.Context) (runner.Image, error) {
 		return runner.Image{}, err
 	}
 	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"},
-		Files: map[string]string{
+		HostFileByImagePath: map[string]string{
 			"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": stockEnvoyProgram.Path(),
 			"/usr/local/bin/stock-envoy":                     binary,
 			"/var/lib/istio/envoy/envoy_bootstrap_tmpl.json": bootstrap,
@@ -109,15 +111,16 @@ func Envoy(ctx context.Context) (runner.Image, error) {
 // metrics and serves queries.
 func Prometheus() (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
-		Entrypoint: []string{"/bin/prometheus"}, Files: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
+		Entrypoint:          []string{"/bin/prometheus"},
+		HostFileByImagePath: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
 	})
 }
 
 // withSharedLibraries returns the container image i with the shared libraries
 // that its executables need added to it.
 func withSharedLibraries(i runner.Image) (runner.Image, error) {
-	files := maps.Clone(i.Files)
-	for path, file := range i.Files {
+	files := maps.Clone(i.HostFileByImagePath)
+	for path, file := range i.HostFileByImagePath {
 		if filepath.Dir(path) != "/usr/local/bin" && path != i.Entrypoint[0] {
 			continue
 		}
@@ -127,7 +130,7 @@ func withSharedLibraries(i runner.Image) (runner.Image, error) {
 		}
 		maps.Copy(files, libraries)
 	}
-	i.Files = files
+	i.HostFileByImagePath = files
 	return i, nil
 }
 

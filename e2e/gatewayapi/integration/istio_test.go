@@ -30,20 +30,20 @@ var (
 
 // testBinaryEnv is the environment variable that passes the path of Istio's
 // compiled tests to the process inside the lab.
-const testBinaryEnv = "GOWAYPOINT_ISTIO_TESTS"
+const testBinaryEnvVar = "GOWAYPOINT_ISTIO_TESTS"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
 	programs := append(images.Programs(true), images.PrometheusProgram)
 	// The process is either inside the lab already, or lacks root, which the
 	// lab then reports.
-	if os.Getenv(testBinaryEnv) != "" || os.Geteuid() != 0 {
+	if os.Getenv(testBinaryEnvVar) != "" || os.Geteuid() != 0 {
 		os.Exit(lab.Main(m, programs...))
 	}
 	dir, err := os.MkdirTemp("", "istio-tests-")
 	if err == nil {
 		err = errors.Join(images.Download(context.Background(), true), compileIstioTests(dir),
-			os.Setenv(testBinaryEnv, filepath.Join(dir, "tests")))
+			os.Setenv(testBinaryEnvVar, filepath.Join(dir, "tests")))
 	}
 	code := 1
 	if err == nil {
@@ -77,7 +77,7 @@ func compileIstioTests(dir string) error {
 // installValues holds the Istio installation values (key=value settings) that
 // Istio's own test runs use. It is limited to the values that affect the
 // ambient integration tests.
-var installValues = []string{
+var istioInstallValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].key=istio.io/test-exclude-namespace",
 	"meshConfig.discoverySelectors[0].matchExpressions[0].operator=DoesNotExist",
 }
@@ -117,8 +117,9 @@ func TestIstio(t *testing.T) {
 			func(name string) bool { return ExclusionReason(name) != "" }), "|") + ")$"
 	}
 	l, err := lab.StartWith(ctx, lab.Options{
-		CaptureTraffic: true, Images: substituteImages(ctx, t),
-		InstallValues: append(installValues, "values.global.proxy.image="+images.EnvoyImageName), IstiodEnv: istiodEnv,
+		CaptureTraffic: true, ExtraImages: substituteImages(ctx, t),
+		IstioInstallValues: append(istioInstallValues, "values.global.proxy.image="+images.EnvoyImageName),
+		IstiodEnv:          istiodEnv,
 	}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +136,7 @@ func TestIstio(t *testing.T) {
 		t.Fatal(err)
 	}
 	work := t.TempDir()
-	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnv), "-test.v", "-test.run="+*testPattern,
+	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnvVar), "-test.v", "-test.run="+*testPattern,
 		"-test.timeout=24m", // the binary compiled in TestMain
 		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab",
 		"--istio.test.tag=test",

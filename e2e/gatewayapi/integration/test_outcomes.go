@@ -21,8 +21,8 @@ const (
 // TestOutputParser collects the outcomes of Istio's tests. It is an [io.Writer]
 // for the standard output of the test run.
 type TestOutputParser struct {
-	outcomes    map[string]string // by name, including "TestX/subtest"
-	partialLine string            // the last line, until its newline arrives
+	outcomeByTest map[string]string // by name, including "TestX/subtest"
+	partialLine   string            // the last line, until its newline arrives
 }
 
 // testStatusLine matches the lines of go test -v that start or finish a test or
@@ -31,14 +31,14 @@ var testStatusLine = regexp.MustCompile(`^\s*(?:=== RUN  |--- (PASS|FAIL|SKIP):)
 
 // Write parses the next chunk of test output. It never returns an error.
 func (r *TestOutputParser) Write(p []byte) (int, error) {
-	if r.outcomes == nil {
-		r.outcomes = map[string]string{}
+	if r.outcomeByTest == nil {
+		r.outcomeByTest = map[string]string{}
 	}
 	lines := strings.Split(r.partialLine+string(p), "\n")
 	r.partialLine = lines[len(lines)-1]
 	for _, line := range lines[:len(lines)-1] {
 		if found := testStatusLine.FindStringSubmatch(line); found != nil {
-			r.outcomes[found[2]] = map[string]string{
+			r.outcomeByTest[found[2]] = map[string]string{
 				"PASS": OutcomePass, "SKIP": OutcomeSkip, "FAIL": OutcomeFail, "": OutcomeFail,
 			}[found[1]]
 		}
@@ -51,7 +51,7 @@ func (r *TestOutputParser) Write(p []byte) (int, error) {
 // Istio skips the cases that the mesh cannot run.
 func (r *TestOutputParser) Outcomes() map[string]string {
 	hasSubtests := map[string]bool{} // tests and subtests that have subtests
-	for name := range r.outcomes {
+	for name := range r.outcomeByTest {
 		for at, c := range name {
 			if c == '/' {
 				hasSubtests[name[:at]] = true
@@ -59,13 +59,13 @@ func (r *TestOutputParser) Outcomes() map[string]string {
 		}
 	}
 	hasPassingLeaf := map[string]bool{} // top-level tests in which something passed
-	for name, outcome := range r.outcomes {
+	for name, outcome := range r.outcomeByTest {
 		if test, _, _ := strings.Cut(name, "/"); outcome == OutcomePass && !hasSubtests[name] {
 			hasPassingLeaf[test] = true
 		}
 	}
 	outcomes := map[string]string{}
-	for name, outcome := range r.outcomes {
+	for name, outcome := range r.outcomeByTest {
 		switch {
 		case strings.Contains(name, "/"):
 		case outcome == OutcomePass && !hasPassingLeaf[name]:

@@ -15,7 +15,7 @@ import (
 
 // stockEnvoyPath is the path of the stock Envoy binary in the lab's proxy
 // image.
-const stockEnvoyPath = "/usr/local/bin/stock-envoy"
+const stockEnvoyBinaryPath = "/usr/local/bin/stock-envoy"
 
 func main() {
 	code, err := runStockEnvoy(os.Args[1:])
@@ -55,7 +55,7 @@ func runStockEnvoy(args []string) (int, error) {
 	// The kernel sends the death signal when the thread that started Envoy
 	// exits, so keep this thread alive.
 	runtime.LockOSThread()
-	cmd := exec.Command(stockEnvoyPath, args...) // Istio's agent stops the process
+	cmd := exec.Command(stockEnvoyBinaryPath, args...) // Istio's agent stops the process
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

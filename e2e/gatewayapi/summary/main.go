@@ -38,7 +38,7 @@ func main() {
 // test.
 type proxyResults struct {
 	confv1.ConformanceReport
-	outcomes map[string]string
+	outcomeByTest map[string]string
 }
 
 func writeSummaryPage(out, dir string) error {
@@ -47,8 +47,9 @@ func writeSummaryPage(out, dir string) error {
 	}
 	var ours, envoy proxyResults
 	for name, into := range map[string]any{
-		"gowaypoint": &ours.ConformanceReport, "gowaypoint-tests": &ours.outcomes, "envoy": &envoy.ConformanceReport,
-		"envoy-tests": &envoy.outcomes,
+		"gowaypoint": &ours.ConformanceReport, "gowaypoint-tests": &ours.outcomeByTest,
+		"envoy":       &envoy.ConformanceReport,
+		"envoy-tests": &envoy.outcomeByTest,
 	} {
 		file := filepath.Join(dir, name+".yaml")
 		text, err := os.ReadFile(file) // the user chooses the path
@@ -75,7 +76,8 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 	var b strings.Builder
 	err = t.Execute(&b, map[string]any{
 		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel,
-		"Profiles": profileRows(ours, envoy), "Tests": testRows(ours, envoy), "Shared": testsFailedByBoth(ours, envoy),
+		"Profiles": conformanceProfileRows(ours, envoy), "Tests": testOutcomeRows(ours, envoy),
+		"Shared":      testsFailedByBoth(ours, envoy),
 		"Unsupported": unsupportedFeatures(ours),
 	})
 	return b.String(), err
@@ -83,7 +85,7 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 
 // profileRows returns one table row per conformance profile, with the number of
 // tests that each proxy passes.
-func profileRows(ours, envoy *proxyResults) (rows []string) {
+func conformanceProfileRows(ours, envoy *proxyResults) (rows []string) {
 	for _, p := range ours.ProfileReports {
 		row := p.Name
 		for _, r := range []*proxyResults{ours, envoy} {
@@ -111,12 +113,12 @@ func formatPassCount(s *confv1.Status) string {
 
 // testRows returns one table row per test, with its description and its outcome
 // for each proxy.
-func testRows(ours, envoy *proxyResults) (rows []string) {
+func testOutcomeRows(ours, envoy *proxyResults) (rows []string) {
 	for _, t := range meshtests.MeshConformanceTests {
-		if outcome, ok := ours.outcomes[t.ShortName]; ok {
+		if outcome, ok := ours.outcomeByTest[t.ShortName]; ok {
 			rows = append(rows, strings.Join([]string{
 				t.ShortName, strings.TrimSuffix(t.Description, "."), outcome,
-				cmp.Or(envoy.outcomes[t.ShortName], "not run"),
+				cmp.Or(envoy.outcomeByTest[t.ShortName], "not run"),
 			}, " | "))
 		}
 	}
@@ -127,8 +129,8 @@ func testRows(ours, envoy *proxyResults) (rows []string) {
 // testsFailedByBoth returns the sorted names of the tests that both proxies
 // fail.
 func testsFailedByBoth(ours, envoy *proxyResults) (tests []string) {
-	for test, outcome := range ours.outcomes {
-		if outcome == "fails" && envoy.outcomes[test] == "fails" {
+	for test, outcome := range ours.outcomeByTest {
+		if outcome == "fails" && envoy.outcomeByTest[test] == "fails" {
 			tests = append(tests, test)
 		}
 	}

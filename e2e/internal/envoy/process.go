@@ -23,7 +23,7 @@ type Config struct {
 	// field, the admin server listens on a free port of 127.0.0.1.
 	Bootstrap []byte
 	// Runtime holds the values of a static Envoy runtime layer. It may be nil.
-	Runtime map[string]any
+	RuntimeValues map[string]any
 	// Binary is the path of the Envoy binary. The default is the result of the
 	// function [Binary].
 	Binary string
@@ -37,7 +37,7 @@ type Config struct {
 	ComponentLogLevel string
 	// Dir is the directory for the bootstrap file and the log. The default is a
 	// temporary directory, which [Process.Stop] removes.
-	Dir string
+	WorkDir string
 	// StartCommand starts the Envoy command. Set it to pin the process to
 	// specific CPUs. The default is (*exec.Cmd).Start.
 	StartCommand func(*exec.Cmd) error
@@ -48,12 +48,12 @@ type Config struct {
 
 // A Process is a running Envoy. It is safe for concurrent use.
 type Process struct {
-	cmd       *exec.Cmd
-	dir       string
-	ownsDir   bool
-	adminAddr string
-	exited    chan struct{} // closed when the process exits
-	waitErr   error         // valid after exited is closed
+	cmd         *exec.Cmd
+	workDir     string
+	ownsWorkDir bool
+	adminAddr   string
+	exited      chan struct{} // closed when the process exits
+	waitErr     error         // valid after exited is closed
 }
 
 // Start runs Envoy and returns when its clusters and listeners are active. If
@@ -66,13 +66,13 @@ func Start(ctx context.Context, c Config) (*Process, error) {
 			return nil, err
 		}
 	}
-	p := &Process{dir: c.Dir, exited: make(chan struct{})}
-	if p.dir == "" {
+	p := &Process{workDir: c.WorkDir, exited: make(chan struct{})}
+	if p.workDir == "" {
 		var err error
-		if p.dir, err = os.MkdirTemp("", "envoy-"); err != nil {
+		if p.workDir, err = os.MkdirTemp("", "envoy-"); err != nil {
 			return nil, err
 		}
-		p.ownsDir = true
+		p.ownsWorkDir = true
 	}
 	if err := p.start(c); err != nil {
 		p.removeDir()
@@ -89,11 +89,11 @@ func Start(ctx context.Context, c Config) (*Process, error) {
 }
 
 func (p *Process) start(c Config) error {
-	bootstrap, err := completeBootstrap(c)
+	bootstrap, err := bootstrapWithAdminAndRuntime(c)
 	if err != nil {
 		return err
 	}
-	config := filepath.Join(p.dir, "bootstrap.json")
+	config := filepath.Join(p.workDir, "bootstrap.json")
 	if err := os.WriteFile(config, bootstrap, 0o600); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (p *Process) start(c Config) error {
 
 // completeBootstrap returns c.Bootstrap with the runtime values added, and with
 // an admin server if it has none.
-func completeBootstrap(c Config) ([]byte, error) {
+func bootstrapWithAdminAndRuntime(c Config) ([]byte, error) {
 	var b map[string]any
 	if err := json.Unmarshal(c.Bootstrap, &b); err != nil {
 		return nil, fmt.Errorf("envoy: the bootstrap is not a JSON object: %w", err)
@@ -136,9 +136,9 @@ func completeBootstrap(c Config) ([]byte, error) {
 	if _, ok := b["admin"]; !ok {
 		b["admin"] = json.RawMessage(`{"address":{"socket_address":{"address":"127.0.0.1","port_value":0}}}`)
 	}
-	if c.Runtime != nil {
+	if c.RuntimeValues != nil {
 		b["layered_runtime"] = map[string]any{
-			"layers": []any{map[string]any{"name": "test", "static_layer": c.Runtime}},
+			"layers": []any{map[string]any{"name": "test", "static_layer": c.RuntimeValues}},
 		}
 	}
 	return json.Marshal(b)
@@ -155,7 +155,7 @@ func (p *Process) awaitReady(ctx context.Context) error {
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("it has ended: %w", exitError(p.waitErr))
+			return fmt.Errorf("it has ended: %w", nonNilExitError(p.waitErr))
 		case <-ctx.Done():
 			return fmt.Errorf("it is not ready: %w", context.Cause(ctx))
 		case <-time.After(20 * time.Millisecond):
@@ -163,7 +163,7 @@ func (p *Process) awaitReady(ctx context.Context) error {
 	}
 }
 
-func exitError(err error) error {
+func nonNilExitError(err error) error {
 	if err == nil {
 		return errors.New("exit status 0")
 	}
@@ -246,7 +246,7 @@ func (p *Process) Stop() error {
 	var err error
 	select {
 	case <-p.exited:
-		err = fmt.Errorf("envoy had ended: %w\n%s", exitError(p.waitErr), p.logTail(4096))
+		err = fmt.Errorf("envoy had ended: %w\n%s", nonNilExitError(p.waitErr), p.logTail(4096))
 	default:
 		_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails if Envoy has just exited
 		select {
@@ -265,13 +265,13 @@ func (p *Process) kill() {
 }
 
 func (p *Process) removeDir() {
-	if p.ownsDir {
-		_ = os.RemoveAll(p.dir) // the OS cleans up if this fails
+	if p.ownsWorkDir {
+		_ = os.RemoveAll(p.workDir) // the OS cleans up if this fails
 	}
 }
 
-func (p *Process) logFile() string          { return filepath.Join(p.dir, "envoy.log") }
-func (p *Process) adminAddressFile() string { return filepath.Join(p.dir, "admin-address") }
+func (p *Process) logFile() string          { return filepath.Join(p.workDir, "envoy.log") }
+func (p *Process) adminAddressFile() string { return filepath.Join(p.workDir, "admin-address") }
 
 // logTail returns about the last n bytes of the log. It omits the middle of
 // long lines, such as those that quote a rejected configuration.

@@ -41,15 +41,15 @@ import (
 // These HTTP/2 flow control, stream limit and ping settings were observed from
 // a real ztunnel.
 const (
-	StreamWindow = 4 << 20
-	ConnWindow   = 16 << 20
-	MaxFrameSize = 1 << 20
-	MaxTunnels   = 100
+	StreamWindowBytes = 4 << 20
+	ConnWindowBytes   = 16 << 20
+	MaxFrameSize      = 1 << 20
+	MaxTunnelsPerConn = 100
 
 	pingInterval = 10 * time.Second
 	pingTimeout  = 20 * time.Second
 
-	defaultWindow        = 1<<16 - 1 // initial HTTP/2 window (RFC 9113, 6.9.2)
+	defaultWindowBytes   = 1<<16 - 1 // initial HTTP/2 window (RFC 9113, 6.9.2)
 	maxOutputBufferBytes = 256 << 10 // buffered bytes at which Write blocks
 )
 
@@ -59,7 +59,7 @@ type Conn struct {
 	// PINGs are still acknowledged in the meantime, as in Rust's h2. This
 	// exposes a proxy that treats a PING acknowledgment as proof that no new
 	// stream is in flight. Set HeadersDelay before opening the first tunnel.
-	HeadersDelay time.Duration
+	HeadersFrameDelay time.Duration
 
 	netConn       net.Conn
 	framer        *http2.Framer
@@ -68,36 +68,37 @@ type Conn struct {
 	headerBlock   bytes.Buffer
 	done          chan struct{}
 
-	mu                sync.Mutex
-	sendStateChanged  sync.Cond // signals changes to outBuf or send windows
-	outBuf            []byte
-	delayedHeaders    []byte // see HeadersDelay
-	streams           map[uint32]*Stream
-	nextStreamID      uint32
-	goAwayReceived    bool
-	err               error
-	recvWindow        receiveWindow
-	sendWindow        int64 // connection-level flow control
-	initialSendWindow int64 // send window of a new stream
-	peerMaxFrameSize  int
-	pingSentAt        time.Time
+	mu                   sync.Mutex
+	sendStateChanged     sync.Cond // signals changes to outBuf or send windows
+	outBuf               []byte
+	delayedHeadersFrames []byte // see HeadersDelay
+	streams              map[uint32]*Stream
+	nextStreamID         uint32
+	goAwayReceived       bool
+	err                  error
+	recvWindow           receiveWindow
+	sendWindow           int64 // connection-level flow control
+	initialSendWindow    int64 // send window of a new stream
+	peerMaxFrameSize     int
+	pingSentAt           time.Time
 }
 
 // A receiveWindow tracks the flow control window for incoming data.
 type receiveWindow struct {
-	availableBytes int64 // bytes that the peer may still send
-	consumedBytes  int64 // bytes read but not yet credited
+	availableBytes          int64 // bytes that the peer may still send
+	unacknowledgedReadBytes int64 // bytes read but not yet credited
 }
 
 // consume records that n more bytes have been read. It returns the increment to
 // send in a WINDOW_UPDATE, or 0 if none is due yet.
-func (c *receiveWindow) consume(n int64) uint32 {
-	if c.consumedBytes += n; c.consumedBytes == 0 || c.consumedBytes < c.availableBytes/2 {
+func (c *receiveWindow) recordBytesRead(n int64) uint32 {
+	if c.unacknowledgedReadBytes += n; c.unacknowledgedReadBytes == 0 ||
+		c.unacknowledgedReadBytes < c.availableBytes/2 {
 		return 0
 	}
-	n = c.consumedBytes
+	n = c.unacknowledgedReadBytes
 	c.availableBytes += n
-	c.consumedBytes = 0
+	c.unacknowledgedReadBytes = 0
 	return uint32(n) // at most the window size
 }
 
@@ -120,15 +121,15 @@ func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 	if _, err := io.ReadFull(nc, make([]byte, len(http2.ClientPreface))); err != nil {
 		return nil, err
 	}
-	return c, c.start(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: 2 * MaxTunnels},
+	return c, c.start(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: 2 * MaxTunnelsPerConn},
 		http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 64 << 10})
 }
 
 func newConn(nc net.Conn) *Conn {
 	c := &Conn{
 		netConn: nc, streams: map[uint32]*Stream{}, done: make(chan struct{}),
-		recvWindow: receiveWindow{availableBytes: ConnWindow},
-		sendWindow: defaultWindow, initialSendWindow: defaultWindow, peerMaxFrameSize: 16 << 10,
+		recvWindow: receiveWindow{availableBytes: ConnWindowBytes},
+		sendWindow: defaultWindowBytes, initialSendWindow: defaultWindowBytes, peerMaxFrameSize: 16 << 10,
 	}
 	c.sendStateChanged.L = &c.mu
 	c.hpackEncoder = hpack.NewEncoder(&c.headerBlock)
@@ -139,10 +140,11 @@ func newConn(nc net.Conn) *Conn {
 }
 
 func (c *Conn) start(more ...http2.Setting) error {
-	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: StreamWindow},
+	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: StreamWindowBytes},
 		http2.Setting{ID: http2.SettingMaxFrameSize, Val: MaxFrameSize})
 	c.mu.Lock()
-	err := errors.Join(c.framer.WriteSettings(more...), c.framer.WriteWindowUpdate(0, ConnWindow-defaultWindow))
+	err := errors.Join(c.framer.WriteSettings(more...),
+		c.framer.WriteWindowUpdate(0, ConnWindowBytes-defaultWindowBytes))
 	c.mu.Unlock()
 	go c.writeLoop()
 	go func() {
@@ -365,12 +367,12 @@ func (c *Conn) handleHeaders(f *http2.MetaHeadersFrame, s *Stream) error {
 		return nil // the stream has been reset
 	}
 	if status := f.PseudoValue("status"); status != "" && status[0] != '1' {
-		s.status, s.responseHeaders = status, f.RegularFields()
+		s.responseStatus, s.responseHeaders = status, f.RegularFields()
 	}
 	if f.StreamEnded() {
 		s.markRemoteClosed()
 	}
-	s.readable.Broadcast()
+	s.readableCond.Broadcast()
 	return nil
 }
 
@@ -389,7 +391,7 @@ func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 	if f.StreamEnded() {
 		s.markRemoteClosed()
 	}
-	s.readable.Broadcast()
+	s.readableCond.Broadcast()
 	return c.sendWindowUpdates(s, n-int64(len(data))) // padding counts as read
 }
 
@@ -401,13 +403,13 @@ func (c *Conn) sendWindowUpdates(s *Stream, n int64) error {
 	if n == 0 || c.err != nil {
 		return nil //nolint:nilerr // a closed connection needs no credit
 	}
-	if k := c.recvWindow.consume(n); k > 0 {
+	if k := c.recvWindow.recordBytesRead(n); k > 0 {
 		if err := c.framer.WriteWindowUpdate(0, k); err != nil {
 			return err
 		}
 	}
 	if s != nil && !s.remoteClosed && s.err == nil {
-		if k := s.recvWindow.consume(n); k > 0 {
+		if k := s.recvWindow.recordBytesRead(n); k > 0 {
 			return c.framer.WriteWindowUpdate(s.id, k)
 		}
 	}

@@ -99,16 +99,16 @@ func TestEchoBeyondWindowSize(t *testing.T) {
 // WINDOW_UPDATE when a third of the flow control window has been read, and not
 // earlier.
 func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
-	c := receiveWindow{availableBytes: StreamWindow}
+	c := receiveWindow{availableBytes: StreamWindowBytes}
 	for sent := 0; ; sent += 1000 {
 		c.availableBytes -= 1000
-		if n := c.consume(1000); n > 0 {
-			if n < StreamWindow/3 || n > StreamWindow/3+2000 || c.availableBytes != StreamWindow {
+		if n := c.recordBytesRead(1000); n > 0 {
+			if n < StreamWindowBytes/3 || n > StreamWindowBytes/3+2000 || c.availableBytes != StreamWindowBytes {
 				t.Errorf("credit for %d bytes; the window is %d", n, c.availableBytes)
 			}
 			return
 		}
-		if sent > StreamWindow {
+		if sent > StreamWindowBytes {
 			t.Fatal("no credit")
 		}
 	}
@@ -118,7 +118,7 @@ func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
 // its window, and that resetting the tunnel returns those bytes to the
 // connection's window.
 func TestResetReleasesUnreadData(t *testing.T) {
-	c := connectClientToServer(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindow)) })
+	c := connectClientToServer(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindowBytes)) })
 	s, err := c.Connect("10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)
@@ -137,13 +137,13 @@ func TestResetReleasesUnreadData(t *testing.T) {
 			}
 		}
 	}
-	window(ConnWindow - StreamWindow)
+	window(ConnWindowBytes - StreamWindowBytes)
 	s.Reset(http2.ErrCodeCancel)
 	c.mu.Lock()
-	left := c.recvWindow.availableBytes + c.recvWindow.consumedBytes
+	left := c.recvWindow.availableBytes + c.recvWindow.unacknowledgedReadBytes
 	c.mu.Unlock()
-	if left != ConnWindow {
-		t.Errorf("%d bytes have not been given back", ConnWindow-left)
+	if left != ConnWindowBytes {
+		t.Errorf("%d bytes have not been given back", ConnWindowBytes-left)
 	}
 }
 

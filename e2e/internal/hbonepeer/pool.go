@@ -19,7 +19,7 @@ type Pool struct {
 // Connect opens a tunnel and waits for the response, like [Conn.Connect]. It
 // uses an existing connection that has capacity, or else dials a new one.
 func (p *Pool) Connect(authority string, fields ...[2]string) (*Stream, error) {
-	s, err := p.open(authority, fields)
+	s, err := p.openStream(authority, fields)
 	if err == nil {
 		err = s.AwaitResponse()
 	}
@@ -29,7 +29,7 @@ func (p *Pool) Connect(authority string, fields ...[2]string) (*Stream, error) {
 	return s, nil
 }
 
-func (p *Pool) open(authority string, fields [][2]string) (*Stream, error) {
+func (p *Pool) openStream(authority string, fields [][2]string) (*Stream, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {

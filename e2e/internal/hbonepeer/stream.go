@@ -21,8 +21,8 @@ type Stream struct {
 	id   uint32
 
 	// The connection's mu guards the following fields.
-	readable        sync.Cond // signals headers, data or an error
-	status          string
+	readableCond    sync.Cond // signals headers, data or an error
+	responseStatus  string
 	responseHeaders []hpack.HeaderField // excluding pseudo-headers
 	recvBuf         bytes.Buffer
 	remoteClosed    bool // the peer has sent END_STREAM
@@ -45,9 +45,9 @@ var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 // must hold c.mu.
 func (c *Conn) newStream(id uint32) *Stream {
 	s := &Stream{
-		conn: c, id: id, recvWindow: receiveWindow{availableBytes: StreamWindow}, sendWindow: c.initialSendWindow,
+		conn: c, id: id, recvWindow: receiveWindow{availableBytes: StreamWindowBytes}, sendWindow: c.initialSendWindow,
 	}
-	s.readable.L = &c.mu
+	s.readableCond.L = &c.mu
 	c.streams[id] = s
 	return s
 }
@@ -75,7 +75,7 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	switch {
 	case c.err != nil:
 		return nil, c.err
-	case c.goAwayReceived || len(c.streams) >= MaxTunnels:
+	case c.goAwayReceived || len(c.streams) >= MaxTunnelsPerConn:
 		return nil, ErrConnFull
 	}
 	s := c.newStream(c.nextStreamID)
@@ -90,11 +90,11 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 		EndHeaders: true}); err != nil {
 		return nil, err
 	}
-	if c.HeadersDelay > 0 {
-		if len(c.delayedHeaders) == 0 {
-			time.AfterFunc(c.HeadersDelay, c.flushDelayedHeaders)
+	if c.HeadersFrameDelay > 0 {
+		if len(c.delayedHeadersFrames) == 0 {
+			time.AfterFunc(c.HeadersFrameDelay, c.flushDelayedHeaders)
 		}
-		c.delayedHeaders = append(c.delayedHeaders, c.outBuf[from:]...)
+		c.delayedHeadersFrames = append(c.delayedHeadersFrames, c.outBuf[from:]...)
 		c.outBuf = c.outBuf[:from]
 	}
 	return s, nil
@@ -105,8 +105,8 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 func (c *Conn) flushDelayedHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.outBuf = append(c.outBuf, c.delayedHeaders...)
-	c.delayedHeaders = nil
+	c.outBuf = append(c.outBuf, c.delayedHeadersFrames...)
+	c.delayedHeadersFrames = nil
 	c.sendStateChanged.Broadcast()
 }
 
@@ -115,13 +115,13 @@ func (c *Conn) flushDelayedHeaders() {
 func (s *Stream) AwaitResponse() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	for s.status == "" && s.err == nil {
-		s.readable.Wait()
+	for s.responseStatus == "" && s.err == nil {
+		s.readableCond.Wait()
 	}
-	if s.status == "" {
+	if s.responseStatus == "" {
 		return fmt.Errorf("CONNECT: %w", s.err)
 	}
-	if status, err := strconv.Atoi(s.status); err != nil || status != http.StatusOK {
+	if status, err := strconv.Atoi(s.responseStatus); err != nil || status != http.StatusOK {
 		s.resetLocked(http2.ErrCodeCancel)
 		return StatusError(status)
 	}
@@ -188,7 +188,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 		case s.err != nil:
 			return 0, s.err
 		}
-		s.readable.Wait()
+		s.readableCond.Wait()
 	}
 	n, _ := s.recvBuf.Read(p)
 	return n, s.conn.sendWindowUpdates(s, int64(n))
@@ -263,7 +263,7 @@ func (s *Stream) abortLocked(err error) {
 		s.err = err
 	}
 	delete(s.conn.streams, s.id)
-	s.readable.Broadcast()
+	s.readableCond.Broadcast()
 	s.conn.sendStateChanged.Broadcast()
 }
 

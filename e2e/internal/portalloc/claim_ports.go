@@ -21,7 +21,7 @@ import (
 
 // portClaims holds the sockets that reserve ports for this process. Keeping
 // them referenced prevents the garbage collector from closing them.
-var portClaims sync.Map
+var portReservationSockets sync.Map
 
 // ClaimPorts returns n distinct ports that are unused on every address. They
 // stay claimed until the process exits.
@@ -49,7 +49,7 @@ func ClaimPorts(n int) ([]int, error) {
 			continue
 		}
 		_ = l.Close() // only checks that the port is unused
-		portClaims.Store(port, claim)
+		portReservationSockets.Store(port, claim)
 		ports = append(ports, port)
 	}
 	return ports, nil

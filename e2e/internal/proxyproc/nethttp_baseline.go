@@ -14,7 +14,7 @@ import (
 // NetHTTP returns the [ProxyKind] for a baseline proxy written with the
 // standard library. The binary must be built from bench/cmd/nethttp. The
 // baseline supports one policy, one service and no telemetry.
-func NetHTTP(binary string) ProxyKind {
+func NetHTTPBaseline(binary string) ProxyKind {
 	start := func(ctx context.Context, s ProxySetup) (Proxy, error) {
 		p, err := newProcess("nethttp", map[string][]byte{
 			"cert-chain.pem": s.Identity.CertPEM, "key.pem": s.Identity.KeyPEM, "root-cert.pem": s.RootPEM,
@@ -25,8 +25,8 @@ func NetHTTP(binary string) ProxyKind {
 		c := s.Config
 		args := []string{
 			"-listen", c.HBONEAddress(), "-pod", netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(),
-			"-certs", p.dir,
-			"-method", cmp.Or(c.Policy.Method, http.MethodGet),
+			"-certs", p.tempDir,
+			"-method", cmp.Or(c.Policy.AllowedMethod, http.MethodGet),
 			"-protocol", map[testmesh.PortProtocol]string{
 				testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp",
 			}[c.PortProtocol],
@@ -39,9 +39,9 @@ func NetHTTP(binary string) ProxyKind {
 				return probeTCP(ctx, c.HBONEAddress())
 			})
 	}
-	return ProxyKind{Name: "nethttp", Start: start, CheckSetup: func(s ProxySetup) string {
+	return ProxyKind{Name: "nethttp", Start: start, UnsupportedSetupReason: func(s ProxySetup) string {
 		switch {
-		case s.Config.Policy.Count > 1:
+		case s.Config.Policy.PolicyCount > 1:
 			return "it knows one policy only"
 		case s.Config.Telemetry != testmesh.Telemetry{}:
 			return "it has neither access log nor tracing"

@@ -15,7 +15,7 @@ import (
 // a temporary directory.
 type process struct {
 	name          string
-	dir           string
+	tempDir       string
 	cmd           *exec.Cmd
 	exited        chan struct{}
 	exitErr       error
@@ -30,7 +30,7 @@ func newProcess(name string, files map[string][]byte) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &process{name: name, dir: dir, exited: make(chan struct{})}
+	p := &process{name: name, tempDir: dir, exited: make(chan struct{})}
 	for file, content := range files {
 		path := filepath.Join(dir, file)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, content, 0o600)); err != nil {
@@ -51,7 +51,7 @@ func (p *process) start(ctx context.Context, s ProxySetup, cmd *exec.Cmd, ready 
 	}
 	defer func() { _ = log.Close() }() // the child has its own descriptor
 	p.cmd = cmd
-	cmd.Dir, cmd.Stdout, cmd.Stderr = p.dir, log, log
+	cmd.Dir, cmd.Stdout, cmd.Stderr = p.tempDir, log, log
 	// Die with the parent process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.startCommand(cmd); err != nil {
@@ -80,7 +80,7 @@ func (p *process) awaitReady(ctx context.Context, ready func(context.Context) er
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("it has ended: %w", exitError(p.exitErr))
+			return fmt.Errorf("it has ended: %w", nonNilExitError(p.exitErr))
 		case <-ctx.Done():
 			return fmt.Errorf("it is not ready: %w", err)
 		case <-time.After(20 * time.Millisecond):
@@ -88,7 +88,7 @@ func (p *process) awaitReady(ctx context.Context, ready func(context.Context) er
 	}
 }
 
-func exitError(err error) error {
+func nonNilExitError(err error) error {
 	if err == nil {
 		return errors.New("exit status 0")
 	}
@@ -97,8 +97,8 @@ func exitError(err error) error {
 
 func (p *process) PID() int                { return p.cmd.Process.Pid }
 func (p *process) Exited() <-chan struct{} { return p.exited }
-func (p *process) logFile() string         { return filepath.Join(p.dir, p.name+".log") }
-func (p *process) removeDir()              { _ = os.RemoveAll(p.dir) } // best-effort cleanup
+func (p *process) logFile() string         { return filepath.Join(p.tempDir, p.name+".log") }
+func (p *process) removeDir()              { _ = os.RemoveAll(p.tempDir) } // best-effort cleanup
 
 func (p *process) Log() string {
 	text, err := os.ReadFile(p.logFile())
@@ -132,7 +132,7 @@ func (p *process) Stop() error {
 		if p.exitRequested {
 			break
 		}
-		err = fmt.Errorf("%s had ended: %w\n%s", p.name, exitError(p.exitErr), p.Log())
+		err = fmt.Errorf("%s had ended: %w\n%s", p.name, nonNilExitError(p.exitErr), p.Log())
 	default:
 	}
 	p.kill()

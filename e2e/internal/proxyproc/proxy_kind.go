@@ -61,7 +61,7 @@ type Proxy interface {
 }
 
 // A Terminator is a [Proxy] that supports graceful shutdown.
-type Terminator interface {
+type GracefulTerminator interface {
 	// Terminate sends SIGTERM, as Kubernetes does, and waits for the process to
 	// exit. It returns an error unless the process exits cleanly. The caller
 	// must still call Stop.
@@ -98,16 +98,16 @@ type ProxyKind struct {
 	SupportsXDS, IsStockEnvoy bool
 	// CheckSetup returns the reason why the subject does not support a setup,
 	// or "" if it does. If CheckSetup is nil, all setups are supported.
-	CheckSetup func(ProxySetup) string
+	UnsupportedSetupReason func(ProxySetup) string
 }
 
 // UnsupportedReason returns the reason why this kind of proxy cannot run with
 // the given setup, or "" if it can.
 func (s ProxyKind) UnsupportedReason(setup ProxySetup) string {
-	if s.CheckSetup == nil {
+	if s.UnsupportedSetupReason == nil {
 		return ""
 	}
-	return s.CheckSetup(setup)
+	return s.UnsupportedSetupReason(setup)
 }
 
 // Envoy returns the [ProxyKind] for a stock Envoy. If binary is empty, the

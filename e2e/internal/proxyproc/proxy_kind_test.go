@@ -30,7 +30,7 @@ func TestNetHTTPResponses(t *testing.T) {
 	testutil.NoError(t, err)
 	binary := filepath.Join(t.TempDir(), "nethttp")
 	testutil.NoError(t, proxyproc.Build(t.Context(), filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary))
-	checkAllProtocols(t, proxyproc.NetHTTP(binary))
+	checkAllProtocols(t, proxyproc.NetHTTPBaseline(binary))
 }
 
 func TestWaypointResponses(t *testing.T) {
@@ -41,41 +41,43 @@ func TestWaypointResponses(t *testing.T) {
 
 func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 	for name, policy := range map[string]testmesh.Policy{
-		"method": {}, "principal": {MatchPrincipal: true}, "hundred": {Count: 100, MatchPrincipal: true},
+		"method": {}, "principal": {MatchPrincipal: true}, "hundred": {PolicyCount: 100, MatchPrincipal: true},
 	} {
 		t.Run(name, func(t *testing.T) { checkHTTP1(t, s, policy) })
 	}
 	t.Run("uploads", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{Policy: testmesh.Policy{Method: "POST"}})
-		target := p.target(p.client)
+		p := startProxy(t, s, testmesh.Config{Policy: testmesh.Policy{AllowedMethod: "POST"}})
+		target := p.loadTargetFor(p.clientIdentity)
 		p.sendHTTP1(target, target.NewUploadRequest(0), target.NewDeniedGetRequest("/"),
 			target.NewUploadRequest(3_000_000), target.NewUploadRequest(1))
-		p.checkBackendRequests(3)
+		p.checkBackendRequestCount(3)
 	})
 	t.Run("http2", func(t *testing.T) {
 		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.HTTP2})
-		target := p.target(p.client)
+		target := p.loadTargetFor(p.clientIdentity)
 		get := target.HTTP2Get("/", backend.DefaultBodyLength)
 		p.sendHTTP2(target, get, target.NewDeniedHTTP2Request("POST", "/"), get)
 		// The client may also use HTTP/1.1.
 		p.sendHTTP1(target, target.NewGetRequest("/", backend.DefaultBodyLength))
-		p.checkBackendRequests(3)
+		p.checkBackendRequestCount(3)
 	})
 	t.Run("grpc", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"}})
-		target := p.target(p.client)
-		call := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+		p := startProxy(t, s, testmesh.Config{
+			PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{AllowedMethod: "POST"},
+		})
+		target := p.loadTargetFor(p.clientIdentity)
+		call := target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 		p.sendHTTP2(target, call, target.NewDeniedHTTP2Request("GET", "/"), call)
-		p.checkBackendRequests(2)
+		p.checkBackendRequestCount(2)
 	})
 	t.Run("tcp", func(t *testing.T) {
 		p := startProxy(t, s, testmesh.Config{
 			PortProtocol: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true},
 		})
-		p.runInTunnel(p.target(p.client), func(tunnel *load.Tunnel) error {
+		p.runInTunnel(p.loadTargetFor(p.clientIdentity), func(tunnel *load.Tunnel) error {
 			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
 		})
-		c, err := load.Dial(context.Background(), p.target(p.deniedClient))
+		c, err := load.Dial(context.Background(), p.loadTargetFor(p.deniedClientIdentity))
 		testutil.NoError(t, err)
 		defer c.Close()
 		// Some proxies evaluate the policy before they accept the tunnel, and
@@ -83,31 +85,31 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 		if tunnel, err := c.OpenTunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
 			t.Error("a stranger was served")
 		}
-		p.checkBackendRequests(2)
+		p.checkBackendRequestCount(2)
 	})
 }
 
 func checkHTTP1(t *testing.T, s proxyproc.ProxyKind, policy testmesh.Policy) {
 	p := startProxy(t, s, testmesh.Config{Policy: policy})
-	target := p.target(p.client)
+	target := p.loadTargetFor(p.clientIdentity)
 	get := target.NewGetRequest("/", backend.DefaultBodyLength)
 	p.sendHTTP1(target, get, get, target.NewDeniedPostRequest("/"),
 		target.NewGetRequest("/bytes/3000000", 3_000_000), get)
 	if policy.MatchPrincipal {
 		denied := target.NewDeniedPostRequest("/")
-		denied.Raw = get.Raw
-		p.sendHTTP1(p.target(p.deniedClient), denied)
+		denied.WireBytes = get.WireBytes
+		p.sendHTTP1(p.loadTargetFor(p.deniedClientIdentity), denied)
 	}
-	p.checkBackendRequests(4)
+	p.checkBackendRequestCount(4)
 }
 
 // A testProxy is a running proxy together with its backend and the identities
 // of its peers.
 type testProxy struct {
-	t                              *testing.T
-	config                         testmesh.Config
-	backend                        *backend.Server
-	client, deniedClient, waypoint *testmesh.Identity
+	t                                                      *testing.T
+	config                                                 testmesh.Config
+	backend                                                *backend.Server
+	clientIdentity, deniedClientIdentity, waypointIdentity *testmesh.Identity
 }
 
 func startProxy(t *testing.T, s proxyproc.ProxyKind, config testmesh.Config) *testProxy {
@@ -123,14 +125,15 @@ func startProxy(t *testing.T, s proxyproc.ProxyKind, config testmesh.Config) *te
 	config.ListenIP, config.VIP, config.PodIP = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"),
 		netip.MustParseAddr("127.9.0.2")
 	p := &testProxy{
-		t: t, config: config, client: issue("client"), deniedClient: issue("stranger"), waypoint: issue("waypoint"),
+		t: t, config: config, clientIdentity: issue("client"), deniedClientIdentity: issue("stranger"),
+		waypointIdentity: issue("waypoint"),
 	}
 	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080",
-		issue("helloworld").TLSConfig(p.waypoint.SPIFFE))
+		issue("helloworld").TLSConfig(p.waypointIdentity.SPIFFE))
 	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
 	running, err := s.Start(ctx, proxyproc.ProxySetup{
-		Config: config, Identity: p.waypoint, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr("127.9.0.1"),
+		Config: config, Identity: p.waypointIdentity, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr("127.9.0.1"),
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
@@ -144,11 +147,12 @@ func startProxy(t *testing.T, s proxyproc.ProxyKind, config testmesh.Config) *te
 	return p
 }
 
-func (p *testProxy) target(id *testmesh.Identity) load.Target {
+func (p *testProxy) loadTargetFor(id *testmesh.Identity) load.Target {
 	return load.Target{
-		Addr: p.config.HBONEAddress(), TLS: id.TLSConfig(p.waypoint.SPIFFE), Authority: p.config.Authority(),
-		Host:      "helloworld:8080",
-		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
+		Addr: p.config.HBONEAddress(), TLS: id.TLSConfig(p.waypointIdentity.SPIFFE),
+		ConnectAuthority: p.config.Authority(),
+		Host:             "helloworld:8080",
+		LocalAddr:        &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
 	}
 }
 
@@ -169,7 +173,7 @@ func (p *testProxy) sendHTTP1(target load.Target, requests ...*load.Request) {
 	p.runInTunnel(target, func(tunnel *load.Tunnel) error {
 		for _, r := range requests {
 			if err := tunnel.Do(r); err != nil {
-				return fmt.Errorf("%.100q: %w", r.Raw, err)
+				return fmt.Errorf("%.100q: %w", r.WireBytes, err)
 			}
 		}
 		return tunnel.Close()
@@ -191,12 +195,12 @@ func (p *testProxy) sendHTTP2(target load.Target, messages ...*load.HTTP2Request
 
 // checkBackendRequests verifies that the backend received exactly want requests
 // and that none was unexpected.
-func (p *testProxy) checkBackendRequests(want int64) {
+func (p *testProxy) checkBackendRequestCount(want int64) {
 	p.t.Helper()
 	if err := p.backend.Err(); err != nil {
 		p.t.Error(err)
 	}
-	if got := p.backend.Requests(); got != want {
+	if got := p.backend.RequestCount(); got != want {
 		p.t.Errorf("%d requests reached the backend, want %d", got, want)
 	}
 }

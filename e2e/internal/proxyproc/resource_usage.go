@@ -86,9 +86,9 @@ func CPUBusyTime(cpus []int) (time.Duration, error) {
 
 // MemoryUsage is the memory usage of a process, in bytes.
 type MemoryUsage struct {
-	Resident  int64 `json:"resident"`  // VmRSS, including pages of the binary
-	Anonymous int64 `json:"anonymous"` // RssAnon: heap and stacks
-	Peak      int64 `json:"peak"`      // VmHWM, since start or ResetPeakMemory
+	ResidentBytes     int64 `json:"resident"`  // VmRSS, including pages of the binary
+	AnonymousBytes    int64 `json:"anonymous"` // RssAnon: heap and stacks
+	PeakResidentBytes int64 `json:"peak"`      // VmHWM, since start or ResetPeakMemory
 }
 
 // MemoryOf returns the current memory usage of process pid.
@@ -98,7 +98,9 @@ func MemoryOf(pid int) (MemoryUsage, error) {
 		return MemoryUsage{}, err
 	}
 	var m MemoryUsage
-	for name, p := range map[string]*int64{"VmRSS": &m.Resident, "RssAnon": &m.Anonymous, "VmHWM": &m.Peak} {
+	for name, p := range map[string]*int64{
+		"VmRSS": &m.ResidentBytes, "RssAnon": &m.AnonymousBytes, "VmHWM": &m.PeakResidentBytes,
+	} {
 		_, rest, ok := strings.Cut(string(text), "\n"+name+":")
 		f := strings.Fields(rest)
 		if !ok || len(f) < 2 || f[1] != "kB" {

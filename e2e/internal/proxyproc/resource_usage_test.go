@@ -43,8 +43,9 @@ func TestMemoryOfReflectsAllocation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b[0] != 1 || m.Peak < size || m.Resident < size || m.Anonymous < size || m.Anonymous > m.Resident ||
-		m.Resident > m.Peak {
+	if b[0] != 1 || m.PeakResidentBytes < size || m.ResidentBytes < size || m.AnonymousBytes < size ||
+		m.AnonymousBytes > m.ResidentBytes ||
+		m.ResidentBytes > m.PeakResidentBytes {
 		t.Errorf("%+v with %d bytes in use", m, size)
 	}
 	if err := proxyproc.ResetPeakMemory(os.Getpid()); err != nil {

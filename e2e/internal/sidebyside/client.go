@@ -13,23 +13,23 @@ import (
 // A Client simulates a client pod. It opens HBONE tunnels, over one or more
 // connections, to one of the two compared proxies (Envoy or gowaypoint).
 type Client struct {
-	side     *Side
-	pool     hbonepeer.Pool
-	lastPort atomic.Int32
+	proxySide     *ProxySide
+	pool          hbonepeer.Pool
+	lastLocalPort atomic.Int32
 }
 
 // Client returns a new HBONE client that connects to the proxy of s. Its
 // connections are closed when the test ends.
-func (s *Side) Client() *Client {
-	c := &Client{side: s}
+func (s *ProxySide) Client() *Client {
+	c := &Client{proxySide: s}
 	d := tls.Dialer{
-		NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.addr(1).AsSlice()}},
+		NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.loopbackAddr(1).AsSlice()}},
 		Config:    s.clientIdentity.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint"),
 	}
 	c.pool.Dial = func() (net.Conn, error) {
 		conn, err := d.Dial("tcp", s.config.HBONEAddress())
 		if err == nil {
-			c.lastPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port)) // a port fits in int32
+			c.lastLocalPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port)) // a port fits in int32
 		}
 		return conn, err
 	}
@@ -39,7 +39,7 @@ func (s *Side) Client() *Client {
 
 // LastLocalPort returns the local port of the client's most recent connection.
 // Tests use it to find the client's entries in a log.
-func (c *Client) LastLocalPort() int { return int(c.lastPort.Load()) }
+func (c *Client) LastLocalPort() int { return int(c.lastLocalPort.Load()) }
 
 // userAgentHeader is sent with each CONNECT request, for the benefit of log
 // formats that print headers.
@@ -58,6 +58,6 @@ func (c *Client) OpenTunnel(authority string) (net.Conn, error) {
 // authority. If h2 is true, the client uses HTTP/2 with prior knowledge.
 func (c *Client) NewHTTPClient(authority string, h2 bool) *http.Client {
 	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) { return c.OpenTunnel(authority) }, h2)
-	c.side.t.Cleanup(client.CloseIdleConnections)
+	c.proxySide.t.Cleanup(client.CloseIdleConnections)
 	return client
 }

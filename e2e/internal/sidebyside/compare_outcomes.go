@@ -72,7 +72,7 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 
 // ConnectionManager returns the HTTP connection manager in r that handles the
 // service's requests, after removing its tracing and access log settings.
-func ConnectionManager(r *testmesh.Resources) map[string]any {
+func ServiceConnectionManager(r *testmesh.Resources) map[string]any {
 	i := slices.IndexFunc(r.Listeners, func(l jsonObject) bool { return l["name"] == "main_internal" })
 	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(jsonObject)["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
 	delete(hcm, "tracing")
@@ -83,29 +83,32 @@ func ConnectionManager(r *testmesh.Resources) map[string]any {
 // A RequestOutcome holds the values that a test observed for one request
 // through one proxy, such as the response's status and body.
 type RequestOutcome struct {
-	Case, Request string
+	CaseName, Request string
 	// Values holds the values to compare, under keys such as "status", "body"
 	// or a header name.
-	Values map[string]string
+	ObservedValues map[string]string
 }
 
 // Compare fails the test if Envoy and gowaypoint have different outcomes for
 // the same request. It also compares the proxies' stats counters whose names
 // contain one of counterSubstrings. It tolerates the differences that are
 // listed in the named file, in the format described at [ExpectedDifferences].
-func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counterSubstrings []string, file string) {
+func (l *Lab) CompareOutcomes(
+	t testing.TB, outcomes map[*ProxySide][]RequestOutcome, counterSubstrings []string, file string,
+) {
 	t.Helper()
 	known := ReadDifferences(t, file)
 	for i, envoyResult := range outcomes[l.Envoy] {
 		waypointResult := outcomes[l.Waypoint][i]
 		if testing.Verbose() {
-			t.Logf("%s, %s: %.1000v", envoyResult.Case, envoyResult.Request, envoyResult.Values)
+			t.Logf("%s, %s: %.1000v", envoyResult.CaseName, envoyResult.Request, envoyResult.ObservedValues)
 		}
-		for _, key := range slices.Sorted(maps.Keys(envoyResult.Values)) {
-			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.Values[key]),
-				l.Waypoint.MaskNetworkPrefix(waypointResult.Values[key])
-			if a != b && !known.MatchAndMarkSeen(envoyResult.Case, key, a, b) {
-				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.Case, envoyResult.Request, key, a, b)
+		for _, key := range slices.Sorted(maps.Keys(envoyResult.ObservedValues)) {
+			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.ObservedValues[key]),
+				l.Waypoint.MaskNetworkPrefix(waypointResult.ObservedValues[key])
+			if a != b && !known.MatchAndMarkSeen(envoyResult.CaseName, key, a, b) {
+				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.CaseName,
+					envoyResult.Request, key, a, b)
 			}
 		}
 	}
@@ -123,7 +126,7 @@ func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counter
 
 // fetchCounters returns the proxy's nonzero counters whose names contain one of
 // substrings.
-func (s *Side) fetchCounters(substrings []string) jsonObject {
+func (s *ProxySide) fetchCounters(substrings []string) jsonObject {
 	s.t.Helper()
 	text, err := s.Proxy.(interface {
 		AdminRequest(ctx context.Context, method, path string) ([]byte, error)

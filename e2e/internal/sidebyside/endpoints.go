@@ -12,11 +12,11 @@ import (
 // EDSCluster returns a cluster whose endpoints [Side.SetEndpoints] can replace.
 // Call it from [Options.EditResources]. The argument localities holds the
 // initial LocalityLbEndpoints.
-func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
+func (s *ProxySide) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
 	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.
 	if s.Name == "Envoy" {
-		source = jsonObject{"path_config_source": jsonObject{"path": s.writeEndpoints(name, localities)}}
+		source = jsonObject{"path_config_source": jsonObject{"path": s.writeEndpointsFile(name, localities)}}
 	} else {
 		r.Endpoints = append(r.Endpoints, loadAssignment(name, localities))
 	}
@@ -28,10 +28,10 @@ func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) 
 
 // SetEndpoints replaces the endpoints of an EDSCluster. It does not wait for
 // the proxy to apply them.
-func (s *Side) SetEndpoints(name string, localities []any) {
+func (s *ProxySide) SetEndpoints(name string, localities []any) {
 	s.t.Helper()
 	if s.Name == "Envoy" {
-		s.writeEndpoints(name, localities)
+		s.writeEndpointsFile(name, localities)
 		return
 	}
 	update, err := (&testmesh.Resources{Endpoints: []jsonObject{loadAssignment(name, localities)}}).ToXDS()
@@ -49,11 +49,11 @@ func loadAssignment(name string, localities []any) jsonObject {
 
 // writeEndpoints replaces a cluster's endpoint file and returns its path. Envoy
 // only notices a rename.
-func (s *Side) writeEndpoints(name string, localities []any) string {
+func (s *ProxySide) writeEndpointsFile(name string, localities []any) string {
 	s.t.Helper()
 	text, err := json.Marshal(jsonObject{"resources": []any{loadAssignment(name, localities)}})
 	testutil.NoError(s.t, err)
-	path := filepath.Join(s.Dir, name+".json")
+	path := filepath.Join(s.TempDir, name+".json")
 	testutil.NoError(s.t, os.WriteFile(path+".new", text, 0o600))
 	testutil.NoError(s.t, os.Rename(path+".new", path))
 	return path

@@ -18,13 +18,13 @@ import (
 //
 // The case and key are [path.Match] patterns. The value "*" matches any value.
 type ExpectedDifferences struct {
-	file    string
-	entries []*expectedDifference
+	filePath string
+	entries  []*expectedDifference
 }
 
 type expectedDifference struct {
-	line, casePattern, keyPattern, envoyValue, waypointValue string
-	seen                                                     bool
+	sourceLine, casePattern, keyPattern, envoyValue, waypointValue string
+	wasObserved                                                    bool
 }
 
 // ReadDifferences reads a file in the format described at
@@ -33,7 +33,7 @@ func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
 	t.Helper()
 	text, err := os.ReadFile(file) // the path is chosen by the test
 	testutil.NoError(t, err)
-	all, reason := &ExpectedDifferences{file: file}, false
+	all, reason := &ExpectedDifferences{filePath: file}, false
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSuffix(line, "\n")
 		fields := strings.Split(line, " | ")
@@ -61,11 +61,11 @@ func (d *ExpectedDifferences) MatchAndMarkSeen(caseName, key, envoyValue, waypoi
 		w, err1 := path.Match(l.casePattern, caseName)
 		v, err2 := path.Match(l.keyPattern, key)
 		if err1 != nil || err2 != nil {
-			panic(fmt.Sprint(d.file, ": ", l.line))
+			panic(fmt.Sprint(d.filePath, ": ", l.sourceLine))
 		}
 		if w && v && (l.envoyValue == "*" || l.envoyValue == envoyValue) &&
 			(l.waypointValue == "*" || l.waypointValue == waypointValue) {
-			l.seen, found = true, true
+			l.wasObserved, found = true, true
 		}
 	}
 	return found
@@ -75,8 +75,8 @@ func (d *ExpectedDifferences) MatchAndMarkSeen(caseName, key, envoyValue, waypoi
 func (d *ExpectedDifferences) CheckAllSeen(t testing.TB) {
 	t.Helper()
 	for _, l := range d.entries {
-		if !l.seen {
-			t.Errorf("%s lists a difference that is none any more: %s", d.file, l.line)
+		if !l.wasObserved {
+			t.Errorf("%s lists a difference that is none any more: %s", d.filePath, l.sourceLine)
 		}
 	}
 }

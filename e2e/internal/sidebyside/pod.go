@@ -19,18 +19,18 @@ import (
 // A Pod is a destination workload. It terminates HBONE and passes each tunnel
 // to an application.
 type Pod struct {
-	side  *Side
-	serve func(*Side, *Conn)
+	proxySide   *ProxySide
+	serveTunnel func(*ProxySide, *Conn)
 
 	// RejectStatus, if not zero, makes the pod reject CONNECT requests with
 	// this status instead of accepting them.
-	RejectStatus atomic.Int32
+	ConnectRejectStatus atomic.Int32
 }
 
-func startPod(t testing.TB, s *Side, config *tls.Config, serve func(*Side, *Conn)) *Pod {
+func startPod(t testing.TB, s *ProxySide, config *tls.Config, serve func(*ProxySide, *Conn)) *Pod {
 	t.Helper()
-	p := &Pod{side: s, serve: serve}
-	l, err := net.Listen("tcp", s.addr(2).String()+":15008")
+	p := &Pod{proxySide: s, serveTunnel: serve}
+	l, err := net.Listen("tcp", s.loopbackAddr(2).String()+":15008")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go ServeHBONE(l, config, http.HandlerFunc(p.handleConnect))
@@ -57,20 +57,20 @@ func ServeHBONE(l net.Listener, config *tls.Config, h http.Handler) {
 }
 
 func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
-	if status := p.RejectStatus.Load(); status != 0 || r.Method != http.MethodConnect {
+	if status := p.ConnectRejectStatus.Load(); status != 0 || r.Method != http.MethodConnect {
 		w.WriteHeader(max(int(status), http.StatusMethodNotAllowed))
 		return
 	}
-	AcceptTunnel(w, r, func(c *Conn) { p.serve(p.side, c) })
+	AcceptTunnel(w, r, func(c *Conn) { p.serveTunnel(p.proxySide, c) })
 }
 
 // A Conn is a tunnel from the proxy, as seen by the pod's application.
 type Conn struct {
 	*bufio.Reader
-	resetOnReturn bool
+	resetAfterHandler bool
 
-	mu sync.Mutex          // held during writes
-	w  http.ResponseWriter // nil after the tunnel has closed
+	mu             sync.Mutex          // held during writes
+	responseWriter http.ResponseWriter // nil after the tunnel has closed
 }
 
 // AcceptTunnel responds to a CONNECT request with 200 and passes the tunnel to
@@ -78,12 +78,12 @@ type Conn struct {
 func AcceptTunnel(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
 	w.WriteHeader(http.StatusOK)
 	_ = http.NewResponseController(w).Flush() // an error surfaces in later I/O
-	c := &Conn{Reader: bufio.NewReader(r.Body), w: w}
+	c := &Conn{Reader: bufio.NewReader(r.Body), responseWriter: w}
 	serve(c)
 	c.mu.Lock()
-	c.w = nil
+	c.responseWriter = nil
 	c.mu.Unlock()
-	if c.resetOnReturn {
+	if c.resetAfterHandler {
 		panic(http.ErrAbortHandler) // makes net/http reset the stream
 	}
 }
@@ -93,19 +93,19 @@ func AcceptTunnel(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
 func (c *Conn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.w == nil {
+	if c.responseWriter == nil {
 		return 0, net.ErrClosed
 	}
-	n, err := c.w.Write(b)
+	n, err := c.responseWriter.Write(b)
 	if err == nil {
-		err = http.NewResponseController(c.w).Flush()
+		err = http.NewResponseController(c.responseWriter).Flush()
 	}
 	return n, err
 }
 
 // Reset makes the pod reset the tunnel, instead of closing it normally, when
 // the application returns.
-func (c *Conn) Reset() { c.resetOnReturn = true }
+func (c *Conn) Reset() { c.resetAfterHandler = true }
 
 // AsNetConn returns the tunnel as a net.Conn for use by net/http and http2
 // servers. Closing that connection has no effect. The tunnel is closed when the

@@ -33,10 +33,10 @@ type Options struct {
 	AllowedMethod string
 	// EditResources, if not nil, modifies the configuration that istiod
 	// generated. It is called for each side.
-	EditResources func(s *Side, r *testmesh.Resources)
+	EditResources func(s *ProxySide, r *testmesh.Resources)
 	// ServeTunnel is the pod's application. It is called for each tunnel, and
 	// the tunnel is closed when it returns.
-	ServeTunnel func(s *Side, c *Conn)
+	ServeTunnel func(s *ProxySide, c *Conn)
 	// EnvoyRuntime holds Envoy runtime values, such as the flush interval for
 	// spans. gowaypoint has no equivalent and ignores them.
 	EnvoyRuntime map[string]any
@@ -44,27 +44,27 @@ type Options struct {
 
 // A Side is one of the two compared proxies, Envoy or gowaypoint, together with
 // its client and destination pod.
-type Side struct {
+type ProxySide struct {
 	// Name is "Envoy" or "ours".
-	Name          string
-	NetworkPrefix string // first three octets of its addresses
-	Proxy         proxyproc.Proxy
-	Dir           string // temporary directory for this side
-	Pod           *Pod
+	Name                  string
+	LoopbackNetworkPrefix string // first three octets of its addresses
+	Proxy                 proxyproc.Proxy
+	TempDir               string // temporary directory for this side
+	DestinationPod        *Pod
 
 	t              testing.TB
 	clientIdentity *testmesh.Identity
 	podTLSConfig   *tls.Config
 	config         testmesh.Config
 	stopOnce       sync.Once
-	finalLog       string // the proxy's log, saved by Stop
+	proxyLogAtStop string // the proxy's log, saved by Stop
 }
 
 // Stop stops the side's proxy before the test ends. Stopping makes Envoy flush
 // its access logs.
-func (s *Side) Stop() {
+func (s *ProxySide) Stop() {
 	s.stopOnce.Do(func() {
-		s.finalLog = s.Proxy.Log()
+		s.proxyLogAtStop = s.Proxy.Log()
 		if err := s.Proxy.Stop(); err != nil {
 			s.t.Error(err)
 		}
@@ -74,7 +74,7 @@ func (s *Side) Stop() {
 // A Lab is a test environment that runs Envoy and gowaypoint side by side, each
 // with a client and a destination pod. One CA issues all of their certificates.
 type Lab struct {
-	Envoy, Waypoint *Side
+	Envoy, Waypoint *ProxySide
 	CA              *testmesh.CA
 }
 
@@ -97,20 +97,23 @@ func Start(t testing.TB, o Options) *Lab {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
-		s := &Side{
-			Name: name, NetworkPrefix: portalloc.ClaimLoopbackNetwork(t), Dir: t.TempDir(), t: t,
+		s := &ProxySide{
+			Name: name, LoopbackNetworkPrefix: portalloc.ClaimLoopbackNetwork(t), TempDir: t.TempDir(), t: t,
 			clientIdentity: client,
 			podTLSConfig:   pod.TLSConfig(waypoint.SPIFFE),
 		}
 		s.config = testmesh.Config{
-			ListenIP: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: s.addr(2), PortProtocol: o.PortProtocol,
-			Policy: testmesh.Policy{Method: o.AllowedMethod},
+			ListenIP: s.loopbackAddr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: s.loopbackAddr(2),
+			PortProtocol: o.PortProtocol,
+			Policy:       testmesh.Policy{AllowedMethod: o.AllowedMethod},
 		}
 		if o.EditResources != nil {
 			s.config.EditResources = func(r *testmesh.Resources) { o.EditResources(s, r) }
 		}
-		s.Pod = startPod(t, s, s.podTLSConfig, o.ServeTunnel)
-		setup := proxyproc.ProxySetup{Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: s.addr(1)}
+		s.DestinationPod = startPod(t, s, s.podTLSConfig, o.ServeTunnel)
+		setup := proxyproc.ProxySetup{
+			Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: s.loopbackAddr(1),
+		}
 		start := proxyproc.Waypoint(binary).Start
 		if i == 0 {
 			lab.Envoy = s
@@ -125,12 +128,12 @@ func Start(t testing.TB, o Options) *Lab {
 		})
 	}
 	wg.Wait()
-	lab.ForEachSide(func(s *Side) {
+	lab.ForEachSide(func(s *ProxySide) {
 		if s.Proxy != nil {
 			t.Cleanup(func() {
 				s.Stop()
 				if t.Failed() {
-					t.Logf("log of %s:\n%s", s.Name, s.finalLog)
+					t.Logf("log of %s:\n%s", s.Name, s.proxyLogAtStop)
 				}
 			})
 		}
@@ -144,37 +147,37 @@ func Start(t testing.TB, o Options) *Lab {
 // PodTLS returns a TLS configuration for a non-HBONE server in the destination
 // pod. The server presents the pod's certificate, and its clients are expected
 // to present the proxy's certificate.
-func (s *Side) PodTLS() *tls.Config {
+func (s *ProxySide) PodTLSConfig() *tls.Config {
 	c := s.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
 	return c
 }
 
 // ForEachSide calls f for the Envoy side and then for the gowaypoint side.
-func (l *Lab) ForEachSide(f func(*Side)) {
+func (l *Lab) ForEachSide(f func(*ProxySide)) {
 	f(l.Envoy)
 	f(l.Waypoint)
 }
 
 // ForEachSideParallel calls f for both sides concurrently and waits for both
 // calls to return.
-func (l *Lab) ForEachSideParallel(f func(*Side)) {
+func (l *Lab) ForEachSideParallel(f func(*ProxySide)) {
 	var wg sync.WaitGroup
-	l.ForEachSide(func(s *Side) { wg.Go(func() { f(s) }) })
+	l.ForEachSide(func(s *ProxySide) { wg.Go(func() { f(s) }) })
 	wg.Wait()
 }
 
 // addr returns the IP address in this side's /24 loopback network whose last
 // octet is host.
-func (s *Side) addr(host int) netip.Addr {
-	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.NetworkPrefix, host))
+func (s *ProxySide) loopbackAddr(host int) netip.Addr {
+	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.LoopbackNetworkPrefix, host))
 }
 
 // MaskNetworkPrefix replaces the first three octets of this side's IP addresses
 // in text with a fixed placeholder, so that output from Envoy and gowaypoint
 // can be compared.
-func (s *Side) MaskNetworkPrefix(text string) string {
-	return strings.ReplaceAll(text, s.NetworkPrefix+".", "net.")
+func (s *ProxySide) MaskNetworkPrefix(text string) string {
+	return strings.ReplaceAll(text, s.LoopbackNetworkPrefix+".", "net.")
 }
 
 // startEnvoy starts Envoy like proxyproc.Envoy, but with the given runtime
@@ -200,14 +203,14 @@ func startEnvoy(ctx context.Context, s proxyproc.ProxySetup, runtime map[string]
 	if text, err = json.Marshal(bootstrap); err != nil {
 		return nil, err
 	}
-	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: text, Runtime: runtime, LogLevel: "error"})
+	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: text, RuntimeValues: runtime, LogLevel: "error"})
 	if err != nil {
 		return nil, err // returning p would yield a non-nil Proxy
 	}
 	return p, nil
 }
 
-var builtBinary struct {
+var builtWaypointBinary struct {
 	sync.Once
 	path, dir string
 	err       error
@@ -217,42 +220,43 @@ var builtBinary struct {
 // built for them. Call it from TestMain in packages that use [Start].
 func Main(m *testing.M) {
 	code := m.Run()
-	if builtBinary.dir != "" {
-		_ = os.RemoveAll(builtBinary.dir) // the OS cleans up if this fails
+	if builtWaypointBinary.dir != "" {
+		_ = os.RemoveAll(builtWaypointBinary.dir) // the OS cleans up if this fails
 	}
 	os.Exit(code)
 }
 
 // HBONEAddress returns the address of the proxy's HBONE port.
-func (s *Side) HBONEAddress() string { return s.config.HBONEAddress() }
+func (s *ProxySide) HBONEAddress() string { return s.config.HBONEAddress() }
 
 // WaypointBinary returns the path of the gowaypoint binary, which is built once
 // for all tests in the process.
 func WaypointBinary(t testing.TB) string {
 	t.Helper()
-	builtBinary.Do(func() {
+	builtWaypointBinary.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		if builtBinary.dir, builtBinary.err = os.MkdirTemp("", "waypoint-binary-"); builtBinary.err != nil {
+		if builtWaypointBinary.dir, builtWaypointBinary.err = os.MkdirTemp("",
+			"waypoint-binary-"); builtWaypointBinary.err != nil {
 			return
 		}
-		builtBinary.path, builtBinary.err = proxyproc.WaypointBinary(ctx, builtBinary.dir)
+		builtWaypointBinary.path, builtWaypointBinary.err = proxyproc.WaypointBinary(ctx, builtWaypointBinary.dir)
 	})
-	testutil.NoError(t, builtBinary.err)
-	return builtBinary.path
+	testutil.NoError(t, builtWaypointBinary.err)
+	return builtWaypointBinary.path
 }
 
 // Listen listens on a free port at the address of the side's pod, for an
 // auxiliary server such as a trace collector.
-func (s *Side) Listen() net.Listener { return s.ListenOn(0) }
+func (s *ProxySide) Listen() net.Listener { return s.ListenOnPodPort(0) }
 
 // ListenOn listens on the given port at the destination pod's address. Unlike
 // [Side.Listen], it lets the Envoy side and the gowaypoint side use the same
 // port.
-func (s *Side) ListenOn(port int) net.Listener {
+func (s *ProxySide) ListenOnPodPort(port int) net.Listener {
 	s.t.Helper()
 	// A port fits in uint16.
-	l, err := net.Listen("tcp", netip.AddrPortFrom(s.addr(2), uint16(port)).String())
+	l, err := net.Listen("tcp", netip.AddrPortFrom(s.loopbackAddr(2), uint16(port)).String())
 	testutil.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = l.Close() })
 	return l

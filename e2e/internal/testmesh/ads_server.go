@@ -76,22 +76,22 @@ type ControlPlane struct {
 	NACKs chan string
 	// unackedCount is the number of responses that have been neither ACKed nor
 	// NACKed.
-	unackedCount atomic.Int64
+	unackedResponseCount atomic.Int64
 }
 
 // A resourceSet holds the resources of one type in insertion order.
 type resourceSet struct {
-	list        []*discoveryv3.Resource
+	resources   []*discoveryv3.Resource
 	indexByName map[string]int
 }
 
 func (s *resourceSet) put(r *discoveryv3.Resource) {
 	if i, ok := s.indexByName[r.GetName()]; ok {
-		s.list[i] = r
+		s.resources[i] = r
 		return
 	}
-	s.indexByName[r.GetName()] = len(s.list)
-	s.list = append(s.list, r)
+	s.indexByName[r.GetName()] = len(s.resources)
+	s.resources = append(s.resources, r)
 }
 
 // A Workload describes a pod, as istiod's workload discovery service reports it
@@ -138,7 +138,7 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 		resourcesByType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16),
 	}
 	for _, r := range all {
-		p.put(r)
+		p.storeResource(r)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -151,7 +151,7 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	return p, nil
 }
 
-func (p *ControlPlane) put(r *discoveryv3.Resource) {
+func (p *ControlPlane) storeResource(r *discoveryv3.Resource) {
 	url := r.GetResource().GetTypeUrl()
 	if p.resourcesByType[url] == nil {
 		p.resourcesByType[url] = &resourceSet{indexByName: map[string]int{}}
@@ -202,7 +202,7 @@ func (p *ControlPlane) StreamCount() int {
 func (p *ControlPlane) StoreWithoutPush(r *discoveryv3.Resource) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.put(r)
+	p.storeResource(r)
 }
 
 // Push adds or replaces the resources in rs and sends them to all connected
@@ -215,7 +215,7 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	var responses []*discoveryv3.DeltaDiscoveryResponse
 	p.mu.Lock()
 	for _, r := range rs {
-		p.put(r)
+		p.storeResource(r)
 		url := r.GetResource().GetTypeUrl()
 		if n := len(responses); n == 0 || responses[n-1].GetTypeUrl() != url {
 			responses = append(responses, &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url})
@@ -234,15 +234,15 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	push := pendingPush{responses: responses, sendStarted: make(chan time.Time, len(streams))}
 	for _, s := range streams {
 		select {
-		case s.pushes <- push:
-		case <-s.rpc.Context().Done():
+		case s.pendingPushes <- push:
+		case <-s.grpcStream.Context().Done():
 			return time.Time{}, errors.New("a push to a stream that has ended")
 		}
 	}
 	select {
 	case began := <-push.sendStarted:
 		return began, nil
-	case <-streams[0].rpc.Context().Done():
+	case <-streams[0].grpcStream.Context().Done():
 		return time.Time{}, errors.New("the stream ended within a push")
 	}
 }
@@ -252,7 +252,7 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 // are sent in the given order, and removals are sent last. Like istiod, Replace
 // resends the endpoints of a changed cluster, because Envoy keeps using the old
 // cluster until it receives them.
-func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
+func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}
 	removed := map[string][]string{}
@@ -262,7 +262,7 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 		url := r.GetResource().GetTypeUrl()
 		kept[url+" "+r.GetName()] = true
 		if set := p.resourcesByType[url]; set != nil {
-			if i, ok := set.indexByName[r.GetName()]; ok && proto.Equal(set.list[i], r) &&
+			if i, ok := set.indexByName[r.GetName()]; ok && proto.Equal(set.resources[i], r) &&
 				(url != typeEndpoint || !clusters[r.GetName()]) {
 				continue
 			}
@@ -274,7 +274,7 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	}
 	for url, set := range p.resourcesByType {
 		left := &resourceSet{indexByName: map[string]int{}}
-		for _, r := range set.list {
+		for _, r := range set.resources {
 			if kept[url+" "+r.GetName()] {
 				left.put(r)
 			} else {
@@ -290,7 +290,7 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 
 // AllResponsesAcknowledged reports whether every response sent has been ACKed
 // or NACKed.
-func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedCount.Load() == 0 }
+func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedResponseCount.Load() == 0 }
 
 // A pendingPush holds xDS responses that are queued for one ADS stream because
 // the configuration changed, not because the proxy requested them.
@@ -301,9 +301,9 @@ type pendingPush struct {
 
 // An adsStream is the delta ADS stream of one proxy.
 type adsStream struct {
-	rpc    discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
-	nonce  int
-	pushes chan pendingPush
+	grpcStream    discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
+	nonce         int
+	pendingPushes chan pendingPush
 }
 
 // DeltaAggregatedResources serves one delta ADS stream. It responds with the
@@ -313,7 +313,7 @@ type adsStream struct {
 func (p *ControlPlane) DeltaAggregatedResources(
 	rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
 ) error {
-	s := &adsStream{rpc: rpc, pushes: make(chan pendingPush)}
+	s := &adsStream{grpcStream: rpc, pendingPushes: make(chan pendingPush)}
 	p.mu.Lock()
 	p.streams[s] = true
 	p.mu.Unlock()
@@ -347,7 +347,7 @@ func (p *ControlPlane) DeltaAggregatedResources(
 			return err
 		case req := <-requests:
 			if req.GetResponseNonce() != "" {
-				p.unackedCount.Add(-1)
+				p.unackedResponseCount.Add(-1)
 			}
 			if e := req.GetErrorDetail(); e != nil {
 				select {
@@ -363,7 +363,7 @@ func (p *ControlPlane) DeltaAggregatedResources(
 			if err := s.send(p, nil, resp); err != nil {
 				return err
 			}
-		case push := <-s.pushes:
+		case push := <-s.pendingPushes:
 			if err := s.send(p, push.sendStarted, push.responses...); err != nil {
 				return err
 			}
@@ -389,11 +389,11 @@ func (p *ControlPlane) responseFor(
 	switch {
 	case set == nil:
 	case wildcard:
-		resp.Resources = slices.Clone(set.list)
+		resp.Resources = slices.Clone(set.resources)
 	default:
 		for _, name := range names {
 			if i, ok := set.indexByName[name]; ok {
-				resp.Resources = append(resp.Resources, set.list[i])
+				resp.Resources = append(resp.Resources, set.resources[i])
 			}
 		}
 	}
@@ -408,7 +408,7 @@ func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discove
 		s.nonce++
 		r.Nonce = strconv.Itoa(s.nonce)
 		m := &grpc.PreparedMsg{}
-		if err := m.Encode(s.rpc, r); err != nil {
+		if err := m.Encode(s.grpcStream, r); err != nil {
 			return err
 		}
 		ready = append(ready, m)
@@ -417,8 +417,8 @@ func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discove
 		began <- time.Now()
 	}
 	for _, m := range ready {
-		p.unackedCount.Add(1)
-		if err := s.rpc.SendMsg(m); err != nil {
+		p.unackedResponseCount.Add(1)
+		if err := s.grpcStream.SendMsg(m); err != nil {
 			return err
 		}
 	}

@@ -11,11 +11,11 @@ import (
 // with any other method.
 type Policy struct {
 	// Method is the allowed method. The default is GET.
-	Method string
+	AllowedMethod string
 	// Count is the number of policies; zero means one. Only the last policy
 	// matches. The earlier ones name other paths and, with MatchPrincipal,
 	// other clients.
-	Count int
+	PolicyCount int
 	// UsePathTemplates gives the non-matching policies path templates that
 	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
 	// narrow these down, so they must be evaluated one by one. A path such as
@@ -34,18 +34,18 @@ type jsonObject = map[string]any
 // httpRules returns, as JSON, the RBAC rules that istiod generates from p for
 // an HTTP port. There is one RBAC policy per rule, whose permissions and
 // principals are each an AND of ORs.
-func (p Policy) httpRules() ([]byte, error) {
+func (p Policy) httpRBACRules() ([]byte, error) {
 	return p.encodeRBACRules(func(i int, last bool) []any {
 		allOf := []any{
-			anyOf(jsonObject{
+			wrapInOrRules(jsonObject{
 				"header": jsonObject{
 					"name":         ":method",
-					"string_match": jsonObject{"exact": cmp.Or(p.Method, "GET"), "ignore_case": true},
+					"string_match": jsonObject{"exact": cmp.Or(p.AllowedMethod, "GET"), "ignore_case": true},
 				},
 			}),
 		}
 		if !last {
-			allOf = append(allOf, anyOf(p.unmatchedPathRule(i)))
+			allOf = append(allOf, wrapInOrRules(p.unmatchedPathRule(i)))
 		}
 		return allOf
 	})
@@ -54,7 +54,7 @@ func (p Policy) httpRules() ([]byte, error) {
 // tcpRules returns, as JSON, the RBAC rules for a TCP port. Rules on methods or
 // paths are omitted for TCP, so all clients are denied unless MatchPrincipal is
 // set.
-func (p Policy) tcpRules() ([]byte, error) {
+func (p Policy) tcpRBACRules() ([]byte, error) {
 	if !p.MatchPrincipal {
 		return []byte("{}"), nil
 	}
@@ -63,7 +63,7 @@ func (p Policy) tcpRules() ([]byte, error) {
 
 func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byte, error) {
 	policies := jsonObject{}
-	n := max(p.Count, 1)
+	n := max(p.PolicyCount, 1)
 	for i := range n {
 		name, client := "allow-get", ClientSPIFFE
 		last := i == n-1
@@ -100,6 +100,6 @@ func (p Policy) unmatchedPathRule(i int) jsonObject {
 	}}}
 }
 
-func anyOf(rule jsonObject) jsonObject {
+func wrapInOrRules(rule jsonObject) jsonObject {
 	return jsonObject{"or_rules": jsonObject{"rules": []any{rule}}}
 }

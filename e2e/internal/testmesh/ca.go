@@ -14,9 +14,9 @@ import (
 // A CA issues workload certificates for the trust domain cluster.local. It
 // exists only in the memory of this process.
 type CA struct {
-	root    *testpki.Certificate
-	pool    *x509.CertPool
-	RootPEM []byte
+	root         *testpki.Certificate
+	rootCertPool *x509.CertPool
+	RootPEM      []byte
 }
 
 // NewCA returns a CA with a new self-signed root certificate.
@@ -25,7 +25,7 @@ func NewCA() (*CA, error) {
 	template.Subject.Organization = []string{"cluster.local"}
 	template.NotBefore = time.Now().Add(-time.Minute)
 	root := testpki.SelfSigned(template)
-	return &CA{root: root, pool: root.Pool(), RootPEM: root.PEM()}, nil
+	return &CA{root: root, rootCertPool: root.Pool(), RootPEM: root.PEM()}, nil
 }
 
 // An Identity is a workload certificate and its key, both as PEM for the
@@ -61,7 +61,7 @@ func (id *Identity) TLSConfig(peer string) *tls.Config {
 		SessionTicketsDisabled:      true,
 		DynamicRecordSizingDisabled: true,
 		ClientAuth:                  tls.RequireAndVerifyClientCert,
-		ClientCAs:                   id.ca.pool,
+		ClientCAs:                   id.ca.rootCertPool,
 		// SPIFFE certificates have no host name. VerifyConnection checks the
 		// chain.
 		InsecureSkipVerify: true,
@@ -73,7 +73,7 @@ func (id *Identity) TLSConfig(peer string) *tls.Config {
 				return errors.New("the peer shows no certificate")
 			}
 			leaf := s.PeerCertificates[0]
-			if _, err := leaf.Verify(x509.VerifyOptions{Roots: id.ca.pool,
+			if _, err := leaf.Verify(x509.VerifyOptions{Roots: id.ca.rootCertPool,
 				KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
 				return err
 			}

@@ -10,7 +10,7 @@ import (
 )
 
 //go:embed testdata/waypoint.json
-var waypointTemplate string
+var waypointConfigTemplate string
 
 // HBONEPort is the standard HBONE port. The proxies dial it on the pod's
 // address, regardless of the endpoint's port.
@@ -47,17 +47,17 @@ type Resources struct {
 
 // Resources returns the resources that istiod would send for c.
 func (c Config) Resources() (*Resources, error) {
-	rules, err := c.Policy.httpRules()
+	rules, err := c.Policy.httpRBACRules()
 	if err != nil {
 		return nil, err
 	}
 	text := strings.NewReplacer("@HBONE@", c.ListenIP.String(), "@VIP@", c.VIP.String(), "@POD@", c.PodIP.String(),
-		`"@RULES@"`, string(rules)).Replace(c.PortProtocol.withProtocolInNames(waypointTemplate))
+		`"@RULES@"`, string(rules)).Replace(c.PortProtocol.withProtocolInNames(waypointConfigTemplate))
 	var r Resources
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return nil, fmt.Errorf("testdata/waypoint.json: %w", err)
 	}
-	if err := c.PortProtocol.applyProtocol(&r, c.Policy); err != nil {
+	if err := c.PortProtocol.applyToResources(&r, c.Policy); err != nil {
 		return nil, err
 	}
 	if err := c.Telemetry.applyToResources(&r); err != nil {
@@ -79,13 +79,13 @@ func (c Config) HBONEAddress() string { return netip.AddrPortFrom(c.ListenIP, HB
 // ForEachJSONObject calls f for every JSON object in the listeners and
 // clusters, parents first. It is meant for use in [Config.EditResources].
 func (r *Resources) ForEachJSONObject(f func(o map[string]any)) {
-	walkObjects(r.Listeners, f)
-	walkObjects(r.Clusters, f)
+	walkJSONObjects(r.Listeners, f)
+	walkJSONObjects(r.Clusters, f)
 }
 
 // AddFilter inserts an HTTP filter into the service's filter chain. The
 // argument before names the existing filter that the new one precedes.
-func (r *Resources) AddFilter(before string, filter map[string]any) {
+func (r *Resources) InsertHTTPFilter(before string, filter map[string]any) {
 	r.ForEachJSONObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
 			return
@@ -106,20 +106,20 @@ func (r *Resources) AddGRPCCluster(name string, at netip.AddrPort) {
 }
 
 // walkObjects calls f for every JSON object in v, parents first.
-func walkObjects(v any, f func(jsonObject)) {
+func walkJSONObjects(v any, f func(jsonObject)) {
 	switch v := v.(type) {
 	case jsonObject:
 		f(v)
 		for _, child := range v {
-			walkObjects(child, f)
+			walkJSONObjects(child, f)
 		}
 	case []any:
 		for _, child := range v {
-			walkObjects(child, f)
+			walkJSONObjects(child, f)
 		}
 	case []jsonObject:
 		for _, child := range v {
-			walkObjects(child, f)
+			walkJSONObjects(child, f)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func (r *Resources) AdaptToStockEnvoy() {
 // secrets are static and are referenced only by name.
 func removeIstioExtensions(r *Resources, secrets jsonObject) {
 	for _, root := range []any{r.Listeners, r.Clusters} {
-		walkObjects(root, func(o jsonObject) {
+		walkJSONObjects(root, func(o jsonObject) {
 			for _, key := range []string{"filters", "http_filters"} {
 				if list, ok := o[key].([]any); ok {
 					o[key] = slices.DeleteFunc(list, isIstioOnlyFilter)

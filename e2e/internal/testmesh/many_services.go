@@ -25,12 +25,12 @@ import (
 type ManyServicesConfig struct {
 	Config
 	// Count is the number of services, at most [MaxServices].
-	Count int
+	ServiceCount int
 	// PodAddr returns the address of a service's only pod.
 	PodAddr func(service int) netip.Addr
 	// StockEnvoy omits the extensions that a stock Envoy does not support; see
 	// [EnvoyBootstrap].
-	StockEnvoy bool
+	ForStockEnvoy bool
 }
 
 // MaxServices is the maximum number of services. All service names must have
@@ -61,13 +61,13 @@ func withServiceName(b []byte, i int) []byte {
 // A serviceTemplate holds the resources of a single service named
 // templateServiceName, from which the resources of all services are derived.
 type serviceTemplate struct {
-	services        ManyServicesConfig
-	sharedResources []*discoveryv3.Resource
-	mainListener    *listenerv3.Listener // main_internal without filter chains
-	ipMatcher       *matcherv3.IPMatcher // has a single range
-	filterChain     []byte
-	cluster         *discoveryv3.Resource
-	endpoint        jsonObject
+	servicesConfig        ManyServicesConfig
+	sharedResources       []*discoveryv3.Resource
+	mainListener          *listenerv3.Listener // main_internal without filter chains
+	ipMatcher             *matcherv3.IPMatcher // has a single range
+	serializedFilterChain []byte
+	cluster               *discoveryv3.Resource
+	endpoint              jsonObject
 }
 
 // ServiceResources generates the xDS resources for many services. The resources
@@ -81,11 +81,11 @@ func (s ManyServicesConfig) Resources() (*ServiceResources, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.StockEnvoy {
+	if s.ForStockEnvoy {
 		removeIstioExtensions(r, nil)
 	}
 	m := &ServiceResources{
-		serviceTemplate{services: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
+		serviceTemplate{servicesConfig: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
 	}
 	for _, o := range r.Clusters {
 		one, err := resourceFromJSON(o, "name")
@@ -115,7 +115,7 @@ func (s ManyServicesConfig) Resources() (*ServiceResources, error) {
 		return nil, fmt.Errorf("testdata/waypoint.json is not about one service called %s", templateServiceName)
 	}
 	m.endpoint = r.Endpoints[0]
-	if m.filterChain, err = marshalDeterministic(m.mainListener.GetFilterChains()[0]); err != nil {
+	if m.serializedFilterChain, err = marshalDeterministic(m.mainListener.GetFilterChains()[0]); err != nil {
 		return nil, err
 	}
 	m.mainListener.FilterChains = nil
@@ -158,7 +158,7 @@ func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
 	chains := l.ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
 	for i := range count {
 		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType),
-			withServiceName(m.filterChain, i))
+			withServiceName(m.serializedFilterChain, i))
 	}
 	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
 }
@@ -187,7 +187,7 @@ func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resour
 	if err != nil {
 		return nil, err
 	}
-	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.services.Config.PodIP.String(),
+	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.servicesConfig.Config.PodIP.String(),
 		pod.String()).Replace(string(text))
 	var a anypb.Any
 	if err := protojson.Unmarshal([]byte(s), &a); err != nil {
@@ -201,7 +201,7 @@ func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resour
 func (m *ServiceResources) Workload(i int) Workload {
 	name := ServiceName(i)
 	return Workload{
-		Name: name + "-1", Address: m.services.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
+		Name: name + "-1", Address: m.servicesConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
 	}
 }
 
@@ -209,7 +209,7 @@ func (m *ServiceResources) Workload(i int) Workload {
 // all services and the workloads of their pods. The argument others lists
 // additional workloads to serve.
 func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane, error) {
-	n := m.services.Count
+	n := m.servicesConfig.ServiceCount
 	if n > MaxServices {
 		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
 	}
@@ -220,7 +220,7 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 	all := append(m.sharedResources, l) //nolint:gocritic // m.sharedResources is not used again
 	all = append(all, m.Clusters(n)...)
 	for i := range n {
-		e, err := m.Endpoints(i, m.services.PodAddr(i))
+		e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
 		if err != nil {
 			return nil, err
 		}
@@ -235,8 +235,8 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 // main_internal, and the new pod's workload. The new endpoints are not part of
 // the push. PrepareServiceAddition stores them in p, where the proxy subscribes
 // to them.
-func (m *ServiceResources) PrepareServiceAddition(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
-	e, err := m.Endpoints(i, m.services.PodAddr(i))
+func (m *ServiceResources) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
+	e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 //go:embed testdata/tcp-chain.json
-var tcpChainTemplate string
+var tcpFilterChainTemplate string
 
 // PortProtocol is the protocol of a service's port, as declared by its name or
 // appProtocol.
@@ -39,17 +39,17 @@ func (p PortProtocol) withProtocolInNames(resources string) string {
 
 // applyProtocol converts r from the resources that istiod sends for an HTTP
 // port to those that it sends for protocol p.
-func (p PortProtocol) applyProtocol(r *Resources, policy Policy) error {
+func (p PortProtocol) applyToResources(r *Resources, policy Policy) error {
 	switch p {
 	case HTTP2:
 		r.ForEachJSONObject(enableHTTP2)
 	case TCP:
-		rules, err := policy.tcpRules()
+		rules, err := policy.tcpRBACRules()
 		if err != nil {
 			return err
 		}
 		var chain jsonObject
-		if err := json.Unmarshal([]byte(strings.Replace(tcpChainTemplate, `"@RULES@"`, string(rules), 1)),
+		if err := json.Unmarshal([]byte(strings.Replace(tcpFilterChainTemplate, `"@RULES@"`, string(rules), 1)),
 			&chain); err != nil {
 			return fmt.Errorf("testdata/tcp-chain.json: %w", err)
 		}

@@ -18,17 +18,17 @@ import (
 var telemetryTemplate string
 
 // CollectorPort is the port of the Zipkin collector.
-const CollectorPort = 9411
+const ZipkinCollectorPort = 9411
 
 // Telemetry describes the settings of the mesh's Telemetry resources and
 // MeshConfig. The zero value enables only metrics.
 type Telemetry struct {
 	// AccessLog makes the proxy write a line for each request to standard
 	// output, in Istio's default format.
-	AccessLog bool
+	EnableAccessLog bool
 	// Collector is the address of a Zipkin collector that receives spans as
 	// JSON on CollectorPort. If it is the zero Addr, no tracer is configured.
-	Collector netip.Addr
+	ZipkinCollectorAddr netip.Addr
 	// SamplePercent is the percentage of requests that are traced. Zero means
 	// all requests.
 	SamplePercent float64
@@ -53,11 +53,11 @@ func (t Telemetry) applyToResources(r *Resources) error {
 		AccessLog struct{ Request, Listener, Terminate, Originate []any } `json:"access_log"`
 		Tracing   struct{ Provider, Cluster, Endpoints jsonObject }       `json:"tracing"`
 	}
-	text := strings.ReplaceAll(telemetryTemplate, "@COLLECTOR@", t.Collector.String())
+	text := strings.ReplaceAll(telemetryTemplate, "@COLLECTOR@", t.ZipkinCollectorAddr.String())
 	if err := json.Unmarshal([]byte(text), &parts); err != nil {
 		return fmt.Errorf("testdata/telemetry.json: %w", err)
 	}
-	if t.AccessLog {
+	if t.EnableAccessLog {
 		for _, l := range r.Listeners {
 			l["access_log"] = parts.AccessLog.Listener
 		}
@@ -83,7 +83,7 @@ func (t Telemetry) applyToResources(r *Resources) error {
 			}
 		})
 	}
-	if t.Collector.IsValid() {
+	if t.ZipkinCollectorAddr.IsValid() {
 		r.ForEachJSONObject(func(o jsonObject) {
 			if tracing, ok := o["tracing"].(jsonObject); ok {
 				tracing["provider"] = parts.Tracing.Provider

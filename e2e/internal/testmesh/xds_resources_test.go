@@ -10,7 +10,7 @@ import (
 func testConfig() Config {
 	return Config{ListenIP: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
 		PodIP:  netip.MustParseAddr("127.0.0.2"),
-		Policy: Policy{Count: 3, MatchPrincipal: true}}
+		Policy: Policy{PolicyCount: 3, MatchPrincipal: true}}
 }
 
 func TestControlPlaneLoadsEveryResource(t *testing.T) {
@@ -24,7 +24,7 @@ func TestControlPlaneLoadsEveryResource(t *testing.T) {
 	}
 	defer p.Close()
 	for url, want := range map[string]int{typeListener: 3, typeCluster: 4, typeEndpoint: 1} {
-		if got := len(p.resourcesByType[url].list); got != want {
+		if got := len(p.resourcesByType[url].resources); got != want {
 			t.Errorf("%d resources of %s, want %d", got, url, want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 }
 
 func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
-	text, err := Policy{Count: 3, MatchPrincipal: true}.httpRules()
+	text, err := Policy{PolicyCount: 3, MatchPrincipal: true}.httpRBACRules()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 
 func TestTelemetryIsAdded(t *testing.T) {
 	c := testConfig()
-	c.Telemetry = Telemetry{AccessLog: true, Collector: netip.MustParseAddr("127.0.0.4")}
+	c.Telemetry = Telemetry{EnableAccessLog: true, ZipkinCollectorAddr: netip.MustParseAddr("127.0.0.4")}
 	r, err := c.Resources()
 	if err != nil {
 		t.Fatal(err)

@@ -21,10 +21,10 @@ import (
 // and the test process relays ztunnel's connections to the waypoint.
 type Client struct {
 	*netns.Namespace
-	ztunnel   *Process
-	dir       string
-	listeners []net.Listener
-	serving   sync.WaitGroup
+	ztunnel           *Process
+	tempDir           string
+	listeners         []net.Listener
+	servingGoroutines sync.WaitGroup
 }
 
 // These are the addresses inside a client's network namespace. ztunnel listens
@@ -64,7 +64,7 @@ func NewClient(
 			c = nil
 		}
 	}()
-	if c.dir, err = os.MkdirTemp("", "ztunnel-"); err != nil {
+	if c.tempDir, err = os.MkdirTemp("", "ztunnel-"); err != nil {
 		return c, err
 	}
 	if c.Namespace, err = netns.New(); err != nil {
@@ -83,17 +83,17 @@ func NewClient(
 		return c, err
 	}
 	// Runs until Close; ztunnel logs any failure.
-	c.serving.Go(func() { _ = ca.Serve(certificates) })
+	c.servingGoroutines.Go(func() { _ = ca.Serve(certificates) })
 	out, err := c.listen(netip.AddrPortFrom(waypointIP, waypointPort))
 	if err != nil {
 		return c, err
 	}
-	c.serving.Go(func() { c.relay(out, waypoint) })
+	c.servingGoroutines.Go(func() { c.relay(out, waypoint) })
 	c.ztunnel, err = Start(ctx, c.Namespace, Config{
 		Binary: binary, Namespace: "default", Pod: "client-1", ServiceAccount: "client", Node: "lab",
-		IP:     clientIP.Addr(),
-		Istiod: istiod, RootPEM: ca.RootPEM, Token: "nobody looks at it", Dir: c.dir,
-		LogFile: filepath.Join(c.dir, "log"),
+		IP:         clientIP.Addr(),
+		IstiodAddr: istiod, RootPEM: ca.RootPEM, ServiceAccountToken: "nobody looks at it", Dir: c.tempDir,
+		LogFile: filepath.Join(c.tempDir, "log"),
 		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(),
 			service.Port(), waypointPort)),
 	})
@@ -116,7 +116,7 @@ func (c *Client) relay(l net.Listener, target string) {
 		if err != nil {
 			return // the listener was closed
 		}
-		c.serving.Go(func() {
+		c.servingGoroutines.Go(func() {
 			out, err := net.Dial("tcp", target)
 			if err != nil {
 				_ = in.Close() // behave like an unreachable waypoint
@@ -144,9 +144,9 @@ func (c *Client) Close() {
 	for _, l := range c.listeners {
 		_ = l.Close() // stops the goroutine that serves l
 	}
-	c.serving.Wait()
+	c.servingGoroutines.Wait()
 	if c.Namespace != nil {
 		_ = c.Namespace.Close() // the kernel removes the namespace
 	}
-	_ = os.RemoveAll(c.dir) // the OS cleans up if this fails
+	_ = os.RemoveAll(c.tempDir) // the OS cleans up if this fails
 }

@@ -40,9 +40,9 @@ type Config struct {
 	Network                              string     // empty in a single-network mesh
 	// Istiod is the address of the control plane, which must provide at least a
 	// CA. Its certificate must be valid for istiod.istio-system.svc.
-	Istiod  netip.AddrPort
-	RootPEM []byte // the mesh's root certificate
-	Token   string // service account token for audience istio-ca
+	IstiodAddr          netip.AddrPort
+	RootPEM             []byte // the mesh's root certificate
+	ServiceAccountToken string // service account token for audience istio-ca
 	// LocalConfig, if not empty, is a configuration in ztunnel's file format
 	// that replaces the configuration from istiod.
 	LocalConfig string
@@ -75,11 +75,12 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 		return nil, err
 	}
 	defer func() { _ = log.Close() }() // the child has a copy of the descriptor
-	if err := errors.Join(os.WriteFile(root, c.RootPEM, 0o600), os.WriteFile(token, []byte(c.Token), 0o600),
+	if err := errors.Join(os.WriteFile(root, c.RootPEM, 0o600),
+		os.WriteFile(token, []byte(c.ServiceAccountToken), 0o600),
 		os.WriteFile(local, []byte(c.LocalConfig), 0o600)); err != nil {
 		return nil, err
 	}
-	istiod := "https://" + c.Istiod.String()
+	istiod := "https://" + c.IstiodAddr.String()
 	p := &Process{
 		namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile,
 		done: make(chan struct{}),
@@ -87,7 +88,7 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.Dir, log, log
 	p.cmd.Env = []string{
 		"PROXY_MODE=dedicated", "PROXY_WORKLOAD_INFO=" + c.Namespace + "/" + c.Pod + "/" + c.ServiceAccount,
-		fmt.Sprint("PACKET_MARK=", ztunnelMark), "IPV6_ENABLED=false", "ZTUNNEL_WORKER_THREADS=2",
+		fmt.Sprint("PACKET_MARK=", ztunnelPacketMark), "IPV6_ENABLED=false", "ZTUNNEL_WORKER_THREADS=2",
 		`PROXY_CONFIG={"proxyMetadata": {"DNS_CAPTURE": "false"}}`,
 		"NODE_NAME=" + c.Node, "POD_NAME=" + c.Pod, "POD_NAMESPACE=" + c.Namespace,
 		"SERVICE_ACCOUNT=" + c.ServiceAccount, "INSTANCE_IP=" + c.IP.String(), "NETWORK=" + c.Network,
@@ -100,7 +101,7 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 		p.cmd.Env = append(p.cmd.Env, "XDS_ADDRESS=", "LOCAL_XDS_PATH="+local)
 	}
 	if err := namespace.Do(func() error {
-		return errors.Join(redirectTraffic(c.Istiod.Addr()), p.cmd.Start())
+		return errors.Join(redirectTraffic(c.IstiodAddr.Addr()), p.cmd.Start())
 	}); err != nil {
 		return nil, fmt.Errorf("ztunnel of %s: %w", c.Pod, err)
 	}
@@ -178,7 +179,7 @@ func (p *Process) httpGet(ctx context.Context, url string) ([]byte, error) {
 
 // openedMetricPattern matches ztunnel's metric for accepted HBONE connections
 // and captures the client's identity.
-var openedMetricPattern = regexp.MustCompile(
+var connectionsOpenedMetricPattern = regexp.MustCompile(
 	`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
 
 // PeerIdentities returns the distinct identities that have opened tunnels to
@@ -189,7 +190,7 @@ func (p *Process) PeerIdentities() ([]string, error) {
 		return nil, err
 	}
 	var ids []string
-	for _, found := range openedMetricPattern.FindAllSubmatch(text, -1) {
+	for _, found := range connectionsOpenedMetricPattern.FindAllSubmatch(text, -1) {
 		ids = append(ids, string(found[1]))
 	}
 	slices.Sort(ids)
@@ -200,10 +201,10 @@ func (p *Process) PeerIdentities() ([]string, error) {
 // connections that it has accepted for the pod. The iptables rules use these
 // marks to distinguish such traffic from the traffic to redirect.
 const (
-	ztunnelMark  = 0x539
-	inboundMark  = 0x111
-	markMask     = 0xfff
-	inboundTable = 100
+	ztunnelPacketMark   = 0x539
+	inboundConnMark     = 0x111
+	packetMarkMask      = 0xfff
+	inboundRoutingTable = 100
 )
 
 // iptablesRules redirects a pod's outbound and inbound traffic to its ztunnel.
@@ -236,13 +237,13 @@ func redirectTraffic(controlPlane netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	rule, mask := netlink.NewRule(), uint32(markMask)
-	rule.Priority, rule.Mark, rule.Mask, rule.Table = 32764, inboundMark, &mask, inboundTable
+	rule, mask := netlink.NewRule(), uint32(packetMarkMask)
+	rule.Priority, rule.Mark, rule.Mask, rule.Table = 32764, inboundConnMark, &mask, inboundRoutingTable
 	if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 		return err
 	}
 	return netlink.RouteReplace(&netlink.Route{
 		LinkIndex: lo.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
-		Table: inboundTable, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+		Table: inboundRoutingTable, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
 	})
 }

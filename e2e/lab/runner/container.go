@@ -27,14 +27,14 @@ type container struct {
 	pod  *pod
 	spec *corev1.Container
 
-	process            *process
-	stateSince         time.Time // when the process started or last exited
-	startupProbePassed bool      // the startup probe has succeeded
-	ready              bool
-	restarts           int32
-	lastTermination    *corev1.ContainerStateTerminated
-	startError         string                        // why the process could not be started
-	pullFailure        *corev1.ContainerStateWaiting // set if the image cannot be pulled
+	process             *process
+	lastStateChangeTime time.Time // when the process started or last exited
+	startupProbePassed  bool      // the startup probe has succeeded
+	ready               bool
+	restartCount        int32
+	lastTermination     *corev1.ContainerStateTerminated
+	startError          string                        // why the process could not be started
+	imagePullFailure    *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 
 func (c *container) rootDir() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
@@ -46,7 +46,7 @@ func (c *container) supervise(ctx context.Context) {
 		return
 	}
 	for backoff := firstRestartBackoff; ; backoff = min(2*backoff, maxRestartBackoff) {
-		code, err := c.runOnce(ctx)
+		code, err := c.runUntilExit(ctx)
 		if err != nil {
 			c.pod.runner.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		}
@@ -56,19 +56,19 @@ func (c *container) supervise(ctx context.Context) {
 		if !restart {
 			select {
 			case <-ctx.Done():
-			case <-c.pod.stopped:
+			case <-c.pod.stopRequested:
 			}
 			return
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.pod.stopped:
+		case <-c.pod.stopRequested:
 			return
 		case <-time.After(backoff):
 		}
 		c.pod.mu.Lock()
-		c.restarts++
+		c.restartCount++
 		c.pod.mu.Unlock()
 	}
 }
@@ -82,19 +82,19 @@ func (c *container) pullImage(ctx context.Context) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-c.pod.stopped:
+		case <-c.pod.stopRequested:
 			return false
 		case <-done:
 			return true
 		}
 	}
-	image, err := c.pod.runner.image(c.spec.Image)
+	image, err := c.pod.runner.lookupImage(c.spec.Image)
 	if err == nil {
-		return wait(time.After(image.PullTime))
+		return wait(time.After(image.PullDuration))
 	}
 	fail := func(reason, message string) {
 		c.pod.mu.Lock()
-		c.pullFailure = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
+		c.imagePullFailure = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
 		c.pod.mu.Unlock()
 		c.pod.notifyStatusChanged()
 	}
@@ -109,10 +109,10 @@ func (c *container) pullImage(ctx context.Context) bool {
 // runOnce starts the container's process and returns its exit code when it
 // exits. It terminates the process if the pod is stopped or a startup or
 // liveness probe fails.
-func (c *container) runOnce(ctx context.Context) (code int, err error) {
+func (c *container) runUntilExit(ctx context.Context) (code int, err error) {
 	p, err := c.start()
 	c.pod.mu.Lock()
-	c.process, c.stateSince, c.startError = p, time.Now(), ""
+	c.process, c.lastStateChangeTime, c.startError = p, time.Now(), ""
 	if err != nil {
 		c.startError = err.Error()
 	}
@@ -133,13 +133,13 @@ func (c *container) runOnce(ctx context.Context) (code int, err error) {
 	case err = <-unhealthy:
 		c.pod.runner.Logf("pod %s/%s: restarting container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		c.terminate(p, time.Duration(corev1.DefaultTerminationGracePeriodSeconds)*time.Second)
-	case <-c.pod.stopped:
+	case <-c.pod.stopRequested:
 		began := time.Now()
 		c.pod.mu.Lock()
 		grace := c.pod.gracePeriod
 		c.pod.mu.Unlock()
 		c.terminate(p, grace)
-		exit = ContainerExit{SignaledAt: began, ShutdownTime: time.Since(began)}
+		exit = ContainerExit{SignaledAt: began, ShutdownDuration: time.Since(began)}
 	}
 	<-p.done
 	exit.Code = p.exitCode
@@ -163,7 +163,7 @@ func (c *container) recordExit(exit ContainerExit) {
 	now := time.Now()
 	if c == c.pod.containers[0] {
 		c.pod.runner.mu.Lock()
-		c.pod.runner.lastExits[c.pod.namespace+"/"+c.pod.name] = exit
+		c.pod.runner.lastContainerExitByPod[c.pod.namespace+"/"+c.pod.name] = exit
 		c.pod.runner.mu.Unlock()
 	}
 	c.pod.mu.Lock()
@@ -173,9 +173,9 @@ func (c *container) recordExit(exit ContainerExit) {
 	}
 	c.lastTermination = &corev1.ContainerStateTerminated{
 		ExitCode: int32(exit.Code), Reason: reason,
-		StartedAt: metav1.NewTime(c.stateSince), FinishedAt: metav1.NewTime(now),
+		StartedAt: metav1.NewTime(c.lastStateChangeTime), FinishedAt: metav1.NewTime(now),
 	}
-	c.process, c.stateSince, c.startupProbePassed, c.ready = nil, now, false, false
+	c.process, c.lastStateChangeTime, c.startupProbePassed, c.ready = nil, now, false, false
 	c.pod.mu.Unlock()
 	c.pod.notifyStatusChanged()
 }
@@ -253,7 +253,7 @@ func (c *container) start() (*process, error) {
 // prepareProcess computes the container's process specification and mounts its
 // root directory.
 func (c *container) prepareProcess() (processSpec, error) {
-	image, err := c.pod.runner.image(c.spec.Image)
+	image, err := c.pod.runner.lookupImage(c.spec.Image)
 	if err != nil {
 		return processSpec{}, err
 	}
@@ -262,9 +262,9 @@ func (c *container) prepareProcess() (processSpec, error) {
 	if err != nil {
 		return processSpec{}, err
 	}
-	s := processSpec{root: c.rootDir(), env: env, dir: c.spec.WorkingDir, hostname: f.pod.Name}
-	if s.dir == "" {
-		s.dir = "/"
+	s := processSpec{rootDir: c.rootDir(), env: env, workingDir: c.spec.WorkingDir, hostname: f.pod.Name}
+	if s.workingDir == "" {
+		s.workingDir = "/"
 	}
 	s.uid, s.gid = containerUser(f.pod, c.spec)
 	words := image.Entrypoint
@@ -278,7 +278,7 @@ func (c *container) prepareProcess() (processSpec, error) {
 		s.argv = append(s.argv, expandVariables(word, lookup))
 	}
 
-	if err := unmountRoot(s.root); err != nil {
+	if err := unmountRootFS(s.rootDir); err != nil {
 		return processSpec{}, err
 	}
 	volumes := map[string]string{}
@@ -286,7 +286,7 @@ func (c *container) prepareProcess() (processSpec, error) {
 		volumes[v.Name] = c.pod.volumeDir(v.Name)
 	}
 	hosts := c.pod.runner.ExtraHostsEntries + fmt.Sprintf("%s %s\n", f.podIP, f.pod.Name)
-	return s, mountRoot(s.root, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
+	return s, mountRootFS(s.rootDir, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
 }
 
 // environment returns the container's environment variables and a function that
@@ -300,7 +300,8 @@ func (c *container) environment(
 	}
 	values := map[string]string{}
 	lookup = func(name string) (string, bool) { v, ok := values[name]; return v, ok }
-	env = slices.Concat([]string{defaultPathEnv, "HOSTNAME=" + f.pod.Name, "HOME=/"}, c.pod.runner.Env, image.Env)
+	env = slices.Concat([]string{defaultPathEnv, "HOSTNAME=" + f.pod.Name, "HOME=/"},
+		c.pod.runner.ContainerEnv, image.Env)
 	for _, e := range c.spec.Env {
 		value := expandVariables(e.Value, lookup)
 		if from := e.ValueFrom; from != nil {

@@ -17,12 +17,12 @@ import (
 
 // A processSpec describes a process to start in a container.
 type processSpec struct {
-	root     string // the container's root directory
-	argv     []string
-	env      []string
-	dir      string
-	uid, gid uint32
-	hostname string
+	rootDir    string // the container's root directory
+	argv       []string
+	env        []string
+	workingDir string
+	uid, gid   uint32
+	hostname   string
 }
 
 // A process is a running container process. Its output goes to the writers that
@@ -43,9 +43,9 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 		return nil, err
 	}
 	cmd := &exec.Cmd{
-		Path: path, Args: s.argv, Env: s.env, Dir: s.dir, Stdin: stdin,
+		Path: path, Args: s.argv, Env: s.env, Dir: s.workingDir, Stdin: stdin,
 		SysProcAttr: &syscall.SysProcAttr{
-			Chroot:     s.root,
+			Chroot:     s.rootDir,
 			Credential: &syscall.Credential{Uid: s.uid, Gid: s.gid},
 			Setpgid:    true, // so that the whole group can be killed
 		},
@@ -140,7 +140,7 @@ func (s processSpec) lookPath() (string, error) {
 		}
 		for _, dir := range filepath.SplitList(list) {
 			path := filepath.Join(dir, name)
-			if info, err := os.Stat(filepath.Join(s.root, path)); err == nil && info.Mode()&0o111 != 0 {
+			if info, err := os.Stat(filepath.Join(s.rootDir, path)); err == nil && info.Mode()&0o111 != 0 {
 				return path, nil
 			}
 		}

@@ -30,10 +30,10 @@ type downwardAPI struct {
 
 // resolveFieldRef resolves a downward API path such as metadata.labels['app'].
 func (f downwardAPI) resolveFieldRef(path string) (string, error) {
-	if name, ok := parseSubscript(path, "metadata.labels"); ok {
+	if name, ok := parseFieldPathSubscript(path, "metadata.labels"); ok {
 		return f.pod.Labels[name], nil
 	}
-	if name, ok := parseSubscript(path, "metadata.annotations"); ok {
+	if name, ok := parseFieldPathSubscript(path, "metadata.annotations"); ok {
 		return f.pod.Annotations[name], nil
 	}
 	switch path {
@@ -60,7 +60,7 @@ func (f downwardAPI) resolveFieldRef(path string) (string, error) {
 }
 
 // parseSubscript returns name if path has the form field['name'].
-func parseSubscript(path, field string) (name string, ok bool) {
+func parseFieldPathSubscript(path, field string) (name string, ok bool) {
 	rest, ok := strings.CutPrefix(path, field+"['")
 	if !ok {
 		return "", false

@@ -148,7 +148,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		if c.spec.Name != containerName {
 			continue
 		}
-		image, err := e.runner.image(c.spec.Image)
+		image, err := e.runner.lookupImage(c.spec.Image)
 		if err != nil {
 			return err
 		}
@@ -157,7 +157,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		if err != nil {
 			return err
 		}
-		s := processSpec{root: c.rootDir(), argv: argv, env: env, dir: "/", hostname: f.pod.Name}
+		s := processSpec{rootDir: c.rootDir(), argv: argv, env: env, workingDir: "/", hostname: f.pod.Name}
 		s.uid, s.gid = containerUser(f.pod, c.spec)
 		p.mu.Lock()
 		main := c.process

@@ -19,16 +19,16 @@ const bridgeName = "mesh0"
 // A Network is a bridge that has the node's address, with one network namespace
 // attached for each pod. It is safe for concurrent use.
 type Network struct {
-	prefix netip.Prefix // the node's address and the subnet length
+	nodeAddrPrefix netip.Prefix // the node's address and the subnet length
 
-	mu       sync.Mutex
-	lastAddr netip.Addr
+	mu               sync.Mutex
+	lastAssignedAddr netip.Addr
 }
 
 // NewNetwork creates the bridge in the current network namespace. The node gets
 // the address of prefix, and pods get the addresses that follow it.
 func NewNetwork(prefix netip.Prefix) (*Network, error) {
-	n := &Network{prefix: prefix, lastAddr: prefix.Addr()}
+	n := &Network{nodeAddrPrefix: prefix, lastAssignedAddr: prefix.Addr()}
 	link := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridgeName}}
 	if err := netlink.LinkAdd(link); err != nil {
 		return nil, fmt.Errorf("making the bridge %s: %w", bridgeName, err)
@@ -37,7 +37,7 @@ func NewNetwork(prefix netip.Prefix) (*Network, error) {
 }
 
 // NodeIP returns the address at which pods reach the node.
-func (n *Network) NodeIP() netip.Addr { return n.prefix.Addr() }
+func (n *Network) NodeIP() netip.Addr { return n.nodeAddrPrefix.Addr() }
 
 // A Sandbox is the network namespace of one pod.
 type Sandbox struct {
@@ -51,11 +51,11 @@ type Sandbox struct {
 // another pod.
 func (n *Network) NewSandbox() (*Sandbox, error) {
 	n.mu.Lock()
-	n.lastAddr = n.lastAddr.Next()
-	addr := n.lastAddr
+	n.lastAssignedAddr = n.lastAssignedAddr.Next()
+	addr := n.lastAssignedAddr
 	n.mu.Unlock()
-	if !n.prefix.Contains(addr.Next()) { // the last address is for broadcast
-		return nil, fmt.Errorf("no address left in %s", n.prefix.Masked())
+	if !n.nodeAddrPrefix.Contains(addr.Next()) { // the last address is for broadcast
+		return nil, fmt.Errorf("no address left in %s", n.nodeAddrPrefix.Masked())
 	}
 
 	inside, err := netns.New()
@@ -65,7 +65,7 @@ func (n *Network) NewSandbox() (*Sandbox, error) {
 	// Interface names are limited to 15 bytes, so derive the name from the
 	// address.
 	s := &Sandbox{IP: addr, vethName: "p" + strings.ReplaceAll(addr.String(), ".", "-"), Namespace: inside}
-	if err := s.attachToBridge(netip.PrefixFrom(addr, n.prefix.Bits()), n.NodeIP()); err != nil {
+	if err := s.attachToBridge(netip.PrefixFrom(addr, n.nodeAddrPrefix.Bits()), n.NodeIP()); err != nil {
 		return nil, errors.Join(fmt.Errorf("network of %s: %w", addr, err), inside.Close())
 	}
 	return s, nil

@@ -21,18 +21,18 @@ import (
 // mirrorAnnotation marks a pod whose process the runner neither starts nor
 // stops. The runner only reports the pod's status, with the node's address. A
 // kubelet represents its static pods in the same way.
-const mirrorAnnotation = corev1.MirrorPodAnnotationKey
+const mirrorPodAnnotation = corev1.MirrorPodAnnotationKey
 
 // A Runner simulates the kubelet of one node: it runs the containers of pods as
 // local processes. Set the exported fields and then call Run once.
 type Runner struct {
 	Client kubernetes.Interface
 	// Node is the name of the node. Every unscheduled pod is bound to it.
-	Node    string
-	Network *Network
+	NodeName string
+	Network  *Network
 	// Dir is the directory for root file systems, volumes and logs. It must be
 	// on a file system that supports bind mounts.
-	Dir string
+	StateDir string
 	// Images holds the available images, keyed by the exact value of a
 	// container's image field.
 	Images map[string]Image
@@ -43,20 +43,20 @@ type Runner struct {
 	Nameserver netip.Addr
 	// Env holds environment variables for all containers, such as those with
 	// which a kubelet announces the API server's address.
-	Env []string
+	ContainerEnv []string
 	// AttachPod, if non-nil, does the work of a CNI plugin and a node proxy. It
 	// is called after a pod has its network and before its containers start,
 	// and is retried until it succeeds. The returned detach function is called
 	// after the containers have exited.
-	AttachPod func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
-	Logf      func(format string, args ...any)
+	AttachPodNetwork func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
+	Logf             func(format string, args ...any)
 
 	mu   sync.Mutex
 	pods map[types.UID]*pod
 	// lastExits holds the last exit of each pod's first container, keyed by
 	// namespace/name.
-	lastExits map[string]ContainerExit
-	wg        sync.WaitGroup
+	lastContainerExitByPod map[string]ContainerExit
+	wg                     sync.WaitGroup
 }
 
 // A ContainerExit describes how a container's process exited.
@@ -64,15 +64,15 @@ type ContainerExit struct {
 	Code int // 128+n for signal n
 	// SignaledAt is when the process was sent SIGTERM because its pod was
 	// deleted. It is zero if the process exited for another reason.
-	SignaledAt   time.Time
-	ShutdownTime time.Duration // from SignaledAt to the exit
+	SignaledAt       time.Time
+	ShutdownDuration time.Duration // from SignaledAt to the exit
 }
 
 // Run registers the node and runs its pods until ctx is done. It then kills the
 // remaining processes.
 func (r *Runner) Run(ctx context.Context) error {
 	r.mu.Lock()
-	r.pods, r.lastExits = map[types.UID]*pod{}, map[string]ContainerExit{}
+	r.pods, r.lastContainerExitByPod = map[types.UID]*pod{}, map[string]ContainerExit{}
 	r.mu.Unlock()
 	defer r.wg.Wait()
 
@@ -81,7 +81,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		return err
 	}
 	if err := r.registerNode(ctx, port); err != nil {
-		return fmt.Errorf("registering node %s: %w", r.Node, err)
+		return fmt.Errorf("registering node %s: %w", r.NodeName, err)
 	}
 	pods := cache.NewListWatchFromClient(r.Client.CoreV1().RESTClient(), "pods", corev1.NamespaceAll,
 		fields.Everything())
@@ -99,17 +99,17 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // LastExit returns the last exit of a pod's first container, even if the pod
 // has been deleted. It returns false if that container has never exited.
-func (r *Runner) LastExit(namespace, name string) (ContainerExit, bool) {
+func (r *Runner) LastContainerExit(namespace, name string) (ContainerExit, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e, ok := r.lastExits[namespace+"/"+name]
+	e, ok := r.lastContainerExitByPod[namespace+"/"+name]
 	return e, ok
 }
 
 // LogPath returns the path of the file that holds the output of a pod's
 // containers. The file outlives the pod.
 func (r *Runner) LogPath(namespace, name string) string {
-	return filepath.Join(r.Dir, "logs", namespace+"_"+name+".log")
+	return filepath.Join(r.StateDir, "logs", namespace+"_"+name+".log")
 }
 
 // Sandbox returns the network namespace of a running pod.
@@ -149,7 +149,7 @@ func (r *Runner) findPod(namespace, name string) *pod {
 
 func (r *Runner) registerNode(ctx context.Context, kubeletPort int) error {
 	node, err := r.Client.CoreV1().Nodes().Create(ctx, &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: r.Node, Labels: map[string]string{corev1.LabelHostname: r.Node}},
+		ObjectMeta: metav1.ObjectMeta{Name: r.NodeName, Labels: map[string]string{corev1.LabelHostname: r.NodeName}},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		return err
@@ -162,7 +162,7 @@ func (r *Runner) registerNode(ctx context.Context, kubeletPort int) error {
 		}},
 		Addresses: []corev1.NodeAddress{
 			{Type: corev1.NodeInternalIP, Address: r.Network.NodeIP().String()},
-			{Type: corev1.NodeHostName, Address: r.Node},
+			{Type: corev1.NodeHostName, Address: r.NodeName},
 		},
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(kubeletPort)}},
 	}
@@ -180,7 +180,7 @@ func (r *Runner) onPodChanged(ctx context.Context, object any) {
 		r.wg.Go(func() { r.bindPod(ctx, seen) })
 		return
 	}
-	if seen.Spec.NodeName != r.Node {
+	if seen.Spec.NodeName != r.NodeName {
 		return
 	}
 	r.mu.Lock()
@@ -224,7 +224,7 @@ func (r *Runner) onPodDeleted(object any) {
 func (r *Runner) bindPod(ctx context.Context, p *corev1.Pod) {
 	err := r.Client.CoreV1().Pods(p.Namespace).Bind(ctx, &corev1.Binding{
 		ObjectMeta: metav1.ObjectMeta{Name: p.Name, UID: p.UID},
-		Target:     corev1.ObjectReference{Kind: "Node", Name: r.Node},
+		Target:     corev1.ObjectReference{Kind: "Node", Name: r.NodeName},
 	}, metav1.CreateOptions{})
 	if err != nil && ctx.Err() == nil {
 		// The pod may have been deleted or bound in the meantime. If not, its
@@ -253,7 +253,7 @@ func (r *Runner) openLog(namespace, name string) (*os.File, error) {
 }
 
 // image returns the entry in r.Images for name.
-func (r *Runner) image(name string) (Image, error) {
+func (r *Runner) lookupImage(name string) (Image, error) {
 	image, ok := r.Images[name]
 	if !ok {
 		return Image{}, fmt.Errorf("image %q is not known to the pod runner", name)

@@ -25,28 +25,28 @@ type pod struct {
 	runner          *Runner
 	namespace, name string
 	uid             types.UID
-	isMirror        bool
+	isMirrorPod     bool
 	dir             string
 	containers      []*container
 	statusChanged   chan struct{} // capacity 1; signals a status update
 
-	mu          sync.Mutex
-	apiObject   *corev1.Pod // as last seen in the API
-	sandbox     *Sandbox
-	setupErr    error // why the pod cannot start
-	stopping    bool
-	gracePeriod time.Duration
-	stopped     chan struct{} // closed when stopping becomes true
+	mu            sync.Mutex
+	apiObject     *corev1.Pod // as last seen in the API
+	sandbox       *Sandbox
+	setupErr      error // why the pod cannot start
+	stopping      bool
+	gracePeriod   time.Duration
+	stopRequested chan struct{} // closed when stopping becomes true
 }
 
 func newPod(r *Runner, object *corev1.Pod) *pod {
-	_, isMirror := object.Annotations[mirrorAnnotation]
+	_, isMirror := object.Annotations[mirrorPodAnnotation]
 	p := &pod{
-		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror,
+		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirrorPod: isMirror,
 		apiObject:     object,
-		dir:           filepath.Join(r.Dir, "pods", string(object.UID)),
+		dir:           filepath.Join(r.StateDir, "pods", string(object.UID)),
 		statusChanged: make(chan struct{}, 1),
-		stopped:       make(chan struct{}),
+		stopRequested: make(chan struct{}),
 	}
 	for i := range object.Spec.Containers {
 		p.containers = append(p.containers, &container{pod: p, spec: &object.Spec.Containers[i]})
@@ -74,7 +74,7 @@ func (p *pod) stop(grace time.Duration) {
 	defer p.mu.Unlock()
 	if !p.stopping {
 		p.stopping, p.gracePeriod = true, grace
-		close(p.stopped)
+		close(p.stopRequested)
 	}
 }
 
@@ -100,11 +100,11 @@ func (p *pod) run(ctx context.Context) {
 	var reports sync.WaitGroup
 	reports.Go(func() { p.reportStatus(reporting) })
 
-	if p.isMirror {
+	if p.isMirrorPod {
 		p.notifyStatusChanged()
 		select {
 		case <-ctx.Done():
-		case <-p.stopped:
+		case <-p.stopRequested:
 		}
 	} else {
 		p.runContainers(ctx)
@@ -131,19 +131,20 @@ func (p *pod) runContainers(ctx context.Context) {
 	defer cancel()
 	go func() {
 		select {
-		case <-p.stopped:
+		case <-p.stopRequested:
 			cancel()
 		case <-working.Done():
 		}
 	}()
-	source := &volumeSource{client: p.runner.Client, tokens: map[string][]byte{}}
+	source := &volumeSource{client: p.runner.Client, tokenByAudience: map[string][]byte{}}
 	detach := func() {}
 	defer func() { detach() }()
 	for {
 		err := p.setUp(working, source)
-		if err == nil && p.runner.AttachPod != nil {
+		if err == nil && p.runner.AttachPodNetwork != nil {
 			var undo func()
-			if undo, err = p.runner.AttachPod(working, p.downwardAPIView().pod, p.sandbox); err == nil && undo != nil {
+			if undo, err = p.runner.AttachPodNetwork(working, p.downwardAPIView().pod, p.sandbox); err == nil &&
+				undo != nil {
 				detach = undo
 			}
 		}
@@ -198,7 +199,7 @@ func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 		p.sandbox = sandbox
 		p.mu.Unlock()
 	}
-	return p.fillVolumes(ctx, source, 0)
+	return p.writeOutdatedVolumes(ctx, source, 0)
 }
 
 // applySysctls applies the sysctls of s in the current network namespace.
@@ -216,7 +217,7 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 }
 
 // fillVolumes writes every volume that is not up to date.
-func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation int) error {
+func (p *pod) writeOutdatedVolumes(ctx context.Context, source *volumeSource, generation int) error {
 	source.podInfo = p.downwardAPIView()
 	for _, v := range source.podInfo.pod.Spec.Volumes {
 		dir := p.volumeDir(v.Name)
@@ -245,7 +246,7 @@ func (p *pod) volumeDir(name string) string { return filepath.Join(p.dir, "volum
 // ctx is done.
 func (p *pod) refreshVolumes(ctx context.Context, source *volumeSource) {
 	for generation := 1; sleep(ctx, volumeRefreshInterval); generation++ {
-		if err := p.fillVolumes(ctx, source, generation); err != nil && ctx.Err() == nil {
+		if err := p.writeOutdatedVolumes(ctx, source, generation); err != nil && ctx.Err() == nil {
 			p.runner.Logf("refreshing pod %s/%s: %v", p.namespace, p.name, err)
 		}
 	}
@@ -256,7 +257,7 @@ func (p *pod) refreshVolumes(ctx context.Context, source *volumeSource) {
 func (p *pod) tearDown() error {
 	var errs []error
 	for _, c := range p.containers {
-		errs = append(errs, unmountRoot(c.rootDir()))
+		errs = append(errs, unmountRootFS(c.rootDir()))
 	}
 	p.mu.Lock()
 	sandbox := p.sandbox

@@ -75,7 +75,7 @@ func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 		HostIPs: []corev1.HostIP{{IP: node}},
 	}
 	addr := ""
-	if p.isMirror {
+	if p.isMirrorPod {
 		addr = node
 	} else if p.sandbox != nil {
 		addr = p.sandbox.IP.String()
@@ -145,20 +145,20 @@ func newPodCondition(
 func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 	s := corev1.ContainerStatus{
 		Name: c.spec.Name, Image: c.spec.Image, ImageID: c.spec.Image,
-		RestartCount: c.restarts, Ready: c.ready, Started: &c.startupProbePassed,
+		RestartCount: c.restartCount, Ready: c.ready, Started: &c.startupProbePassed,
 		ContainerID: "process://" + string(object.UID) + "/" + c.spec.Name,
 	}
 	started := c.startupProbePassed
 	s.Started = &started
 	switch {
-	case c.pod.isMirror:
+	case c.pod.isMirrorPod:
 		always := true
 		s.Ready, s.Started = true, &always
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: object.CreationTimestamp}
 	case c.process != nil:
-		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.stateSince)}
-	case c.pullFailure != nil:
-		s.State.Waiting = c.pullFailure
+		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.lastStateChangeTime)}
+	case c.imagePullFailure != nil:
+		s.State.Waiting = c.imagePullFailure
 	case c.startError != "":
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: c.startError}
 	case c.lastTermination == nil:

@@ -16,7 +16,7 @@ type Image struct {
 	// Files maps absolute paths in the image to files on this machine. The
 	// image contains no other files, so a program must be static or have its
 	// libraries listed here.
-	Files map[string]string
+	HostFileByImagePath map[string]string
 	// Entrypoint and Env have the same meaning as in an image's configuration.
 	// The container's command and env override them. The first element of
 	// Entrypoint must be an absolute path.
@@ -24,7 +24,7 @@ type Image struct {
 	Env        []string
 	// PullTime is how long each pod stays in ContainerCreating before it
 	// starts.
-	PullTime time.Duration
+	PullDuration time.Duration
 }
 
 // defaultPathEnv is the PATH that images typically set.
@@ -37,13 +37,13 @@ var bindMountedDevices = []string{"null", "zero", "full", "random", "urandom"}
 // mountRoot builds the root directory of container c at dir. It contains the
 // image's files, /dev, /proc, the name resolution files, and the container's
 // volume mounts. Call unmountRoot to undo it.
-func mountRoot(
+func mountRootFS(
 	dir string, image Image, c *corev1.Container, volumes map[string]string, hosts, resolvConf string,
 ) error {
 	// Create all plain files and mount points first. Nothing can be added after
 	// the read-only remount below.
 	targets := map[string]string{} // path in the container to source path
-	for inside, source := range image.Files {
+	for inside, source := range image.HostFileByImagePath {
 		targets[inside] = source
 	}
 	for _, d := range bindMountedDevices {
@@ -103,7 +103,7 @@ func mountRoot(
 
 // unmountRoot removes the root directory that mountRoot built. It detaches all
 // mounts together, even if a process still has files open in them.
-func unmountRoot(dir string) error {
+func unmountRootFS(dir string) error {
 	err := unix.Unmount(dir, unix.MNT_DETACH)
 	// Ignore if not mounted or never created.
 	if err != nil && err != unix.EINVAL && err != unix.ENOENT {

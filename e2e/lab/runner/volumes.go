@@ -25,7 +25,7 @@ type volumeSource struct {
 	podInfo downwardAPI
 	// tokens caches service account tokens by audience, because a volume is
 	// refreshed every few seconds while a token is valid for hours.
-	tokens map[string][]byte
+	tokenByAudience map[string][]byte
 }
 
 // read returns the files of v, or nil for an emptyDir.
@@ -34,12 +34,12 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 	case v.EmptyDir != nil, v == corev1.VolumeSource{}: // emptyDir is the API's default
 		return nil, nil
 	case v.ConfigMap != nil:
-		return s.configMap(ctx, v.ConfigMap.LocalObjectReference, v.ConfigMap.Items, v.ConfigMap.Optional)
+		return s.configMapFiles(ctx, v.ConfigMap.LocalObjectReference, v.ConfigMap.Items, v.ConfigMap.Optional)
 	case v.Secret != nil:
 		name := corev1.LocalObjectReference{Name: v.Secret.SecretName}
-		return s.secret(ctx, name, v.Secret.Items, v.Secret.Optional)
+		return s.secretFiles(ctx, name, v.Secret.Items, v.Secret.Optional)
 	case v.DownwardAPI != nil:
-		return s.downwardFiles(v.DownwardAPI.Items)
+		return s.downwardAPIFiles(v.DownwardAPI.Items)
 	case v.Projected != nil:
 		all := volumeFiles{}
 		for _, source := range v.Projected.Sources {
@@ -59,19 +59,19 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 func (s *volumeSource) readProjection(ctx context.Context, p corev1.VolumeProjection) (volumeFiles, error) {
 	switch {
 	case p.ServiceAccountToken != nil:
-		token, err := s.token(ctx, p.ServiceAccountToken)
+		token, err := s.serviceAccountToken(ctx, p.ServiceAccountToken)
 		return volumeFiles{p.ServiceAccountToken.Path: token}, err
 	case p.ConfigMap != nil:
-		return s.configMap(ctx, p.ConfigMap.LocalObjectReference, p.ConfigMap.Items, p.ConfigMap.Optional)
+		return s.configMapFiles(ctx, p.ConfigMap.LocalObjectReference, p.ConfigMap.Items, p.ConfigMap.Optional)
 	case p.Secret != nil:
-		return s.secret(ctx, p.Secret.LocalObjectReference, p.Secret.Items, p.Secret.Optional)
+		return s.secretFiles(ctx, p.Secret.LocalObjectReference, p.Secret.Items, p.Secret.Optional)
 	case p.DownwardAPI != nil:
-		return s.downwardFiles(p.DownwardAPI.Items)
+		return s.downwardAPIFiles(p.DownwardAPI.Items)
 	}
 	return nil, errors.New("this kind of projected volume is not known to the pod runner")
 }
 
-func (s *volumeSource) configMap(
+func (s *volumeSource) configMapFiles(
 	ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool,
 ) (volumeFiles, error) {
 	all := volumeFiles{}
@@ -85,17 +85,17 @@ func (s *volumeSource) configMap(
 	for key, value := range object.BinaryData {
 		all[key] = value
 	}
-	return selectKeys(all, items, "ConfigMap "+ref.Name, optional)
+	return selectVolumeFilesByKey(all, items, "ConfigMap "+ref.Name, optional)
 }
 
-func (s *volumeSource) secret(
+func (s *volumeSource) secretFiles(
 	ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool,
 ) (volumeFiles, error) {
 	object, err := s.client.CoreV1().Secrets(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
 		return volumeFiles{}, ignoreMissingIfOptional(err, optional)
 	}
-	return selectKeys(object.Data, items, "Secret "+ref.Name, optional)
+	return selectVolumeFilesByKey(object.Data, items, "Secret "+ref.Name, optional)
 }
 
 func ignoreMissingIfOptional(err error, optional *bool) error {
@@ -107,7 +107,9 @@ func ignoreMissingIfOptional(err error, optional *bool) error {
 
 // selectKeys returns the keys listed in items under their listed paths, or all
 // keys if items is empty.
-func selectKeys(all volumeFiles, items []corev1.KeyToPath, objectName string, optional *bool) (volumeFiles, error) {
+func selectVolumeFilesByKey(
+	all volumeFiles, items []corev1.KeyToPath, objectName string, optional *bool,
+) (volumeFiles, error) {
 	if len(items) == 0 {
 		return all, nil
 	}
@@ -122,7 +124,7 @@ func selectKeys(all volumeFiles, items []corev1.KeyToPath, objectName string, op
 	return picked, nil
 }
 
-func (s *volumeSource) downwardFiles(items []corev1.DownwardAPIVolumeFile) (volumeFiles, error) {
+func (s *volumeSource) downwardAPIFiles(items []corev1.DownwardAPIVolumeFile) (volumeFiles, error) {
 	all := volumeFiles{}
 	for _, item := range items {
 		if item.FieldRef == nil {
@@ -140,8 +142,10 @@ func (s *volumeSource) downwardFiles(items []corev1.DownwardAPIVolumeFile) (volu
 // token returns a service account token that is bound to the pod, requesting
 // one per audience. A kubelet would renew it at 80% of its lifetime, but the 12
 // hours that a waypoint requests are longer than any test.
-func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenProjection) ([]byte, error) {
-	if t, ok := s.tokens[p.Audience]; ok {
+func (s *volumeSource) serviceAccountToken(
+	ctx context.Context, p *corev1.ServiceAccountTokenProjection,
+) ([]byte, error) {
+	if t, ok := s.tokenByAudience[p.Audience]; ok {
 		return t, nil
 	}
 	request := &authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{
@@ -158,8 +162,8 @@ func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenP
 	if err != nil {
 		return nil, fmt.Errorf("token for audience %q: %w", p.Audience, err)
 	}
-	s.tokens[p.Audience] = []byte(resp.Status.Token)
-	return s.tokens[p.Audience], nil
+	s.tokenByAudience[p.Audience] = []byte(resp.Status.Token)
+	return s.tokenByAudience[p.Audience], nil
 }
 
 // volumeDataSymlink is the name of the symlink through which all files of a

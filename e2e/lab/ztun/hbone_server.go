@@ -60,7 +60,7 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return // the client receives the TLS alert
 	}
-	client, _ := peerOf(conn)
+	client, _ := peerIdentityAndCert(conn)
 	c, err := hbonepeer.NewServerConn(conn, func(st *hbonepeer.Stream, authority string) {
 		s.serveTunnel(ctx, tunnelConn{st, authority}, client, remoteIP(raw))
 	})

@@ -34,13 +34,13 @@ type CA struct {
 	Address    string // istiod's TLS address, IP:15012
 	ServerName string // a name in istiod's certificate
 	RootPEM    []byte // from the ConfigMap istio-ca-root-cert
-	Cluster    string // istiod's name for this cluster
+	ClusterID  string // istiod's name for this cluster
 }
 
 // Fetch requests a workload certificate from istiod for the SPIFFE ID spiffe,
 // with the given validity period. The token must belong to the service account
 // in that ID and have the audience istio-ca.
-func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Duration) (*Identity, error) {
+func (ca CA) FetchIdentity(ctx context.Context, spiffe, token string, validity time.Duration) (*Identity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Dura
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }() // the connection is used for one call
-	ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token, "ClusterID", ca.Cluster)
+	ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token, "ClusterID", ca.ClusterID)
 	resp, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx,
 		&securityv1.IstioCertificateRequest{
 			Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
@@ -122,13 +122,13 @@ func verifyPeer(chain []*x509.Certificate, roots *x509.CertPool, want string) er
 	}); err != nil {
 		return err
 	}
-	if got := spiffeOf(chain[0]); want != "" && got != want {
+	if got := spiffeIDOf(chain[0]); want != "" && got != want {
 		return fmt.Errorf("the peer is %q, want %q", got, want)
 	}
 	return nil
 }
 
-func spiffeOf(c *x509.Certificate) string {
+func spiffeIDOf(c *x509.Certificate) string {
 	if len(c.URIs) != 1 {
 		return ""
 	}
@@ -137,11 +137,11 @@ func spiffeOf(c *x509.Certificate) string {
 
 // peerOf returns the SPIFFE ID and the leaf certificate of the peer of an HBONE
 // connection.
-func peerOf(conn net.Conn) (string, *x509.Certificate) {
+func peerIdentityAndCert(conn net.Conn) (string, *x509.Certificate) {
 	secured, ok := conn.(*tls.Conn)
 	if !ok || len(secured.ConnectionState().PeerCertificates) == 0 {
 		return "", nil
 	}
 	leaf := secured.ConnectionState().PeerCertificates[0]
-	return spiffeOf(leaf), leaf
+	return spiffeIDOf(leaf), leaf
 }

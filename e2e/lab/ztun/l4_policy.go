@@ -26,7 +26,7 @@ type ConnAttributes struct {
 
 // An admittedConn is an open connection that the policies allowed. It is
 // rechecked after every configuration change.
-type admittedConn struct {
+type authorizedConn struct {
 	ConnAttributes
 	terminate func()
 }
@@ -41,24 +41,24 @@ func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release
 	if err := d.authorize(c); err != nil {
 		return nil, err
 	}
-	a := &admittedConn{c, terminate}
-	if d.admittedConns == nil {
-		d.admittedConns = map[*admittedConn]bool{}
+	a := &authorizedConn{c, terminate}
+	if d.authorizedConns == nil {
+		d.authorizedConns = map[*authorizedConn]bool{}
 	}
-	d.admittedConns[a] = true
+	d.authorizedConns[a] = true
 	return func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		delete(d.admittedConns, a)
+		delete(d.authorizedConns, a)
 	}, nil
 }
 
 // recheckAdmittedConns terminates the admitted connections that the policies no
 // longer allow. The caller must hold d.mu.
-func (d *MeshConfigStore) recheckAdmittedConns() {
-	for a := range d.admittedConns {
+func (d *MeshConfigStore) closeNewlyDeniedConns() {
+	for a := range d.authorizedConns {
 		if d.authorize(a.ConnAttributes) != nil {
-			delete(d.admittedConns, a)
+			delete(d.authorizedConns, a)
 			go a.terminate() // terminate may acquire a lock
 		}
 	}
@@ -80,12 +80,12 @@ func (d *MeshConfigStore) authorize(c ConnAttributes) error {
 			p.Scope == security.Scope_NAMESPACE && p.Namespace != to.Namespace,
 			p.Scope == security.Scope_WORKLOAD_SELECTOR && !slices.Contains(to.AuthorizationPolicies, name):
 		case p.Action == security.Action_DENY:
-			if c.Matches(p) {
+			if c.MatchesPolicy(p) {
 				return fmt.Errorf("denied by policy %s", name)
 			}
 		default:
 			wanted = true
-			allowed = allowed || c.Matches(p)
+			allowed = allowed || c.MatchesPolicy(p)
 		}
 	}
 	if wanted && !allowed {
@@ -96,17 +96,17 @@ func (d *MeshConfigStore) authorize(c ConnAttributes) error {
 
 // Matches reports whether any rule of p matches c. A rule matches if each of
 // its clauses has a matching alternative.
-func (c ConnAttributes) Matches(p *security.Authorization) bool {
+func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
-			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.satisfies)
+			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.matchesAllConditions)
 		})
 	})
 }
 
 // satisfies reports whether c matches every condition that is set in m. A match
 // without any condition that ztunnel supports matches no connection.
-func (c ConnAttributes) satisfies(m *security.Match) bool {
+func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]
@@ -134,7 +134,7 @@ func (c ConnAttributes) satisfies(m *security.Match) bool {
 type matchResult int
 
 const (
-	matchUnset matchResult = iota // both lists are empty
+	matchNotConfigured matchResult = iota // both lists are empty
 	matchSuccess
 	matchFailure
 )
@@ -142,7 +142,7 @@ const (
 func matchValuesAndNotValues[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
 	switch {
 	case len(wanted)+len(unwanted) == 0:
-		return matchUnset
+		return matchNotConfigured
 	case len(wanted) > 0 && !slices.ContainsFunc(wanted, matches), slices.ContainsFunc(unwanted, matches):
 		return matchFailure
 	}

@@ -112,7 +112,7 @@ func TestAuthorize(t *testing.T) {
 func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	m := newTestCA(t)
 	s, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := newTestPool(t, m.issue(clientID), serverID, hbone)
+	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	conn, err := p.Connect(t.Context(), app)
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 		"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL,
 			&security.Match{Principals: exactMatch("cluster.local/ns/default/sa/client")}),
 	}
-	s.MeshConfig.recheckAdmittedConns()
+	s.MeshConfig.closeNewlyDeniedConns()
 	s.MeshConfig.mu.Unlock()
 	cut := make(chan error, 1)
 	go func() {

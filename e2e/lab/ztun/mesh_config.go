@@ -24,15 +24,15 @@ const AddressTypeURL = "type.googleapis.com/istio.workload.Address"
 // client with wildcard subscriptions to [AddressTypeURL] and [PolicyTypeURL].
 // It supports only a single network. It is safe for concurrent use.
 type MeshConfigStore struct {
-	mu            sync.RWMutex
-	services      map[string]*workloadapi.Service // all three maps are keyed by resource name
-	workloads     map[string]*workloadapi.Workload
-	policies      map[string]*security.Authorization
-	admittedConns map[*admittedConn]bool // open connections that policy allowed
+	mu              sync.RWMutex
+	services        map[string]*workloadapi.Service // all three maps are keyed by resource name
+	workloads       map[string]*workloadapi.Workload
+	policies        map[string]*security.Authorization
+	authorizedConns map[*authorizedConn]bool // open connections that policy allowed
 
 	// Resolve returns an address for a workload that has only a host name. If
 	// it is nil, such workloads are unreachable.
-	Resolve func(host string) (netip.Addr, error)
+	ResolveHost func(host string) (netip.Addr, error)
 }
 
 // Apply applies an xDS update and closes the connections that the policies no
@@ -69,7 +69,7 @@ func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejec
 			}
 		}
 	}
-	d.recheckAdmittedConns()
+	d.closeNewlyDeniedConns()
 	return rejected
 }
 
@@ -140,15 +140,15 @@ func (d *MeshConfigStore) LookupHost(host string) (addresses []netip.Addr, ok bo
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	host = strings.ToLower(host)
-	addresses, ok = d.lookupExact(host)
+	addresses, ok = d.lookupExactHost(host)
 	for !ok && host != "" {
 		_, host, _ = strings.Cut(host, ".")
-		addresses, ok = d.lookupExact("*." + host)
+		addresses, ok = d.lookupExactHost("*." + host)
 	}
 	return addresses, ok
 }
 
-func (d *MeshConfigStore) lookupExact(host string) (addresses []netip.Addr, ok bool) {
+func (d *MeshConfigStore) lookupExactHost(host string) (addresses []netip.Addr, ok bool) {
 	for _, s := range d.services {
 		if !strings.EqualFold(s.Hostname, host) {
 			continue
@@ -240,18 +240,19 @@ func (d *MeshConfigStore) hopToEndpoint(s *workloadapi.Service, port uint32) (Ho
 
 // hopToWorkload returns a hop directly to w.
 func (d *MeshConfigStore) hopToWorkload(w *workloadapi.Workload, port uint32) (Hop, error) {
-	ip, err := d.addressOf(w)
+	ip, err := d.workloadAddress(w)
 	if err != nil {
 		return Hop{}, fmt.Errorf("workload %s: %w", w.Uid, err)
 	}
 	to := netip.AddrPortFrom(ip, uint16(port)).String() // a port fits in uint16
 	if w.TunnelProtocol != workloadapi.TunnelProtocol_HBONE {
-		return Hop{Address: to, PeerIdentity: identityOf(w)}, nil
+		return Hop{Address: to, PeerIdentity: workloadIdentity(w)}, nil
 	}
-	return Hop{Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: identityOf(w)}, nil
+	return Hop{Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: workloadIdentity(w)},
+		nil
 }
 
-func (d *MeshConfigStore) addressOf(w *workloadapi.Workload) (netip.Addr, error) {
+func (d *MeshConfigStore) workloadAddress(w *workloadapi.Workload) (netip.Addr, error) {
 	switch {
 	case len(w.Addresses) > 0:
 		ip, ok := netip.AddrFromSlice(w.Addresses[0])
@@ -259,15 +260,15 @@ func (d *MeshConfigStore) addressOf(w *workloadapi.Workload) (netip.Addr, error)
 			return ip, fmt.Errorf("an address of %d bytes", len(w.Addresses[0]))
 		}
 		return ip, nil
-	case w.Hostname != "" && d.Resolve != nil:
-		return d.Resolve(w.Hostname)
+	case w.Hostname != "" && d.ResolveHost != nil:
+		return d.ResolveHost(w.Hostname)
 	}
 	return netip.Addr{}, errors.New("it has no address")
 }
 
 // identityOf returns the SPIFFE ID of w, using the defaults for the fields that
 // istiod omits.
-func identityOf(w *workloadapi.Workload) string {
+func workloadIdentity(w *workloadapi.Workload) string {
 	or := func(value, otherwise string) string {
 		if value == "" {
 			return otherwise

@@ -21,14 +21,14 @@ const (
 	OutboundPort = 15001
 	// BypassMark is the packet mark that exempts the proxy's own connections
 	// from redirection.
-	BypassMark = 0x539
+	RedirectBypassMark = 0x539
 )
 
 // captureAllRules is the iptables template that redirects a pod's TCP
 // connections. Outbound connections go to OutboundPort unless they have
 // BypassMark. Inbound connections go to InboundPort, except for HBONE
 // connections and the node's probes.
-const captureAllRules = `*nat
+const captureAllIptablesRules = `*nat
 -A PREROUTING -s %[4]v -j ACCEPT
 -A PREROUTING -p tcp ! --dport %[5]d -j REDIRECT --to-ports %[3]d
 -A OUTPUT -o lo -j ACCEPT
@@ -41,13 +41,14 @@ COMMIT
 // current network namespace, except for connections from node. It may be called
 // more than once. It requires iptables.
 func CaptureTraffic(node netip.Addr) error {
-	return restoreIptables(fmt.Sprintf(captureAllRules, BypassMark, OutboundPort, InboundPort, node, HBONEPort))
+	return restoreIptables(fmt.Sprintf(captureAllIptablesRules, RedirectBypassMark, OutboundPort, InboundPort,
+		node, HBONEPort))
 }
 
 // capturePrefixRules is the iptables template that redirects outbound TCP
 // connections for one address prefix to OutboundPort, unless they have
 // BypassMark.
-const capturePrefixRules = `*nat
+const capturePrefixIptablesRules = `*nat
 -A OUTPUT -p tcp -d %[3]v -m mark ! --mark %[1]d -j REDIRECT --to-ports %[2]d
 COMMIT
 `
@@ -55,7 +56,7 @@ COMMIT
 // CaptureOutboundPrefix is like [CaptureTraffic] but redirects only outbound
 // connections to addresses in block.
 func CaptureOutboundPrefix(block netip.Prefix) error {
-	return restoreIptables(fmt.Sprintf(capturePrefixRules, BypassMark, OutboundPort, block))
+	return restoreIptables(fmt.Sprintf(capturePrefixIptablesRules, RedirectBypassMark, OutboundPort, block))
 }
 
 // restoreIptables replaces the current iptables rules with rules.
@@ -70,11 +71,11 @@ func restoreIptables(rules string) error {
 
 // BypassDialer returns a dialer whose connections carry [BypassMark] and are
 // therefore not redirected.
-func BypassDialer() *net.Dialer {
+func RedirectBypassingDialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		var sockErr error
 		err := raw.Control(func(fd uintptr) {
-			sockErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, BypassMark)
+			sockErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, RedirectBypassMark)
 		})
 		return errors.Join(err, sockErr)
 	}}
@@ -93,8 +94,8 @@ type Outbound struct {
 	// Logf logs failed connections.
 	Logf func(format string, args ...any)
 
-	mu    sync.Mutex
-	pools map[Hop]*Pool // keyed by next hop, with Authority empty
+	mu            sync.Mutex
+	poolByNextHop map[Hop]*Pool // keyed by next hop, with Authority empty
 }
 
 // Serve accepts redirected connections until listener is closed, and then
@@ -144,16 +145,16 @@ func (o *Outbound) connect(ctx context.Context, hop Hop) (net.Conn, error) {
 	}
 	by := Hop{Address: hop.Address, PeerIdentity: hop.PeerIdentity}
 	o.mu.Lock()
-	pool := o.pools[by]
+	pool := o.poolByNextHop[by]
 	if pool == nil {
 		pool = &Pool{
 			Identity: o.Identity, PeerIdentity: hop.PeerIdentity, Dial: o.Dial,
 			ResolveNextHop: func(context.Context) (string, error) { return hop.Address, nil },
 		}
-		if o.pools == nil {
-			o.pools = map[Hop]*Pool{}
+		if o.poolByNextHop == nil {
+			o.poolByNextHop = map[Hop]*Pool{}
 		}
-		o.pools[by] = pool
+		o.poolByNextHop[by] = pool
 	}
 	o.mu.Unlock()
 	return pool.Connect(ctx, hop.Authority)
@@ -162,7 +163,7 @@ func (o *Outbound) connect(ctx context.Context, hop Hop) (net.Conn, error) {
 func (o *Outbound) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, pool := range o.pools {
+	for _, pool := range o.poolByNextHop {
 		pool.Close()
 	}
 }

@@ -34,7 +34,7 @@ func newTestMeshConfig() *MeshConfigStore {
 		return &workloadapi.PortList{Ports: []*workloadapi.Port{{ServicePort: service, TargetPort: target}}}
 	}
 	return &MeshConfigStore{
-		Resolve: func(string) (netip.Addr, error) { return netip.MustParseAddr("192.0.2.7"), nil },
+		ResolveHost: func(string) (netip.Addr, error) { return netip.MustParseAddr("192.0.2.7"), nil },
 		services: map[string]*workloadapi.Service{
 			"a": {Namespace: "default", Hostname: "with", Addresses: ip("10.96.0.1"), Waypoint: waypoint},
 			"b": {Namespace: "default", Hostname: "without", Addresses: ip("10.96.0.2")},
@@ -73,12 +73,12 @@ func newTestMeshConfig() *MeshConfigStore {
 
 func TestRoute(t *testing.T) {
 	for to, want := range map[string]Hop{
-		"10.96.0.1:80":  {"10.0.0.5:15008", "10.96.0.1:80", serverID},
-		"10.96.0.2:80":  {"10.0.0.5:15008", "10.0.0.5:8080", serverID},
+		"10.96.0.1:80":  {"10.0.0.5:15008", "10.96.0.1:80", serverSPIFFEID},
+		"10.96.0.2:80":  {"10.0.0.5:15008", "10.0.0.5:8080", serverSPIFFEID},
 		"10.96.0.2:81":  {}, // the service has no such port
-		"10.0.0.5:9000": {"10.0.0.5:15008", "10.0.0.5:9000", serverID},
+		"10.0.0.5:9000": {"10.0.0.5:15008", "10.0.0.5:9000", serverSPIFFEID},
 		"10.0.0.7:9000": {"10.0.0.7:9000", "", "spiffe://cluster.local/ns/default/sa/default"},
-		"10.0.0.8:9000": {"10.0.0.5:15008", "10.0.0.8:9000", serverID},
+		"10.0.0.8:9000": {"10.0.0.5:15008", "10.0.0.8:9000", serverSPIFFEID},
 		"192.0.2.1:443": {Address: "192.0.2.1:443"},
 		"10.97.0.1:443": {"192.0.2.7:8443", "", "spiffe://cluster.local/ns/default/sa/default"},
 		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a passthrough service
@@ -139,15 +139,15 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 			w.WriteHeader(http.StatusTeapot)
 		})) // returns when the listener is closed
 	}()
-	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverID), Dial: pod.Dial,
+	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverSPIFFEID), Dial: pod.Dial,
 		ResolveService: func(_ context.Context, authority string) (string, bool) {
 			authorities <- authority
 			return application.Addr().String(), true
 		}}
 	outbound := &Outbound{
-		Identity: m.issue(clientID), MeshConfig: newTestMeshConfig(), Logf: t.Logf,
+		Identity: m.issue(clientSPIFFEID), MeshConfig: newTestMeshConfig(), Logf: t.Logf,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
-			return pod.DialWith(ctx, BypassDialer(), address)
+			return pod.DialWith(ctx, RedirectBypassingDialer(), address)
 		},
 	}
 	for address, serve := range map[string]func(net.Listener) error{
@@ -182,7 +182,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 		t.Errorf("status %s", resp.Status)
 	}
 	if authority, peers := <-authorities,
-		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
+		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientSPIFFEID}) {
 		t.Errorf("the waypoint was asked for %s by %q", authority, peers)
 	}
 }

@@ -34,8 +34,8 @@ func (m *testCA) issue(spiffe string) *Identity {
 }
 
 const (
-	clientID = "spiffe://cluster.local/ns/default/sa/client"
-	serverID = "spiffe://cluster.local/ns/default/sa/server"
+	clientSPIFFEID = "spiffe://cluster.local/ns/default/sa/client"
+	serverSPIFFEID = "spiffe://cluster.local/ns/default/sa/server"
 )
 
 // startServer starts an application with a [Server] in front of it. It returns
@@ -47,7 +47,7 @@ func startServer(t *testing.T, m *testCA, handler http.HandlerFunc) (s *Server, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = &Server{IP: "127.0.0.1", Identity: m.issue(serverID), Dial: dialTCP, MeshConfig: &MeshConfigStore{
+	s = &Server{IP: "127.0.0.1", Identity: m.issue(serverSPIFFEID), Dial: dialTCP, MeshConfig: &MeshConfigStore{
 		workloads: map[string]*workloadapi.Workload{"pod": {Namespace: "default", Addresses: [][]byte{{127, 0, 0, 1}}}},
 	}}
 	done := make(chan error)
@@ -78,9 +78,9 @@ func TestTunnelCarriesHTTP(t *testing.T) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = w.Write([]byte(r.Method + " " + string(body)))
 	})
-	p := newTestPool(t, m.issue(clientID), serverID, hbone)
+	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	for _, keep := range []bool{true, false} {
-		client := p.HTTP(app, keep)
+		client := p.HTTPClient(app, keep)
 		for range 3 {
 			resp, err := client.Post("http://any.host/x", "text/plain", strings.NewReader("hello"))
 			if err != nil {
@@ -94,10 +94,10 @@ func TestTunnelCarriesHTTP(t *testing.T) {
 		}
 	}
 	// One reused tunnel and three short ones.
-	if peers := s.PeerIdentities(); len(peers) != 4 || peers[0] != clientID {
+	if peers := s.PeerIdentities(); len(peers) != 4 || peers[0] != clientSPIFFEID {
 		t.Errorf("the server saw %q", peers)
 	}
-	if _, all := p.ConnCounts(); all != 1 {
+	if _, all := p.GoAwayAndTotalConnCounts(); all != 1 {
 		t.Errorf("%d connections for one client, want 1", all)
 	}
 }
@@ -105,7 +105,7 @@ func TestTunnelCarriesHTTP(t *testing.T) {
 func TestConnectErrorStatuses(t *testing.T) {
 	m := newTestCA(t)
 	_, _, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := newTestPool(t, m.issue(clientID), "", hbone)
+	p := newTestPool(t, m.issue(clientSPIFFEID), "", hbone)
 	for authority, want := range map[string]hbonepeer.StatusError{
 		"127.0.0.2:80": 400, // not this workload
 		"127.0.0.1:1":  503, // no listener on this port
@@ -125,15 +125,16 @@ func TestIdentityIsChecked(t *testing.T) {
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := newTestPool(t, m.issue(clientID), "spiffe://cluster.local/ns/default/sa/other", hbone).Connect(ctx,
+	if _, err := newTestPool(t, m.issue(clientSPIFFEID), "spiffe://cluster.local/ns/default/sa/other",
+		hbone).Connect(ctx,
 		app); err == nil {
 		t.Error("a server with the wrong identity was accepted")
 	}
-	stranger := newTestCA(t).issue(clientID)
+	stranger := newTestCA(t).issue(clientSPIFFEID)
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("a client and a server of different meshes have talked")
 	}
-	stranger.Roots = m.issue(clientID).Roots // now only the server can reject its peer
+	stranger.Roots = m.issue(clientSPIFFEID).Roots // now only the server can reject its peer
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("the server accepted a client of another mesh")
 	}
@@ -156,14 +157,14 @@ func (f flushWriter) Write(p []byte) (int, error) {
 func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 	m := newTestCA(t)
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := newTestPool(t, m.issue(clientID), serverID, hbone)
-	for i := range 2*hbonepeer.MaxTunnels + 1 {
+	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, hbone)
+	for i := range 2*hbonepeer.MaxTunnelsPerConn + 1 {
 		conn, err := p.Connect(t.Context(), app)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = conn.Close() }()
-		if _, all := p.ConnCounts(); all != i/hbonepeer.MaxTunnels+1 {
+		if _, all := p.GoAwayAndTotalConnCounts(); all != i/hbonepeer.MaxTunnelsPerConn+1 {
 			t.Fatalf("%d connections for %d tunnels", all, i+1)
 		}
 	}
@@ -178,7 +179,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = listener.Close() })
-	id := m.issue(serverID)
+	id := m.issue(serverSPIFFEID)
 	// The server echoes the tunnel's data and sends GOAWAY after its first
 	// response.
 	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -205,13 +206,13 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 		}
 	}()
 
-	p := newTestPool(t, m.issue(clientID), serverID, listener.Addr().String())
+	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, listener.Addr().String())
 	held, err := p.Connect(context.Background(), "10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if gone, all := p.ConnCounts(); gone == 1 && all == 1 {
+		if gone, all := p.GoAwayAndTotalConnCounts(); gone == 1 && all == 1 {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -222,7 +223,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, all := p.ConnCounts(); all != 2 {
+	if _, all := p.GoAwayAndTotalConnCounts(); all != 2 {
 		t.Errorf("%d connections, want 2", all)
 	}
 	for _, c := range []net.Conn{held, other} {

@@ -38,7 +38,7 @@ type Pool struct {
 	// OpenDelay is how long a new tunnel waits before its CONNECT is sent, as
 	// on a busy node. The delay exposes a peer that treats a PING
 	// acknowledgment as proof that no request is in transit.
-	OpenDelay time.Duration
+	TunnelOpenDelay time.Duration
 
 	dialMu sync.Mutex // held while dialing
 
@@ -56,7 +56,7 @@ type pooledConn struct {
 // response arrives, the tunnel stays open and the next hop is not notified. If
 // the next hop rejects the CONNECT, the error is a [hbonepeer.StatusError].
 func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) {
-	s, err := p.open(ctx, authority)
+	s, err := p.openStream(ctx, authority)
 	if err == nil {
 		err = s.AwaitResponse()
 	}
@@ -66,7 +66,7 @@ func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) 
 	return tunnelConn{s, authority}, nil
 }
 
-func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
+func (p *Pool) openStream(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
 	address, err := p.ResolveNextHop(ctx)
 	if err != nil {
 		return nil, err
@@ -121,12 +121,12 @@ func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error)
 	if err := secured.HandshakeContext(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("HBONE handshake with %s: %w", address, err), raw.Close())
 	}
-	_, leaf := peerOf(secured)
+	_, leaf := peerIdentityAndCert(secured)
 	c, err := hbonepeer.NewClientConn(secured)
 	if err != nil {
 		return nil, errors.Join(err, raw.Close())
 	}
-	c.HeadersDelay = p.OpenDelay
+	c.HeadersFrameDelay = p.TunnelOpenDelay
 	return &pooledConn{c, leaf}, nil
 }
 
@@ -143,7 +143,7 @@ func (p *Pool) PeerCertificate() *x509.Certificate {
 
 // ConnCounts returns the number of connections that have received a GOAWAY and
 // the total number of connections opened.
-func (p *Pool) ConnCounts() (goneAway, all int) {
+func (p *Pool) GoAwayAndTotalConnCounts() (goneAway, all int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
@@ -175,7 +175,7 @@ func (p *Pool) Close() {
 // HTTP returns a client that sends every request through a tunnel to authority,
 // regardless of the host in its URL. If reuseTunnels is false, each request
 // opens a new tunnel.
-func (p *Pool) HTTP(authority string, reuseTunnels bool) *http.Client {
+func (p *Pool) HTTPClient(authority string, reuseTunnels bool) *http.Client {
 	return NewHTTPClient(p.Connect, authority, reuseTunnels)
 }
 

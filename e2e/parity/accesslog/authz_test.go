@@ -62,7 +62,7 @@ var tcpExtAuthzFilter = jsonObject{"name": "envoy.filters.network.ext_authz", "t
 // request's path.
 type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
-	side *sidebyside.Side
+	side *sidebyside.ProxySide
 }
 
 func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
@@ -70,7 +70,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 	if q.GetAttributes().GetRequest() == nil { // for TCP, the destination selects the response
 		to := q.GetAttributes().GetDestination().GetAddress().GetSocketAddress()
 		for i := range tcpServices {
-			if tcpAuthority(i) == fmt.Sprintf("%s:%d", to.GetAddress(), to.GetPortValue()) {
+			if tcpServiceAuthority(i) == fmt.Sprintf("%s:%d", to.GetAddress(), to.GetPortValue()) {
 				path = tcpServices[i].name
 			}
 		}
@@ -88,14 +88,14 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 				Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}},
 		}, nil
 	case "/authz/hangs":
-		close(podClientSignal(s.side, query))
+		close(podClientSyncChannel(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	return nil, errors.New("this service fails")
 }
 
-func startAuthzServer(s *sidebyside.Side) string {
+func startAuthzServer(s *sidebyside.ProxySide) string {
 	l := s.Listen()
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, &authzServer{side: s})

@@ -51,14 +51,14 @@ type jsonObject = map[string]any
 
 // configureFaults adds routes and clusters to one proxy's configuration r. Each
 // makes requests fail in a different way.
-func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
+func configureFaults(s *sidebyside.ProxySide, r *testmesh.Resources) {
 	for _, l := range r.Listeners {
 		switch l["name"] {
 		case "main_internal":
 			addFaultRoutes(l, s)
 			addTCPServices(l, s)
 		case "connect_terminate":
-			connectionManager(l)["access_log"] = operatorLoggers(s)
+			connectionManager(l)["access_log"] = formatOperatorLoggers(s)
 		}
 	}
 	addCluster := func(name, address string, extra jsonObject) {
@@ -92,8 +92,8 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 		"@type":                "type.googleapis.com/" + options,
 		"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}}
 	addCluster("empty", "", nil)
-	addCluster("closed", s.NetworkPrefix+".2:1", nil)
-	addCluster("overflow", s.NetworkPrefix+".2:1", jsonObject{
+	addCluster("closed", s.LoopbackNetworkPrefix+".2:1", nil)
+	addCluster("overflow", s.LoopbackNetworkPrefix+".2:1", jsonObject{
 		"circuit_breakers": jsonObject{
 			"thresholds": []any{jsonObject{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}},
 		},
@@ -108,19 +108,19 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 		"explicit_http_config":         jsonObject{"http2_protocol_options": jsonObject{}},
 		"common_http_protocol_options": jsonObject{"max_stream_duration": "1s"}}}})
 	addCluster("dropped", address, http2)
-	setDropOverload(r, 1_000_000)
+	setClusterDropOverload(r, 1_000_000)
 	addCluster("nearly-dropped", address, http2)
-	setDropOverload(r, 999_999)
+	setClusterDropOverload(r, 999_999)
 	addCluster("unresolved", "no-such-host.invalid:80", jsonObject{
 		"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false,
 	})
 	addCluster("tls", startTLSServer(s), jsonObject{"transport_socket": upstreamTLSSocket(r)})
-	addCluster("collector", s.NetworkPrefix+".2:1", nil) // requests need spans, but no collector
+	addCluster("collector", s.LoopbackNetworkPrefix+".2:1", nil) // requests need spans, but no collector
 }
 
 // setDropOverload makes the most recently added cluster drop the given number
 // of requests per million.
-func setDropOverload(r *testmesh.Resources, millionths int) {
+func setClusterDropOverload(r *testmesh.Resources, millionths int) {
 	r.Clusters[len(r.Clusters)-1]["load_assignment"].(jsonObject)["policy"] = jsonObject{"drop_overloads": []any{
 		jsonObject{
 			"category": "all", "drop_percentage": jsonObject{"numerator": millionths, "denominator": "MILLION"},
@@ -136,7 +136,7 @@ func connectionManager(listener jsonObject) jsonObject {
 
 // addFaultRoutes inserts the test's routes before the listener's existing route
 // to the pod. It also adds the filters and loggers that the test needs.
-func addFaultRoutes(listener jsonObject, s *sidebyside.Side) {
+func addFaultRoutes(listener jsonObject, s *sidebyside.ProxySide) {
 	hcm := connectionManager(listener)
 	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
 	hcm["tracing"] = jsonObject{"random_sampling": jsonObject{"value": 100},
@@ -162,9 +162,9 @@ func addFaultRoutes(listener jsonObject, s *sidebyside.Side) {
 					},
 				}}}}, router)
 	vhost := hcm["route_config"].(jsonObject)["virtual_hosts"].([]any)[0].(jsonObject)
-	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, sampleMetadata("virtual host")
+	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, sampleFilterMetadata("virtual host")
 	routes := vhost["routes"].([]any)
-	routes[0].(jsonObject)["metadata"] = sampleMetadata("route")
+	routes[0].(jsonObject)["metadata"] = sampleFilterMetadata("route")
 	pod := routes[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var added []any
 	route := func(path string, action jsonObject) {
@@ -232,22 +232,22 @@ var tcpServices = []struct {
 	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", jsonObject{"max_downstream_connection_duration": "2s"}},
 	{"tcp-idle", "", jsonObject{"idle_timeout": "2s"}},
 	{"tcp-authorized", "", nil}, {"tcp-unauthorized", "", nil}, {"tcp-authz-fails", "", nil},
-	{tcpResetService, "", nil},
-	{missingECDSService, "", nil},
+	{tcpResetServiceName, "", nil},
+	{missingECDSServiceName, "", nil},
 }
 
 // tcpResetService is the name of a TCP service whose pod responds and then
 // resets the connection.
-const tcpResetService = "tcp-reset"
+const tcpResetServiceName = "tcp-reset"
 
 // missingECDSService is the name of an HTTP service with a filter whose
 // configuration should arrive through ECDS but never does.
-const missingECDSService = "unconfigured"
+const missingECDSServiceName = "unconfigured"
 
-func missingECDSConnectionManager(s *sidebyside.Side) jsonObject {
+func missingECDSConnectionManager(s *sidebyside.ProxySide) jsonObject {
 	source := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
 	if s.Name == "Envoy" { // Envoy has no control plane here
-		file := filepath.Join(s.Dir, "extensions.yaml")
+		file := filepath.Join(s.TempDir, "extensions.yaml")
 		if err := os.WriteFile(file, []byte("resources: []\n"), 0o600); err != nil {
 			panic(err)
 		}
@@ -258,8 +258,8 @@ func missingECDSConnectionManager(s *sidebyside.Side) jsonObject {
 	}
 	return jsonObject{"name": "envoy.filters.network.http_connection_manager", "typed_config": jsonObject{
 		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
-		"stat_prefix": missingECDSService, "access_log": accessLoggers(s),
-		"route_config": jsonObject{"name": missingECDSService,
+		"stat_prefix": missingECDSServiceName, "access_log": accessLoggers(s),
+		"route_config": jsonObject{"name": missingECDSServiceName,
 			"virtual_hosts": []any{jsonObject{"name": "all", "domains": []any{"*"}, "routes": []any{
 				jsonObject{
 					"name": "default", "match": jsonObject{"prefix": "/"}, "direct_response": jsonObject{"status": 200},
@@ -280,9 +280,9 @@ func missingECDSConnectionManager(s *sidebyside.Side) jsonObject {
 	}}
 }
 
-func tcpAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
+func tcpServiceAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
 
-func addTCPServices(listener jsonObject, s *sidebyside.Side) {
+func addTCPServices(listener jsonObject, s *sidebyside.ProxySide) {
 	chains := listener["filter_chains"].([]any)
 	pod := chains[0].(jsonObject)["name"]
 	ranges := listener["filter_chain_matcher"].(jsonObject)["matcher_tree"].(jsonObject)["custom_match"].(jsonObject)["typed_config"].(jsonObject)
@@ -301,7 +301,7 @@ func addTCPServices(listener jsonObject, s *sidebyside.Side) {
 		if strings.Contains(t.name, "auth") {
 			filters = slices.Insert(filters, 0, any(tcpExtAuthzFilter))
 		}
-		if t.name == missingECDSService {
+		if t.name == missingECDSServiceName {
 			filters = []any{missingECDSConnectionManager(s)}
 		}
 		chains = append(chains, jsonObject{"name": t.name, "filters": filters})
@@ -309,7 +309,7 @@ func addTCPServices(listener jsonObject, s *sidebyside.Side) {
 		if err != nil {
 			panic(err) // the value was decoded from JSON
 		}
-		host, _, _ := net.SplitHostPort(tcpAuthority(i))
+		host, _, _ := net.SplitHostPort(tcpServiceAuthority(i))
 		text := strings.NewReplacer(fmt.Sprint(pod), t.name, "10.96.0.1", host).Replace(string(b))
 		var m any
 		if err := json.Unmarshal([]byte(text), &m); err != nil {
@@ -320,14 +320,15 @@ func addTCPServices(listener jsonObject, s *sidebyside.Side) {
 	listener["filter_chains"], ranges["range_matchers"] = chains, match
 }
 
-func logFile(s *sidebyside.Side) string { return filepath.Join(s.Dir, "log") }
+func logFile(s *sidebyside.ProxySide) string { return filepath.Join(s.TempDir, "log") }
 
-func accessLoggers(s *sidebyside.Side) []any {
+func accessLoggers(s *sidebyside.ProxySide) []any {
 	format := jsonObject{"port": "%DOWNSTREAM_REMOTE_PORT%"}
 	for _, op := range failureLogOperators {
 		format[op] = "%" + op + "%"
 	}
-	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), logFormatLoggers(s), grpcServiceLoggers()),
+	return append(slices.Concat(formatOperatorLoggers(s), loggersWithFilters(s), logFormatLoggers(s),
+		grpcServiceLoggers()),
 		fileLogger(logFile(s), jsonObject{"json_format": format}))
 }
 
@@ -341,10 +342,10 @@ func fileLogger(path string, format jsonObject) jsonObject {
 // response flags that Envoy logs for it. It is read from testdata/faults.txt.
 type faultCase struct {
 	name, kind, request string
-	envoyFlags          string // response flags that Envoy logs
+	envoyResponseFlags  string // response flags that Envoy logs
 }
 
-func readFaults(t *testing.T) (all []faultCase) {
+func readFaultCases(t *testing.T) (all []faultCase) {
 	t.Helper()
 	f, err := os.Open("testdata/faults.txt")
 	testutil.NoError(t, err)
@@ -363,16 +364,16 @@ func readFaults(t *testing.T) (all []faultCase) {
 
 // triggerFault sends the request of f on a new connection and returns the
 // client's port.
-func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
+func sendFaultRequest(s *sidebyside.ProxySide, f faultCase) (port int, err error) {
 	// The connection stays open until the test ends, so that no other client
 	// reuses its port.
 	c := s.Client()
 	method, path, _ := strings.Cut(f.request, " ")
 	switch f.kind {
-	case "http", "http2", "grpc", "leaves", "leaves2", missingECDSService:
+	case "http", "http2", "grpc", "leaves", "leaves2", missingECDSServiceName:
 		authority := sidebyside.ServiceAuthority
-		if f.kind == missingECDSService {
-			authority = tcpAuthority(len(tcpServices) - 1)
+		if f.kind == missingECDSServiceName {
+			authority = tcpServiceAuthority(len(tcpServices) - 1)
 		}
 		client := c.NewHTTPClient(authority, f.kind == "http2" || f.kind == "grpc" || f.kind == "leaves2")
 		ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
@@ -380,7 +381,7 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		if strings.HasPrefix(f.kind, "leaves") {
 			_, query, _ := strings.Cut(f.request, "?")
 			go func() {
-				<-podClientSignal(s, query)
+				<-podClientSyncChannel(s, query)
 				cancel()
 			}()
 		}
@@ -430,18 +431,18 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		}) bool {
 			return t.name == f.request
 		})
-		conn, err := c.OpenTunnel(tcpAuthority(i))
+		conn, err := c.OpenTunnel(tcpServiceAuthority(i))
 		if err != nil {
 			return c.LastLocalPort(), nil //nolint:nilerr // an immediate close is a valid outcome
 		}
 		_ = conn.SetDeadline(time.Now().Add(responseTimeout))
 		text := "x"
-		if f.request == tcpResetService {
-			text += tcpResetService
+		if f.request == tcpResetServiceName {
+			text += tcpResetServiceName
 		}
 		_, _ = io.WriteString(conn, text)
 		_, err = conn.Read(make([]byte, 10))
-		if f.request == tcpResetService {
+		if f.request == tcpResetServiceName {
 			_, _ = io.WriteString(conn, "x") // the connection may have been reset
 		}
 		// Wait for the proxy to close it.
@@ -458,16 +459,16 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 // TestAccessLogsMatchEnvoy triggers each fault through Envoy and gowaypoint,
 // and verifies that both log the same value for every operator.
 func TestAccessLogsMatchEnvoy(t *testing.T) {
-	all := readFaults(t)
-	podClientSignals.Clear()
+	all := readFaultCases(t)
+	podClientSyncChannels.Clear()
 	operatorFixtures = readFixtures(t)
-	logFilters = readFilters(t)
-	wholeLogFormats = readLogFormats(t)
+	logFilters = readLogFilters(t)
+	logLineFormats = readLogFormats(t)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET",
 	})
-	ports := map[*sidebyside.Side]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.Side) {
+	ports := map[*sidebyside.ProxySide]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
+	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
 		// Limit concurrency, because more requests would make the short
@@ -477,7 +478,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 			slots <- struct{}{}
 			wg.Go(func() { // the faults are independent, and some are slow
 				defer func() { <-slots }()
-				port, err := triggerFault(s, f)
+				port, err := sendFaultRequest(s, f)
 				if err != nil {
 					t.Errorf("%s: %s: %v", s.Name, f.name, err)
 				}
@@ -489,9 +490,9 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 		wg.Wait()
 	})
 	flushLogsAndStop(lab, all, ports)
-	lab.ForEachSide(func(s *sidebyside.Side) { ports[s]["connect"] = ports[s]["ok"] })
-	t.Run("operators", func(t *testing.T) { compareOperators(t, operatorFixtures, lab, ports) })
-	t.Run("filters", func(t *testing.T) { compareFilters(t, lab, ports) })
+	lab.ForEachSide(func(s *sidebyside.ProxySide) { ports[s]["connect"] = ports[s]["ok"] })
+	t.Run("operators", func(t *testing.T) { compareFormatOperatorValues(t, operatorFixtures, lab, ports) })
+	t.Run("filters", func(t *testing.T) { compareLogFilters(t, lab, ports) })
 	t.Run("shapes", func(t *testing.T) { compareLogFormats(t, lab, ports) })
 	t.Run("services", func(t *testing.T) { compareLogServiceEntries(t, all, lab, ports) })
 	t.Run("flags", func(t *testing.T) { compareFaultLogs(t, all, lab, ports) })
@@ -499,7 +500,9 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 
 // compareFaultLogs verifies that Envoy and gowaypoint logged the same values of
 // [failureLogOperators] for each failed request.
-func compareFaultLogs(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareFaultLogs(
+	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
+) {
 	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)
 	for _, f := range all {
@@ -511,9 +514,10 @@ func compareFaultLogs(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports 
 			b = jsonObject{}
 		}
 		for _, op := range append([]string{"lines"}, failureLogOperators...) {
-			x, y := lab.Envoy.MaskNetworkPrefix(formatValue(a[op])), lab.Waypoint.MaskNetworkPrefix(formatValue(b[op]))
-			if op == "RESPONSE_FLAGS" && x != f.envoyFlags {
-				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyFlags)
+			x, y := lab.Envoy.MaskNetworkPrefix(formatLoggedValue(a[op])),
+				lab.Waypoint.MaskNetworkPrefix(formatLoggedValue(b[op]))
+			if op == "RESPONSE_FLAGS" && x != f.envoyResponseFlags {
+				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyResponseFlags)
 			}
 			if x == y || known.MatchAndMarkSeen(f.name, op, x, y) {
 				continue
@@ -535,7 +539,7 @@ func readLogLines(t *testing.T, file string) []string {
 	return strings.Split(strings.TrimSpace(string(content)), "\n")
 }
 
-func formatValue(v any) string {
+func formatLoggedValue(v any) string {
 	if v == nil {
 		return "-"
 	}
@@ -544,7 +548,7 @@ func formatValue(v any) string {
 
 // logEntriesByPort returns a side's last JSON log entry for each client port.
 // It adds the key "lines" with the number of entries for that port.
-func logEntriesByPort(t *testing.T, s *sidebyside.Side) map[int]jsonObject {
+func logEntriesByPort(t *testing.T, s *sidebyside.ProxySide) map[int]jsonObject {
 	t.Helper()
 	out := map[int]jsonObject{}
 	for _, line := range readLogLines(t, logFile(s)) {

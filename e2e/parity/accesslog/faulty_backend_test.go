@@ -16,26 +16,26 @@ import (
 // backend pod. The channel for a query string is closed when the pod hangs in
 // that request. The channel for a path is closed when the client has received
 // the start of the response.
-var podClientSignals sync.Map
+var podClientSyncChannels sync.Map
 
-func podClientSignal(s *sidebyside.Side, query string) chan struct{} {
-	c, _ := podClientSignals.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+func podClientSyncChannel(s *sidebyside.ProxySide, query string) chan struct{} {
+	c, _ := podClientSyncChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // signalResponseStarted notifies the pod that the client has received the start
 // of the response for path. It may be called several times for the same path.
-func signalResponseStarted(s *sidebyside.Side, path string) {
-	if _, loaded := podClientSignals.LoadOrStore(s.Name+" has "+path, nil); !loaded {
-		close(podClientSignal(s, path))
+func signalResponseStarted(s *sidebyside.ProxySide, path string) {
+	if _, loaded := podClientSyncChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
+		close(podClientSyncChannel(s, path))
 	}
 }
 
 // awaitResponseStarted waits until the client that requested path has received
 // the start of the response, which shows that the proxy has forwarded it.
-func awaitResponseStarted(s *sidebyside.Side, path string) {
+func awaitResponseStarted(s *sidebyside.ProxySide, path string) {
 	select {
-	case <-podClientSignal(s, path):
+	case <-podClientSyncChannel(s, path):
 	case <-time.After(responseTimeout): // the log comparison will fail
 	}
 }
@@ -45,9 +45,9 @@ const responseTimeout = 15 * time.Second
 
 // servePod is the pod's application. The last segment of a request's path
 // selects its behavior.
-func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
+func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
 	if b, err := c.Peek(1); err == nil && b[0] == 'x' { // a TCP client
-		if c.Buffered() == len(tcpResetService)+1 {
+		if c.Buffered() == len(tcpResetServiceName)+1 {
 			_, _ = io.WriteString(c, "x") // the client may have disconnected
 			_, _ = c.Discard(c.Buffered())
 			_, _ = c.Peek(1) // wait until the client has received it
@@ -65,7 +65,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
 		case "hang": // until the proxy closes the connection
 			if r.URL.RawQuery != "" {
-				close(podClientSignal(s, r.URL.RawQuery))
+				close(podClientSyncChannel(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -88,7 +88,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
 				awaitResponseStarted(s, r.URL.RequestURI())
-				close(podClientSignal(s, r.URL.RawQuery))
+				close(podClientSyncChannel(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -121,8 +121,8 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 
 // startHTTP2Server starts a plaintext HTTP/2 upstream server that is reached
 // without HBONE, and returns its address.
-func startHTTP2Server(s *sidebyside.Side) string {
-	l := s.ListenOn(http2Port)
+func startHTTP2Server(s *sidebyside.ProxySide) string {
+	l := s.ListenOnPodPort(http2Port)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	server := &http.Server{Protocols: protocols,

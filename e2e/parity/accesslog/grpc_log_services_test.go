@@ -112,12 +112,12 @@ type logService struct {
 
 // logServices maps the name of each compared proxy to the *logService that
 // receives its access logs.
-var logServices sync.Map
+var logServiceByProxy sync.Map
 
-func startLogService(s *sidebyside.Side) string {
+func startLogService(s *sidebyside.ProxySide) string {
 	l := s.Listen()
 	service := &logService{entries: map[string]map[string]string{}}
-	logServices.Store(s.Name, service)
+	logServiceByProxy.Store(s.Name, service)
 	server := grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(server, service)
 	logspb.RegisterLogsServiceServer(server, service)
@@ -139,10 +139,12 @@ func (s *logService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccess
 			name = m.GetIdentifier().GetLogName()
 		}
 		for _, e := range m.GetHttpLogs().GetLogEntry() {
-			s.store(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
+			s.storeLogEntry(name,
+				e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
 		}
 		for _, e := range m.GetTcpLogs().GetLogEntry() {
-			s.store(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
+			s.storeLogEntry(name,
+				e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
 		}
 	}
 }
@@ -153,14 +155,14 @@ func (s *logService) Export(
 	for _, r := range q.GetResourceLogs() {
 		for _, scope := range r.GetScopeLogs() {
 			for _, record := range scope.GetLogRecords() {
-				s.store("otel", record.GetAttributes()[0].GetValue().GetStringValue(), record)
+				s.storeLogEntry("otel", record.GetAttributes()[0].GetValue().GetStringValue(), record)
 			}
 		}
 	}
 	return &logspb.ExportLogsServiceResponse{}, nil
 }
 
-func (s *logService) store(name string, port any, m proto.Message) {
+func (s *logService) storeLogEntry(name string, port any, m proto.Message) {
 	fields := map[string]string{}
 	b, err := protojson.Marshal(m)
 	var v any
@@ -175,14 +177,14 @@ func (s *logService) store(name string, port any, m proto.Message) {
 
 // allFaultsLogged reports whether each gRPC access logger of the proxy s has
 // delivered an entry for each of the given failed requests.
-func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) bool {
-	v, _ := logServices.Load(s.Name)
+func allFaultsLogged(s *sidebyside.ProxySide, all []faultCase, ports map[string]int) bool {
+	v, _ := logServiceByProxy.Load(s.Name)
 	service := v.(*logService)
 	service.mu.Lock()
 	defer service.mu.Unlock()
 	for _, f := range all {
 		for _, logger := range []string{"http", "tcp", "otel"} {
-			if !malformedRequests.MatchString(f.name) &&
+			if !malformedRequestNamePattern.MatchString(f.name) &&
 				service.entries[fmt.Sprint(logger, " ", ports[f.name])] == nil {
 				return false
 			}
@@ -216,23 +218,23 @@ func flattenJSON(leaves map[string]string, at string, v any) {
 
 // varyingFieldPattern matches the fields that are compared only for presence.
 // These are times, IDs, ports, and sizes that depend on compression or timing.
-var varyingFieldPattern = regexp.MustCompile(
+var nondeterministicFieldPattern = regexp.MustCompile(
 	`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 
 // compareLogServiceEntries compares the entries that the two sides sent to
 // their log services.
 func compareLogServiceEntries(
-	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int,
+	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
 ) {
 	known := sidebyside.ReadDifferences(t, "testdata/services.txt")
-	fields := func(s *sidebyside.Side, logger, name string) map[string]string {
-		v, _ := logServices.Load(s.Name)
+	fields := func(s *sidebyside.ProxySide, logger, name string) map[string]string {
+		v, _ := logServiceByProxy.Load(s.Name)
 		service := v.(*logService)
 		service.mu.Lock()
 		defer service.mu.Unlock()
 		out := map[string]string{}
 		for path, value := range service.entries[fmt.Sprint(logger, " ", ports[s][name])] {
-			if varyingFieldPattern.MatchString(path) {
+			if nondeterministicFieldPattern.MatchString(path) {
 				value = "…"
 			}
 			out[path] = s.MaskNetworkPrefix(value)
@@ -240,7 +242,7 @@ func compareLogServiceEntries(
 		return out
 	}
 	for _, f := range all {
-		if malformedRequests.MatchString(f.name) {
+		if malformedRequestNamePattern.MatchString(f.name) {
 			continue
 		}
 		for _, logger := range []string{"http", "tcp", "otel"} {

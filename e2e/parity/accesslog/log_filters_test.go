@@ -24,14 +24,14 @@ import (
 // testdata/filters.txt.
 type logFilter struct {
 	name   string
-	filter jsonObject
+	config jsonObject
 }
 
 // logFilters holds the access log filters under test. It is set before the
 // proxies start.
 var logFilters []logFilter
 
-func readFilters(t *testing.T) (all []logFilter) {
+func readLogFilters(t *testing.T) (all []logFilter) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/filters.txt")
 	testutil.NoError(t, err)
@@ -41,7 +41,7 @@ func readFilters(t *testing.T) (all []logFilter) {
 			continue
 		}
 		f := logFilter{name: name}
-		if err := json.Unmarshal([]byte(filter), &f.filter); err != nil {
+		if err := json.Unmarshal([]byte(filter), &f.config); err != nil {
 			t.Fatalf("testdata/filters.txt: %s: %v", name, err)
 		}
 		all = append(all, f)
@@ -49,18 +49,18 @@ func readFilters(t *testing.T) (all []logFilter) {
 	return all
 }
 
-func filterLogPath(s *sidebyside.Side, i int) string {
-	return filepath.Join(s.Dir, "filter"+strconv.Itoa(i))
+func filterLogPath(s *sidebyside.ProxySide, i int) string {
+	return filepath.Join(s.TempDir, "filter"+strconv.Itoa(i))
 }
 
 // filterLoggers returns a logger for each of the [logFilters]. Each logs only
 // the client's port.
-func filterLoggers(s *sidebyside.Side) (all []any) {
+func loggersWithFilters(s *sidebyside.ProxySide) (all []any) {
 	for i, f := range logFilters {
 		l := fileLogger(filterLogPath(s, i), jsonObject{
 			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},
 		})
-		l["filter"] = f.filter
+		l["filter"] = f.config
 		all = append(all, l)
 	}
 	return all
@@ -68,14 +68,14 @@ func filterLoggers(s *sidebyside.Side) (all []any) {
 
 // malformedRequests matches the names of the requests for which Envoy's codec
 // discards the data that it has already parsed. See testdata/differences.txt.
-var malformedRequests = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
+var malformedRequestNamePattern = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
 
 // compareFilters verifies that each access log filter selects the same requests
 // in both proxies.
-func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int) {
 	for i, f := range logFilters {
-		passed := map[*sidebyside.Side]map[string]bool{}
-		lab.ForEachSide(func(s *sidebyside.Side) {
+		passed := map[*sidebyside.ProxySide]map[string]bool{}
+		lab.ForEachSide(func(s *sidebyside.ProxySide) {
 			lines := map[string]bool{}
 			for _, line := range readLogLines(t, filterLogPath(s, i)) {
 				lines[line] = true
@@ -90,7 +90,7 @@ func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Sid
 		var all, differ []string
 		for name := range ports[lab.Envoy] {
 			envoyLogged, waypointLogged := passed[lab.Envoy][name], passed[lab.Waypoint][name]
-			if envoyLogged != waypointLogged && !malformedRequests.MatchString(name) {
+			if envoyLogged != waypointLogged && !malformedRequestNamePattern.MatchString(name) {
 				differ = append(differ, fmt.Sprintf("%s: Envoy logs it: %v, we: %v", name, envoyLogged, waypointLogged))
 			}
 			if envoyLogged {

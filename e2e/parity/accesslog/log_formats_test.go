@@ -17,7 +17,7 @@ import (
 
 // wholeLogFormats holds the log formats from testdata/shapes.txt. It is set
 // before the proxies start.
-var wholeLogFormats []string
+var logLineFormats []string
 
 func readLogFormats(t *testing.T) (all []string) {
 	t.Helper()
@@ -31,14 +31,14 @@ func readLogFormats(t *testing.T) (all []string) {
 	return all
 }
 
-func formatLogPath(s *sidebyside.Side, i int, omit bool) string {
-	return filepath.Join(s.Dir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
+func logPathForFormat(s *sidebyside.ProxySide, i int, omit bool) string {
+	return filepath.Join(s.TempDir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
 // logFormatLoggers returns two loggers for each of the [wholeLogFormats], with
 // and without omit_empty_values. Each log line begins with the client's port.
-func logFormatLoggers(s *sidebyside.Side) (all []any) {
-	for i, shape := range wholeLogFormats {
+func logFormatLoggers(s *sidebyside.ProxySide) (all []any) {
+	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
 			format := jsonObject{"omit_empty_values": omit}
 			var value any
@@ -47,7 +47,7 @@ func logFormatLoggers(s *sidebyside.Side) (all []any) {
 			} else {
 				format["text_format_source"] = jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT% " + shape + "\n"}
 			}
-			all = append(all, fileLogger(formatLogPath(s, i, omit), format))
+			all = append(all, fileLogger(logPathForFormat(s, i, omit), format))
 		}
 	}
 	return all
@@ -57,19 +57,19 @@ func logFormatLoggers(s *sidebyside.Side) (all []any) {
 // log line.
 var leadingPortPattern = regexp.MustCompile(`^(?:\{"a port":)?([0-9]+)`)
 
-func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
-	for i, shape := range wholeLogFormats {
+func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int) {
+	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
-			lines := map[*sidebyside.Side]map[string]string{}
-			lab.ForEachSide(func(s *sidebyside.Side) {
+			lines := map[*sidebyside.ProxySide]map[string]string{}
+			lab.ForEachSide(func(s *sidebyside.ProxySide) {
 				lines[s] = map[string]string{}
-				for _, line := range readLogLines(t, formatLogPath(s, i, omit)) {
+				for _, line := range readLogLines(t, logPathForFormat(s, i, omit)) {
 					if m := leadingPortPattern.FindStringSubmatch(line); m != nil {
 						lines[s][m[1]] = strings.TrimPrefix(line, m[0])
 					}
 				}
 			})
-			for _, name := range fixtureRequests {
+			for _, name := range fixtureRequestNames {
 				if name == "connect" {
 					continue // another listener logs the CONNECT
 				}

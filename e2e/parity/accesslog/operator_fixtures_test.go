@@ -18,13 +18,13 @@ const operatorFixtureFile = "testdata/operators.txt"
 
 // An operatorFixture is a format operator with its parameters, and the values
 // that it logs for selected requests.
-type operatorFixture struct {
-	format                string            // such as "%REQ(:METHOD)%"
-	normalizerName        string            // key of the normalizer for its values
-	precedingCommentLines []string          // preceding comments and blank lines
-	envoyValues           map[string]string // Envoy's JSON value, by request name
-	waypointValues        map[string]string // only where gowaypoint differs
-	differenceReason      []string          // comment that explains the difference
+type formatOperatorFixture struct {
+	format                 string            // such as "%REQ(:METHOD)%"
+	valueNormalizerName    string            // key of the normalizer for its values
+	precedingCommentLines  []string          // preceding comments and blank lines
+	envoyValueByRequest    map[string]string // Envoy's JSON value, by request name
+	waypointValueByRequest map[string]string // only where gowaypoint differs
+	differenceReason       []string          // comment that explains the difference
 }
 
 // logValueNormalizers holds, by name, the functions that mask the parts of a
@@ -66,13 +66,13 @@ func regexpReplacer(pairs ...string) func(string) string {
 // individually.
 const defaultRequestKey = "others"
 
-func readFixtures(t *testing.T) []*operatorFixture {
+func readFixtures(t *testing.T) []*formatOperatorFixture {
 	t.Helper()
 	text, err := os.ReadFile(operatorFixtureFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var all []*operatorFixture
+	var all []*formatOperatorFixture
 	var above []string
 	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
 		inner, isInner := strings.CutPrefix(line, "\t")
@@ -85,9 +85,9 @@ func readFixtures(t *testing.T) []*operatorFixture {
 		case isInner:
 			f := all[len(all)-1]
 			names, value, ok := strings.Cut(inner, ": ")
-			into := f.envoyValues
+			into := f.envoyValueByRequest
 			if rest, isOurs := strings.CutPrefix(names, "ours, "); isOurs {
-				names, into = rest, f.waypointValues
+				names, into = rest, f.waypointValueByRequest
 			}
 			if !ok {
 				t.Fatalf("%s:%d: %q is not “requests: value”", operatorFixtureFile, i+1, inner)
@@ -103,9 +103,10 @@ func readFixtures(t *testing.T) []*operatorFixture {
 			if logValueNormalizers[class] == nil {
 				t.Fatalf("%s:%d: there is no class %q", operatorFixtureFile, i+1, class)
 			}
-			all = append(all, &operatorFixture{
-				format: operator, normalizerName: class, precedingCommentLines: above, envoyValues: map[string]string{},
-				waypointValues: map[string]string{},
+			all = append(all, &formatOperatorFixture{
+				format: operator, valueNormalizerName: class, precedingCommentLines: above,
+				envoyValueByRequest:    map[string]string{},
+				waypointValueByRequest: map[string]string{},
 			})
 			above = nil
 		case line == "" || strings.HasPrefix(line, "#"):
@@ -119,13 +120,13 @@ func readFixtures(t *testing.T) []*operatorFixture {
 
 // wantValues returns the values that Envoy and gowaypoint are expected to log
 // for the named request.
-func (f *operatorFixture) wantValues(request string) (envoyValue, waypointValue string) {
-	envoyValue, ok := f.envoyValues[request]
+func (f *formatOperatorFixture) expectedLogValues(request string) (envoyValue, waypointValue string) {
+	envoyValue, ok := f.envoyValueByRequest[request]
 	if !ok {
-		envoyValue = f.envoyValues[defaultRequestKey]
+		envoyValue = f.envoyValueByRequest[defaultRequestKey]
 	}
-	if waypointValue, ok = f.waypointValues[request]; !ok {
-		if waypointValue, ok = f.waypointValues[defaultRequestKey]; !ok {
+	if waypointValue, ok = f.waypointValueByRequest[request]; !ok {
+		if waypointValue, ok = f.waypointValueByRequest[defaultRequestKey]; !ok {
 			waypointValue = envoyValue
 		}
 	}
@@ -134,7 +135,7 @@ func (f *operatorFixture) wantValues(request string) (envoyValue, waypointValue 
 
 // writeFixtures rewrites [operatorFixtureFile] with the current values of all
 // fixtures.
-func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
+func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string) {
 	t.Helper()
 	var b bytes.Buffer
 	for _, f := range all {
@@ -142,16 +143,16 @@ func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 			b.WriteString(line + "\n")
 		}
 		b.WriteString(f.format)
-		if f.normalizerName != "" {
-			b.WriteString("  " + f.normalizerName)
+		if f.valueNormalizerName != "" {
+			b.WriteString("  " + f.valueNormalizerName)
 		}
 		b.WriteByte('\n')
-		writeValues(&b, "", f.envoyValues, requests)
-		if len(f.waypointValues) > 0 {
+		writeValuesWithRequestNames(&b, "", f.envoyValueByRequest, requests)
+		if len(f.waypointValueByRequest) > 0 {
 			for _, line := range f.differenceReason {
 				b.WriteString("\t" + line + "\n")
 			}
-			writeValues(&b, "ours, ", f.waypointValues, requests)
+			writeValuesWithRequestNames(&b, "ours, ", f.waypointValueByRequest, requests)
 		}
 	}
 	// The file is checked in.
@@ -163,7 +164,7 @@ func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 // writeValues writes one line for each distinct value, listing the requests
 // that have it. Envoy's most frequent value is written under
 // [defaultRequestKey].
-func writeValues(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
+func writeValuesWithRequestNames(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string
 	requestsByValue := map[string][]string{}
 	for _, r := range requests {

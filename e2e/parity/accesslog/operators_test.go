@@ -27,7 +27,7 @@ var recordFlag = flag.Bool("record", false, "write the values that Envoy and we 
 // fixtureRequests lists the requests from testdata/faults.txt for which the
 // logged value of each operator is recorded. The name "connect" means the
 // CONNECT request of the tunnel that carries the first request.
-var fixtureRequests = []string{
+var fixtureRequestNames = []string{
 	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response",
 	"rewritten", "tls",
 	"closed-retried", "timeout", "tcp", "tcp-closed", "connect",
@@ -58,11 +58,11 @@ const valueSeparator = " ¦ "
 
 // operatorFixtures holds the operators under test. It is set before the proxies
 // start.
-var operatorFixtures []*operatorFixture
+var operatorFixtures []*formatOperatorFixture
 
 // operatorLoggers returns a logger for each of the [logFormatVariants]. Each
 // logs every operator to a separate file.
-func operatorLoggers(s *sidebyside.Side) (all []any) {
+func formatOperatorLoggers(s *sidebyside.ProxySide) (all []any) {
 	for _, form := range logFormatVariants {
 		var names []string
 		object := jsonObject{}
@@ -84,13 +84,13 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 					"\n",
 			}
 		}
-		all = append(all, fileLogger(filepath.Join(s.Dir, form.name), format))
+		all = append(all, fileLogger(filepath.Join(s.TempDir, form.name), format))
 	}
 	return all
 }
 
 // sampleMetadata returns filter metadata that has a value of each type.
-func sampleMetadata(where string) jsonObject {
+func sampleFilterMetadata(where string) jsonObject {
 	return jsonObject{"filter_metadata": jsonObject{"test": jsonObject{
 		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil,
 		"list": []any{"a", 1, jsonObject{"in": "list"}},
@@ -122,9 +122,9 @@ func upstreamTLSSocket(r *testmesh.Resources) jsonObject {
 
 // startTLSServer starts an upstream server that terminates TLS itself, and
 // returns its address.
-func startTLSServer(s *sidebyside.Side) string {
-	l := s.ListenOn(tlsPort)
-	server := &http.Server{TLSConfig: s.PodTLS(),
+func startTLSServer(s *sidebyside.ProxySide) string {
+	l := s.ListenOnPodPort(tlsPort)
+	server := &http.Server{TLSConfig: s.PodTLSConfig(),
 		// A test server needs no timeouts.
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, "ok")
@@ -135,25 +135,25 @@ func startTLSServer(s *sidebyside.Side) string {
 
 // compareOperators compares the logged values with the fixtures. With -record,
 // it rewrites the fixtures instead.
-func compareOperators(
-	t *testing.T, all []*operatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int,
+func compareFormatOperatorValues(
+	t *testing.T, all []*formatOperatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
 ) {
 	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {
 		if *recordFlag {
-			f.envoyValues, f.waypointValues = map[string]string{}, map[string]string{}
+			f.envoyValueByRequest, f.waypointValueByRequest = map[string]string{}, map[string]string{}
 		}
-		for _, name := range fixtureRequests {
+		for _, name := range fixtureRequestNames {
 			a := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name])
 			b := f.normalizedValue(lab.Waypoint, waypointLogs, 0, name, ports[lab.Waypoint][name])
 			if *recordFlag {
-				f.envoyValues[name] = a
+				f.envoyValueByRequest[name] = a
 				if b != a {
-					f.waypointValues[name] = b
+					f.waypointValueByRequest[name] = b
 				}
 				continue
 			}
-			wantA, wantB := f.wantValues(name)
+			wantA, wantB := f.expectedLogValues(name)
 			if a != wantA {
 				t.Errorf("%s of %s: Envoy logs %s, %s says %s", f.format, name, a, operatorFixtureFile, wantA)
 			}
@@ -161,7 +161,7 @@ func compareOperators(
 				t.Errorf("%s of %s: we log %s, want %s", f.format, name, b, wantB)
 			}
 		}
-		if len(f.waypointValues) > 0 && len(f.differenceReason) == 0 {
+		if len(f.waypointValueByRequest) > 0 && len(f.differenceReason) == 0 {
 			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFixtureFile)
 		}
 		// If the proxies agree in JSON, they must also agree in the other log
@@ -195,23 +195,25 @@ func compareOperators(
 		}
 	}
 	if *recordFlag {
-		writeFixtures(t, all, fixtureRequests)
+		writeFixtures(t, all, fixtureRequestNames)
 	}
 }
 
 // operatorValues maps each operator in one log line to its JSON-encoded value.
-type operatorValues map[string]string
+type valueByFormatOperator map[string]string
 
 // readOperatorLogs reads the access logs that contain all format operators from
 // the proxy s. The result has one map for each of [logFormatVariants], keyed by
 // the client's port. The key of a CONNECT request has the prefix "connect ".
-func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) []map[string]operatorValues {
+func readOperatorLogs(
+	t *testing.T, s *sidebyside.ProxySide, all []*formatOperatorFixture,
+) []map[string]valueByFormatOperator {
 	t.Helper()
-	out := make([]map[string]operatorValues, len(logFormatVariants))
+	out := make([]map[string]valueByFormatOperator, len(logFormatVariants))
 	for i, form := range logFormatVariants {
-		out[i] = map[string]operatorValues{}
-		for _, line := range readLogLines(t, filepath.Join(s.Dir, form.name)) {
-			v := operatorValues{}
+		out[i] = map[string]valueByFormatOperator{}
+		for _, line := range readLogLines(t, filepath.Join(s.TempDir, form.name)) {
+			v := valueByFormatOperator{}
 			if form.json {
 				var o map[string]json.RawMessage
 				if err := json.Unmarshal([]byte(line), &o); err != nil {
@@ -242,8 +244,8 @@ func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) 
 
 // normalizedValue returns the value that f's operator logged for a request,
 // with the parts that vary between runs masked.
-func (f *operatorFixture) normalizedValue(
-	s *sidebyside.Side, lines []map[string]operatorValues, form int, request string, port int,
+func (f *formatOperatorFixture) normalizedValue(
+	s *sidebyside.ProxySide, lines []map[string]valueByFormatOperator, form int, request string, port int,
 ) string {
 	key := strconv.Itoa(port)
 	if request == "connect" {
@@ -257,12 +259,12 @@ func (f *operatorFixture) normalizedValue(
 	if !ok {
 		return "left out"
 	}
-	if f.normalizerName == "packed" && http2Requests[request] ||
-		(f.normalizerName == "size" || f.normalizerName == "tunnel") && request == "connect" {
+	if f.valueNormalizerName == "packed" && http2Requests[request] ||
+		(f.valueNormalizerName == "size" || f.valueNormalizerName == "tunnel") && request == "connect" {
 		return logValueNormalizers["number"](v)
 	}
-	if f.normalizerName == "size" ||
-		f.normalizerName == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
+	if f.valueNormalizerName == "size" ||
+		f.valueNormalizerName == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
 			strings.HasSuffix(f.format, "_SENT%") {
 		// The length of x-envoy-upstream-service-time varies, because one
 		// response takes 0 ms and another 12 ms.
@@ -272,16 +274,16 @@ func (f *operatorFixture) normalizedValue(
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return logValueNormalizers[f.normalizerName](s.MaskNetworkPrefix(v))
+	return logValueNormalizers[f.valueNormalizerName](s.MaskNetworkPrefix(v))
 }
 
 // flushLogsAndStop stops both proxies after they have written their logs. Envoy
 // flushes its files when it exits, but gowaypoint is killed and flushes once a
 // second. The function therefore waits until the log services have received all
 // faults, and then for more than a second.
-func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.Side]map[string]int) {
+func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.ProxySide]map[string]int) {
 	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
-	lab.ForEachSide(func(s *sidebyside.Side) {
+	lab.ForEachSide(func(s *sidebyside.ProxySide) {
 		for !allFaultsLogged(s, all, ports[s]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
@@ -296,5 +298,5 @@ func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebysid
 		// Stop reports a proxy that has exited.
 		_, _ = admin.AdminRequest(context.Background(), http.MethodGet, "/ready")
 	}
-	lab.ForEachSide((*sidebyside.Side).Stop)
+	lab.ForEachSide((*sidebyside.ProxySide).Stop)
 }

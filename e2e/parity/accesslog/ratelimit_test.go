@@ -62,7 +62,7 @@ func addRateLimitFilters(hcm jsonObject, pod any) []any {
 // /limit-hangs, and returns an error for other paths.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	side *sidebyside.Side
+	side *sidebyside.ProxySide
 }
 
 func (s *rateLimitServer) ShouldRateLimit(
@@ -74,14 +74,14 @@ func (s *rateLimitServer) ShouldRateLimit(
 			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower"),
 		}, nil
 	case "/limit-hangs":
-		close(podClientSignal(s.side, query))
+		close(podClientSyncChannel(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	return nil, errors.New("gowaypoint does not use this limit")
 }
 
-func startRateLimitServer(s *sidebyside.Side) string {
+func startRateLimitServer(s *sidebyside.ProxySide) string {
 	l := s.Listen()
 	server := grpc.NewServer()
 	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{side: s})

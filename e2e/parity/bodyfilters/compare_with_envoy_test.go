@@ -47,9 +47,9 @@ type filterChainCase struct {
 	Filters []jsonObject `json:"filters"` // typed_config of filter-0, filter-1 and so on
 	// Routes holds per-route filter configurations, keyed by path prefix and
 	// then by filter name.
-	Routes map[string]jsonObject `json:"routes"`
+	PerRouteConfigs map[string]jsonObject `json:"routes"`
 	// HTTP2 makes the backend use HTTP/2.
-	HTTP2 bool `json:"http2"`
+	BackendUsesHTTP2 bool `json:"http2"`
 	// Requests have the form "header=value ... METHOD /path body", where body
 	// may contain Go escapes. The query string sets the status, size and
 	// headers of the backend's response, and echo=1 makes the backend echo the
@@ -57,8 +57,8 @@ type filterChainCase struct {
 	Requests []string `json:"requests"`
 }
 
-func (g *filterChainCase) configure(r *testmesh.Resources) {
-	hcm := sidebyside.ConnectionManager(r)
+func (g *filterChainCase) applyToResources(r *testmesh.Resources) {
+	hcm := sidebyside.ServiceConnectionManager(r)
 	isRBAC := func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.http.rbac" }
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // allow every method
 	for i, c := range g.Filters {
@@ -70,9 +70,9 @@ func (g *filterChainCase) configure(r *testmesh.Resources) {
 	baseRoute := host["routes"].([]any)[0].(jsonObject)
 	directResponse := jsonObject{"status": 503, "body": jsonObject{"inline_string": strings.Repeat("no ", 30)}}
 	routes := []any{jsonObject{"match": jsonObject{"prefix": "/direct"}, "direct_response": directResponse}}
-	for _, path := range slices.Sorted(maps.Keys(g.Routes)) {
+	for _, path := range slices.Sorted(maps.Keys(g.PerRouteConfigs)) {
 		r := maps.Clone(baseRoute)
-		r["name"], r["match"], r["typed_per_filter_config"] = path, jsonObject{"prefix": path}, g.Routes[path]
+		r["name"], r["match"], r["typed_per_filter_config"] = path, jsonObject{"prefix": path}, g.PerRouteConfigs[path]
 		routes = append(routes, r)
 	}
 	host["routes"] = append(routes, baseRoute)
@@ -145,8 +145,8 @@ func formatHeaders(h http.Header) string {
 
 // serve runs the backend on a tunnel, using HTTP/2 if g.HTTP2 is set and
 // HTTP/1.1 otherwise.
-func (g *filterChainCase) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
-	if g.HTTP2 {
+func (g *filterChainCase) serveBackend(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+	if g.BackendUsesHTTP2 {
 		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: g})
 		return
 	}
@@ -229,15 +229,15 @@ func TestSameAsEnvoy(t *testing.T) {
 	for _, g := range groups {
 		t.Run(g.Name, func(t *testing.T) {
 			port := testmesh.HTTP
-			if g.HTTP2 {
+			if g.BackendUsesHTTP2 {
 				port = testmesh.HTTP2
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
-				ServeTunnel: g.serve, PortProtocol: port,
-				EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) { g.configure(r) },
+				ServeTunnel: g.serveBackend, PortProtocol: port,
+				EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) { g.applyToResources(r) },
 			})
-			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(s *sidebyside.Side) {
+			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.ProxySide) {
 				for v, client := range []*http.Client{
 					s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 					s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),
@@ -249,12 +249,12 @@ func TestSameAsEnvoy(t *testing.T) {
 							t.Logf("%s: %s: %v", s.Name, request, err)
 						}
 						got[s] = append(got[s], sidebyside.RequestOutcome{
-							Case: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+							CaseName: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 						})
 					}
 				}
 			})
-			lab.Compare(t, got, []string{
+			lab.CompareOutcomes(t, got, []string{
 				".compressor.", "csrf.", "api_key_auth.", "set_metadata.", "json_to_metadata.", "ip_tagging.",
 			}, "testdata/differences-"+g.Name+".txt")
 		})

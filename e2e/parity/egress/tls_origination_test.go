@@ -76,7 +76,7 @@ func (c *tlsOriginationCase) clusterConfig(address, ca string) jsonObject {
 
 // startTLSServer starts a server that responds with the SNI and the Host header
 // of each request. It returns the server's address and PEM certificate.
-func startTLSServer(t *testing.T, s *sidebyside.Side) (address, ca string) {
+func startTLSServer(t *testing.T, s *sidebyside.ProxySide) (address, ca string) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "SNI %q, host %q", r.TLS.ServerName, r.Host)
 	}))
@@ -95,10 +95,10 @@ func TestSameAsEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: func(*sidebyside.Side, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: func(*sidebyside.ProxySide, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			address, ca := startTLSServer(t, s)
-			hcm := sidebyside.ConnectionManager(r)
+			hcm := sidebyside.ServiceConnectionManager(r)
 			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 				return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 			})
@@ -119,8 +119,8 @@ func TestSameAsEnvoy(t *testing.T) {
 			}
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.Side) {
+	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxySide) {
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		for _, c := range f.Cases {
 			for _, request := range c.Requests {
@@ -128,11 +128,12 @@ func TestSameAsEnvoy(t *testing.T) {
 				if err != nil {
 					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 				}
-				got[s] = append(got[s], sidebyside.RequestOutcome{Case: c.Name, Request: request, Values: o})
+				got[s] = append(got[s],
+					sidebyside.RequestOutcome{CaseName: c.Name, Request: request, ObservedValues: o})
 			}
 		}
 	})
-	lab.Compare(t, got, nil, "testdata/differences.txt")
+	lab.CompareOutcomes(t, got, nil, "testdata/differences.txt")
 }
 
 // sendRequest sends a request and returns the response's status and body. It

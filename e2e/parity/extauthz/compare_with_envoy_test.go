@@ -32,8 +32,8 @@ type jsonObject = map[string]any
 // A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
 // enabled only on the case's routes, and the requests to send to those routes.
 type filterCase struct {
-	Name   string     `json:"name"`
-	Filter jsonObject `json:"filter"`
+	Name         string     `json:"name"`
+	FilterConfig jsonObject `json:"filter"`
 	// Route and Host are the filter's configurations for the route and the
 	// virtual host.
 	Route, Host jsonObject
@@ -46,15 +46,15 @@ type filterCase struct {
 
 type caseFile struct {
 	// GRPC and HTTP hold the authorization service's responses, keyed by name.
-	GRPC  map[string]jsonObject        `json:"grpc"`
-	HTTP  map[string]httpCheckResponse `json:"http"`
-	Cases []filterCase                 `json:"cases"`
+	GRPCResponses map[string]jsonObject        `json:"grpc"`
+	HTTPResponses map[string]httpCheckResponse `json:"http"`
+	Cases         []filterCase                 `json:"cases"`
 }
 
 const extAuthzTypeURL = "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz"
 
-func filterName(i int) string { return fmt.Sprintf("authz-%d", i) }
-func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
+func filterName(i int) string  { return fmt.Sprintf("authz-%d", i) }
+func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // shadowRBACFilter is an RBAC filter like the one that istiod puts before
 // ext_authz. Its shadow rules match requests that have an x-mark header.
@@ -72,7 +72,7 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -82,8 +82,9 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 	var hosts []any
 	for i, c := range cases {
 		added = append(added, jsonObject{
-			"name":         filterName(i),
-			"typed_config": mergeObjects(jsonObject{"@type": extAuthzTypeURL, "transport_api_version": "V3"}, c.Filter),
+			"name": filterName(i),
+			"typed_config": mergeObjects(jsonObject{"@type": extAuthzTypeURL, "transport_api_version": "V3"},
+				c.FilterConfig),
 		})
 		perRoute, perHost := jsonObject{}, jsonObject{}
 		for k := range cases {
@@ -109,7 +110,7 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 				"metadata": jsonObject{"filter_metadata": jsonObject{"plans": jsonObject{"plan": "gold"}}}}
 		}
 		hosts = append(hosts,
-			jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost,
+			jsonObject{"name": c.Name, "domains": []any{hostForCase(i)}, "typed_per_filter_config": perHost,
 				"routes": []any{
 					route("special", jsonObject{
 						"prefix": "/", "headers": []any{jsonObject{"name": "x-special", "present_match": true}},
@@ -143,7 +144,7 @@ func formatHeaders(h http.Header) string {
 
 // serveEcho is a pod application that responds with a description of each
 // request that it receives.
-func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -208,15 +209,16 @@ func TestSameAsEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	for _, c := range f.Cases {
-		extendTimeouts(c.Filter)
+		extendExtAuthzTimeouts(c.FilterConfig)
 	}
 	services := map[string]*authzServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: serveEcho,
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			if services[s.Name] == nil {
 				services[s.Name] = &authzServer{
-					grpcResponses: f.GRPC, httpResponses: f.HTTP, checkRequestsByID: map[string]string{},
+					grpcResponses: f.GRPCResponses, httpResponses: f.HTTPResponses,
+					checkRequestsByID: map[string]string{},
 				}
 			}
 			server := grpc.NewServer()
@@ -231,7 +233,7 @@ func TestSameAsEnvoy(t *testing.T) {
 	var outcomes [2][2][]sidebyside.RequestOutcome // indexed by side and HTTP version
 	// Run concurrently, so that the waits for a hanging service overlap.
 	var all sync.WaitGroup
-	sides := []*sidebyside.Side{lab.Envoy, lab.Waypoint}
+	sides := []*sidebyside.ProxySide{lab.Envoy, lab.Waypoint}
 	for i, s := range sides {
 		for v := range 2 {
 			client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, v == 1)
@@ -241,11 +243,11 @@ func TestSameAsEnvoy(t *testing.T) {
 		}
 	}
 	all.Wait()
-	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
 	for i, s := range sides {
 		got[s] = slices.Concat(outcomes[i][:]...)
 	}
-	lab.Compare(t, got, []string{".ext_authz."}, "testdata/differences.txt")
+	lab.CompareOutcomes(t, got, []string{".ext_authz."}, "testdata/differences.txt")
 }
 
 // sendAllRequests sends the requests of all cases with client and returns their
@@ -256,7 +258,7 @@ func sendAllRequests(
 	for i, c := range cases {
 		for k, request := range c.Requests {
 			id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-			o, err := sendRequest(client, caseHost(i), request, id)
+			o, err := sendRequest(client, hostForCase(i), request, id)
 			if err != nil {
 				t.Errorf("%s: %s: %v; through ours: %t", c.Name, request, err, isWaypoint)
 				o = map[string]string{}
@@ -265,7 +267,7 @@ func sendAllRequests(
 				o["asked"] = stripPrincipals(o["asked"])
 			}
 			got = append(got, sidebyside.RequestOutcome{
-				Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+				CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 			})
 		}
 	}
@@ -275,10 +277,10 @@ func sendAllRequests(
 // extendTimeouts lengthens the timeouts in the ext_authz configuration o. The
 // original values are meant for in-process tests and are too short for a
 // separate proxy process on a busy machine.
-func extendTimeouts(o jsonObject) {
+func extendExtAuthzTimeouts(o jsonObject) {
 	for name, v := range o {
 		if inner, ok := v.(jsonObject); ok {
-			extendTimeouts(inner)
+			extendExtAuthzTimeouts(inner)
 		} else if name == "timeout" && v == "0.3s" {
 			o[name] = "2s"
 		}

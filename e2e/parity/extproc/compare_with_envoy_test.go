@@ -31,14 +31,14 @@ type filterCase struct {
 	Name string `json:"name"`
 	// Filter is the filter's configuration, and Route holds its per-route
 	// overrides.
-	Filter jsonObject `json:"filter"`
-	Route  jsonObject `json:"route"`
+	FilterConfig   jsonObject `json:"filter"`
+	PerRouteConfig jsonObject `json:"route"`
 	// UseGoogleGRPC makes the filter address the ext_proc server with
 	// google_grpc instead of a cluster.
 	UseGoogleGRPC bool `json:"direct"`
 	// Responses holds the ext_proc server's response for each processing phase.
 	// See [extProcServer.Process].
-	Responses jsonObject `json:"says"`
+	ResponsesByPhase jsonObject `json:"says"`
 	// Requests have the form "header=value ... METHOD /path body". Each is sent
 	// over HTTP/1.1 and HTTP/2, and the backend echoes it.
 	Requests []string `json:"requests"`
@@ -46,15 +46,15 @@ type filterCase struct {
 
 const extProcTypePrefix = "type.googleapis.com/envoy.extensions.filters.http.ext_proc.v3."
 
-func filterName(i int) string { return fmt.Sprintf("processor-%d", i) }
-func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
+func filterName(i int) string  { return fmt.Sprintf("processor-%d", i) }
+func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // configureCases adds the ext_proc server's cluster to r, and a filter and a
 // virtual host for each case.
 func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -71,7 +71,7 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 				"google_grpc": jsonObject{"target_uri": address, "stat_prefix": "processor"},
 			}
 		}
-		maps.Copy(config, c.Filter)
+		maps.Copy(config, c.FilterConfig)
 		if config["message_timeout"] == nil {
 			config["message_timeout"] = "5s" // allow for a busy machine
 		}
@@ -82,15 +82,17 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 				perRoute[filterName(k)] = jsonObject{"@type": extProcTypePrefix + "ExtProcPerRoute", "disabled": true}
 			}
 		}
-		if c.Route != nil {
-			perRoute[filterName(i)] = jsonObject{"@type": extProcTypePrefix + "ExtProcPerRoute", "overrides": c.Route}
+		if c.PerRouteConfig != nil {
+			perRoute[filterName(i)] = jsonObject{
+				"@type": extProcTypePrefix + "ExtProcPerRoute", "overrides": c.PerRouteConfig,
+			}
 		}
 		route := func(name string, match jsonObject) jsonObject {
 			return jsonObject{"name": name, "match": match, "route": jsonObject{"cluster": pod},
 				"typed_per_filter_config": perRoute,
 				"request_headers_to_add":  []any{jsonObject{"header": jsonObject{"key": "x-route", "value": name}}}}
 		}
-		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
+		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{hostForCase(i)}, "routes": []any{
 			route("special", jsonObject{
 				"prefix": "/", "headers": []any{jsonObject{"name": "x-special", "present_match": true}},
 			}), route("plain", jsonObject{"prefix": "/"})}})
@@ -111,8 +113,8 @@ func TestSameAsEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &cases)
 	processors := map[string]*extProcServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: sidebyside.Echo,
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: sidebyside.ServeEcho,
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			p := &extProcServer{}
 			processors[s.Name] = p
 			server := grpc.NewServer()
@@ -123,9 +125,9 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
 	var mu sync.Mutex
-	lab.ForEachSideParallel(func(s *sidebyside.Side) {
+	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
 		var outcomes []sidebyside.RequestOutcome
 		p := processors[s.Name]
 		clients := []*http.Client{
@@ -135,14 +137,14 @@ func TestSameAsEnvoy(t *testing.T) {
 		for i, c := range cases {
 			for _, request := range c.Requests {
 				for v, client := range clients {
-					p.startCase(c.Responses)
-					o := sidebyside.SendRequest(client, caseHost(i), request)
-					if c.Filter["observability_mode"] == true {
+					p.setScriptedResponses(c.ResponsesByPhase)
+					o := sidebyside.SendRequest(client, hostForCase(i), request)
+					if c.FilterConfig["observability_mode"] == true {
 						p.awaitStream()
 					}
-					o["shown"] = s.MaskNetworkPrefix(p.transcript())
+					o["shown"] = s.MaskNetworkPrefix(p.awaitReceivedMessages())
 					outcomes = append(outcomes, sidebyside.RequestOutcome{
-						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 					})
 				}
 			}
@@ -151,5 +153,5 @@ func TestSameAsEnvoy(t *testing.T) {
 		defer mu.Unlock()
 		got[s] = outcomes
 	})
-	lab.Compare(t, got, []string{".ext_proc."}, "testdata/differences.txt")
+	lab.CompareOutcomes(t, got, []string{".ext_proc."}, "testdata/differences.txt")
 }

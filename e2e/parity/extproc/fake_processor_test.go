@@ -26,7 +26,7 @@ import (
 type extProcServer struct {
 	servicev3.UnimplementedExternalProcessorServer
 	mu               sync.Mutex
-	responses        map[string]any // keyed by phase, such as request_headers
+	responsesByPhase map[string]any // keyed by phase, such as request_headers
 	receivedMessages []string
 	openStreams      sync.WaitGroup
 	streamStarted    chan struct{} // receives a value when a stream starts
@@ -35,10 +35,10 @@ type extProcServer struct {
 // startCase sets the responses, keyed by processing phase, that the server
 // sends for the next HTTP request. It also discards the messages recorded so
 // far.
-func (p *extProcServer) startCase(scripted map[string]any) {
+func (p *extProcServer) setScriptedResponses(scripted map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.responses, p.receivedMessages, p.streamStarted = scripted, nil, make(chan struct{}, 1)
+	p.responsesByPhase, p.receivedMessages, p.streamStarted = scripted, nil, make(chan struct{}, 1)
 }
 
 // awaitStream waits until a stream has started since the last call to
@@ -53,7 +53,7 @@ func (p *extProcServer) awaitStream() {
 
 // transcript waits for all streams to end and returns the messages received
 // since the last call to startCase.
-func (p *extProcServer) transcript() string {
+func (p *extProcServer) awaitReceivedMessages() string {
 	p.openStreams.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,7 +85,7 @@ func (p *extProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) err
 		} else {
 			p.receivedMessages = append(p.receivedMessages, phase+" "+text)
 		}
-		scripted := p.responses[phase]
+		scripted := p.responsesByPhase[phase]
 		p.mu.Unlock()
 		a := continueResponse(phase)
 		switch scripted {

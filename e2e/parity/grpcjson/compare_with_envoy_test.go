@@ -140,7 +140,7 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Grpc-Status", map[bool]string{true: "13", false: "0"}[id == "late"])
 }
 
-func (s *shopService) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
+func (s *shopService) serve(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: s})
 }
 
@@ -166,8 +166,8 @@ func TestSameAsEnvoy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel: s.serve, PortProtocol: testmesh.HTTP2,
-				EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) {
-					hcm := sidebyside.ConnectionManager(r)
+				EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) {
+					hcm := sidebyside.ServiceConnectionManager(r)
 					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 						return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 					})
@@ -181,19 +181,19 @@ func TestSameAsEnvoy(t *testing.T) {
 						any(jsonObject{"name": "transcoder", "typed_config": config}))
 				},
 			})
-			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(side *sidebyside.Side) {
+			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(side *sidebyside.ProxySide) {
 				client := side.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 				for line := range strings.Lines(string(text)) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 					path, body, _ := strings.Cut(rest, " ")
 					got[side] = append(got[side], sidebyside.RequestOutcome{
-						Case: strings.TrimSpace(line), Request: name,
-						Values: sendRequest(t, client, method, path, body),
+						CaseName: strings.TrimSpace(line), Request: name,
+						ObservedValues: sendRequest(t, client, method, path, body),
 					})
 				}
 			})
-			lab.Compare(t, got, nil, "testdata/differences-"+name+".txt")
+			lab.CompareOutcomes(t, got, nil, "testdata/differences-"+name+".txt")
 		})
 	}
 }

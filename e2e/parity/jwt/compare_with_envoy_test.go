@@ -35,10 +35,10 @@ type jsonObject = map[string]any
 // token's claims may set, "admin" matches tokens with that role, and "plain"
 // matches all other requests.
 type filterCase struct {
-	Name   string     `json:"name"`
-	Filter jsonObject `json:"filter"`
+	Name         string     `json:"name"`
+	FilterConfig jsonObject `json:"filter"`
 	// Route is the filter's per-route configuration.
-	Route jsonObject `json:"route"`
+	PerRouteConfig jsonObject `json:"route"`
 	// Requests have the form "METHOD /path | header: value | ...", where
 	// ${NAME} is replaced with the named token. Each request is sent twice over
 	// HTTP/1.1 and twice over HTTP/2, to also cover tokens that the proxy has
@@ -53,15 +53,15 @@ type caseFile struct {
 
 const jwtAuthnTypePrefix = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3."
 
-func filterName(i int) string { return fmt.Sprintf("jwt-%d", i) }
-func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
+func filterName(i int) string  { return fmt.Sprintf("jwt-%d", i) }
+func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // configureCases adds the JWKS server's cluster and an access log to r, and a
 // filter and a virtual host for each case.
 func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	hcm["access_log"] = []any{jsonObject{"name": "log", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
 		"log_format": jsonObject{
@@ -78,7 +78,7 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 	var added, hosts []any
 	for i, c := range cases {
 		config := jsonObject{"@type": jwtAuthnTypePrefix + "JwtAuthentication"}
-		maps.Copy(config, c.Filter)
+		maps.Copy(config, c.FilterConfig)
 		added = append(added, jsonObject{"name": filterName(i), "typed_config": config})
 		perRoute := jsonObject{}
 		for k := range cases {
@@ -86,9 +86,9 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 				perRoute[filterName(k)] = jsonObject{"@type": jwtAuthnTypePrefix + "PerRouteConfig", "disabled": true}
 			}
 		}
-		if c.Route != nil {
+		if c.PerRouteConfig != nil {
 			routeConfig := jsonObject{"@type": jwtAuthnTypePrefix + "PerRouteConfig"}
-			maps.Copy(routeConfig, c.Route)
+			maps.Copy(routeConfig, c.PerRouteConfig)
 			perRoute[filterName(i)] = routeConfig
 		}
 		route := func(name string, match jsonObject) jsonObject {
@@ -99,7 +99,7 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 		admin := jsonObject{"filter": "envoy.filters.http.jwt_authn",
 			"path":  []any{jsonObject{"key": "payload"}, jsonObject{"key": "role"}},
 			"value": jsonObject{"string_match": jsonObject{"exact": "admin"}}}
-		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
+		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{hostForCase(i)}, "routes": []any{
 			route("forged", jsonObject{
 				"prefix":  "/",
 				"headers": []any{jsonObject{"name": "x-sub", "string_match": jsonObject{"exact": "forged"}}},
@@ -131,7 +131,7 @@ func formatHeaders(h http.Header) string {
 
 // serveEcho is a pod application that responds with a description of each
 // request that it receives.
-func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header)
 		_, err := fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
@@ -170,7 +170,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 // addLoggedValues reads the access log at path and adds each request's response
 // code details, response flags and metadata to outcomes. It waits for the log
 // to be complete, because Envoy flushes it only every ten seconds.
-func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.RequestOutcome) {
+func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebyside.RequestOutcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		text, err := os.ReadFile(path) // the path is chosen by the test
@@ -183,10 +183,10 @@ func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.R
 		}
 		for _, line := range lines {
 			f := strings.Split(line, "\t")
-			if len(f) != 4 || outcomes[f[0]].Values == nil {
+			if len(f) != 4 || outcomes[f[0]].ObservedValues == nil {
 				t.Fatalf("log line %q", line)
 			}
-			v := outcomes[f[0]].Values
+			v := outcomes[f[0]].ObservedValues
 			v["details"], v["flags"], v["metadata"] = f[1], f[2], f[3]
 			var m any
 			if json.Unmarshal([]byte(f[3]), &m) == nil {
@@ -209,16 +209,16 @@ func TestSameAsEnvoy(t *testing.T) {
 		tokens[name] = issuer.issue(t, k)
 	}
 	for i := range f.Cases {
-		issuer.expandNestedPlaceholders(t, f.Cases[i].Filter)
+		issuer.expandNestedPlaceholders(t, f.Cases[i].FilterConfig)
 	}
 	servers := map[string]*jwksServer{}
-	logOf := func(s *sidebyside.Side) string { return filepath.Join(s.Dir, "access.log") }
+	logOf := func(s *sidebyside.ProxySide) string { return filepath.Join(s.TempDir, "access.log") }
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: serveEcho,
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			if servers[s.Name] == nil {
 				servers[s.Name] = &jwksServer{
-					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequests: map[string]string{},
+					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequestByPath: map[string]string{},
 				}
 			}
 			l := s.Listen()
@@ -226,8 +226,8 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.Side) {
+	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxySide) {
 		clients := []*http.Client{
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),
@@ -237,26 +237,27 @@ func TestSameAsEnvoy(t *testing.T) {
 			for k, request := range c.Requests {
 				for v := range 4 {
 					id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-					values, err := sendRequest(clients[v%2], caseHost(i),
+					values, err := sendRequest(clients[v%2], hostForCase(i),
 						issuer.expandPlaceholders(t, request, tokens), id)
 					if err != nil {
 						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 					}
 					o := sidebyside.RequestOutcome{
-						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), Values: values,
+						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), ObservedValues: values,
 					}
 					byID[id] = o
 					got[s] = append(got[s], o)
 				}
 			}
 		}
-		addLoggedValues(t, logOf(s), byID)
+		addAccessLogValues(t, logOf(s), byID)
 		server := servers[s.Name]
 		server.mu.Lock()
 		defer server.mu.Unlock()
 		got[s] = append(got[s], sidebyside.RequestOutcome{
-			Case: "keys", Request: "what servers of keys are asked", Values: server.firstRequests,
+			CaseName: "keys", Request: "what servers of keys are asked", ObservedValues: server.firstRequestByPath,
 		})
 	})
-	lab.Compare(t, got, []string{"jwt_authn.allowed", "jwt_authn.denied", "jwt_authn.cors"}, "testdata/differences.txt")
+	lab.CompareOutcomes(t, got, []string{"jwt_authn.allowed", "jwt_authn.denied", "jwt_authn.cors"},
+		"testdata/differences.txt")
 }

@@ -34,7 +34,7 @@ type tokenSpec struct {
 	PublicKeyAsSecret bool `json:"secret"`
 	// DeclaredAlg, if set, is the algorithm to put in the header of a token
 	// that is actually signed with ES256.
-	DeclaredAlg string `json:"says"`
+	HeaderAlgOverride string `json:"says"`
 	// RawSegments, if set, are encoded and joined to form the token, and the
 	// other fields are ignored. Such a token has no valid signature.
 	RawSegments []string `json:"sections"`
@@ -93,7 +93,7 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 		}
 		return strings.Join(out, ".")
 	}
-	if k.DeclaredAlg != "" {
+	if k.HeaderAlgOverride != "" {
 		return i.issueWithWrongAlg(t, k)
 	}
 	o := (&jose.SignerOptions{}).WithHeader("kid", k.Alg)
@@ -124,7 +124,7 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 func (i tokenIssuer) issueWithWrongAlg(t *testing.T, k tokenSpec) string {
 	t.Helper()
 	encode := base64.RawURLEncoding.EncodeToString
-	text := encode([]byte(`{"alg":"`+k.DeclaredAlg+`"}`)) + "." + encode([]byte(k.Claims))
+	text := encode([]byte(`{"alg":"`+k.HeaderAlgOverride+`"}`)) + "." + encode([]byte(k.Claims))
 	sum := sha256.Sum256([]byte(text))
 	r, s, err := ecdsa.Sign(rand.Reader, i["ES256"].(*ecdsa.PrivateKey), sum[:])
 	if err != nil {
@@ -174,17 +174,17 @@ func (i tokenIssuer) expandNestedPlaceholders(t *testing.T, v any) any {
 // A jwksServer is a JWKS endpoint. The first segment of the request path
 // selects its response.
 type jwksServer struct {
-	validJWKS     string
-	mu            sync.Mutex
-	firstRequests map[string]string // summary of the first request for each path
+	validJWKS          string
+	mu                 sync.Mutex
+	firstRequestByPath map[string]string // summary of the first request for each path
 }
 
 func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.Header.Del("X-Forwarded-For") // contains Envoy's address
 	r.Header.Del("X-Envoy-Internal")
 	s.mu.Lock()
-	if s.firstRequests[r.URL.Path] == "" {
-		s.firstRequests[r.URL.Path] = r.Method + " " + r.Host + r.RequestURI + " " + formatHeaders(r.Header)
+	if s.firstRequestByPath[r.URL.Path] == "" {
+		s.firstRequestByPath[r.URL.Path] = r.Method + " " + r.Host + r.RequestURI + " " + formatHeaders(r.Header)
 	}
 	s.mu.Unlock()
 	switch kind, _, _ := strings.Cut(r.URL.Path[1:], "/"); kind {

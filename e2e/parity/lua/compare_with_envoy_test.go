@@ -31,14 +31,14 @@ type scriptCase struct {
 	Requests []string `json:"requests"`
 }
 
-func caseHost(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
+func hostForCase(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 
 // configureCases adds a Lua filter to r, and a virtual host with the case's
 // script for each case.
 func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -50,25 +50,26 @@ func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
 	}))
 	var hosts []any
 	for i, c := range cases {
-		hosts = append(hosts, jsonObject{"name": caseHost(i), "domains": []any{caseHost(i)}, "metadata": jsonObject{
-			"filter_metadata": jsonObject{"envoy.filters.http.lua": jsonObject{"team": "blue"}},
-		}, "routes": []any{jsonObject{
-			"name": "plain", "match": jsonObject{"prefix": "/"}, "route": jsonObject{"cluster": pod},
-			"metadata": jsonObject{
-				"filter_metadata": jsonObject{"envoy.filters.http.lua": jsonObject{"plan": "gold"}},
-			},
-			"typed_per_filter_config": jsonObject{
-				"envoy.filters.http.lua": jsonObject{
-					"@type": lua + "PerRoute", "source_code": jsonObject{"inline_string": c.Script},
+		hosts = append(hosts,
+			jsonObject{"name": hostForCase(i), "domains": []any{hostForCase(i)}, "metadata": jsonObject{
+				"filter_metadata": jsonObject{"envoy.filters.http.lua": jsonObject{"team": "blue"}},
+			}, "routes": []any{jsonObject{
+				"name": "plain", "match": jsonObject{"prefix": "/"}, "route": jsonObject{"cluster": pod},
+				"metadata": jsonObject{
+					"filter_metadata": jsonObject{"envoy.filters.http.lua": jsonObject{"plan": "gold"}},
 				},
-			},
-		}}})
+				"typed_per_filter_config": jsonObject{
+					"envoy.filters.http.lua": jsonObject{
+						"@type": lua + "PerRoute", "source_code": jsonObject{"inline_string": c.Script},
+					},
+				},
+			}}})
 	}
 	rc["virtual_hosts"] = hosts
 }
 
 // serveCallout is the handler for the HTTP calls that scripts make.
-func serveCallout(w http.ResponseWriter, r *http.Request) {
+func serveScriptHTTPCall(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/deny":
 		w.Header().Set("X-Why", "because")
@@ -112,16 +113,16 @@ func TestSameAsEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/scripts.yaml", &cases)
 	cases = append(cases, luaExpressionCases(t)...)
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: sidebyside.Echo,
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: sidebyside.ServeEcho,
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			l := s.Listen()
 			// Returns when the listener closes.
-			go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }()
+			go func() { _ = http.Serve(l, http.HandlerFunc(serveScriptHTTPCall)) }()
 			configureCases(r, l.Addr().String(), cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.Side) {
+	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxySide) {
 		clients := []*http.Client{
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),
@@ -136,12 +137,12 @@ func TestSameAsEnvoy(t *testing.T) {
 			for _, request := range c.Requests {
 				for v, client := range clients {
 					got[s] = append(got[s], sidebyside.RequestOutcome{
-						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request),
-						Values: sidebyside.SendRequest(client, caseHost(i), request),
+						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request),
+						ObservedValues: sidebyside.SendRequest(client, hostForCase(i), request),
 					})
 				}
 			}
 		}
 	})
-	lab.Compare(t, got, nil, "testdata/differences.txt")
+	lab.CompareOutcomes(t, got, nil, "testdata/differences.txt")
 }

@@ -49,8 +49,8 @@ type rateLimitCase struct {
 // A caseFile is the contents of testdata/cases.yaml.
 type caseFile struct {
 	// Responses holds the rate limit service's response for each domain.
-	Responses map[string]jsonObject `json:"answers"`
-	Cases     []rateLimitCase       `json:"cases"`
+	ResponsesByDomain map[string]jsonObject `json:"answers"`
+	Cases             []rateLimitCase       `json:"cases"`
 }
 
 // A rateLimitServer is a fake global rate limit service for one of the two
@@ -95,7 +95,8 @@ func (s *rateLimitServer) receivedRequests() map[string]string {
 }
 
 const (
-	localFilter, globalFilter                     = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
+	localRateLimitFilterName, globalRateLimitFilterName = "envoy.filters.http.local_ratelimit",
+		"envoy.filters.http.ratelimit"
 	localRateLimitTypeURL, globalRateLimitTypeURL = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
 		"type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
 	// requestIDHeader carries the ID that identifies a request to the rate
@@ -107,13 +108,14 @@ const (
 // one route for each case.
 func configureCases(r *testmesh.Resources, service string, cases []rateLimitCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("limits", service, true))
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
 		any(jsonObject{
-			"name": localFilter, "typed_config": jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": "local"},
+			"name":         localRateLimitFilterName,
+			"typed_config": jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": "local"},
 		}),
-		any(jsonObject{"name": globalFilter,
+		any(jsonObject{"name": globalRateLimitFilterName,
 			"typed_config": jsonObject{"@type": globalRateLimitTypeURL, "domain": "ok", "timeout": "10s",
 				"failure_mode_deny": true,
 				"rate_limit_service": jsonObject{
@@ -135,29 +137,30 @@ func configureCases(r *testmesh.Resources, service string, cases []rateLimitCase
 		}
 		perRoute := jsonObject{}
 		if c.Local != nil {
-			perRoute[localFilter] = mergeObjects(jsonObject{
+			perRoute[localRateLimitFilterName] = mergeObjects(jsonObject{
 				"@type": localRateLimitTypeURL, "stat_prefix": fmt.Sprintf("case-%d", i),
 			}, c.Local)
 		}
 		if c.Global != nil {
-			perRoute[globalFilter] = mergeObjects(jsonObject{"@type": globalRateLimitTypeURL + "PerRoute"}, c.Global)
+			perRoute[globalRateLimitFilterName] = mergeObjects(jsonObject{"@type": globalRateLimitTypeURL + "PerRoute"},
+				c.Global)
 		}
 		if len(perRoute) > 0 {
 			route["typed_per_filter_config"] = perRoute
 		}
 		hosts = append(hosts,
-			mergeObjects(jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{route}}, c.Host))
+			mergeObjects(jsonObject{"name": c.Name, "domains": []any{hostForCase(i)}, "routes": []any{route}}, c.Host))
 	}
 	rc["virtual_hosts"] = hosts
 }
 
 func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
 
-func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
+func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // serveAddedHeaders is a pod application that responds with the request headers
 // that the rate limit filters added.
-func serveAddedHeaders(_ *sidebyside.Side, c *sidebyside.Conn) {
+func echoAddedHeaders(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body := ""
 		for _, name := range []string{"X-Limited", "X-Plan"} {
@@ -207,10 +210,10 @@ func TestSameAsEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: serveAddedHeaders, AllowedMethod: "GET",
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: echoAddedHeaders, AllowedMethod: "GET",
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 			if services[s.Name] == nil {
-				services[s.Name] = &rateLimitServer{responses: f.Responses, requestsByID: map[string]string{}}
+				services[s.Name] = &rateLimitServer{responses: f.ResponsesByDomain, requestsByID: map[string]string{}}
 			}
 			server := grpc.NewServer()
 			servicev3.RegisterRateLimitServiceServer(server, services[s.Name])
@@ -220,18 +223,19 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), f.Cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.Side) { // sequential, because limits are stateful
+	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxySide) { // sequential, because limits are stateful
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {
 				id := fmt.Sprintf("id-%d-%d", i, k)
-				o, err := sendRequest(client, caseHost(i), request, id)
+				o, err := sendRequest(client, hostForCase(i), request, id)
 				if err != nil {
 					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 				}
 				o["id"] = id
-				got[s] = append(got[s], sidebyside.RequestOutcome{Case: c.Name, Request: request, Values: o})
+				got[s] = append(got[s],
+					sidebyside.RequestOutcome{CaseName: c.Name, Request: request, ObservedValues: o})
 			}
 		}
 	})
@@ -246,8 +250,8 @@ func TestSameAsEnvoy(t *testing.T) {
 		envoyRequests, waypointRequests = services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
 	}
 	for i := range got[lab.Envoy] {
-		a, b := got[lab.Envoy][i].Values, got[lab.Waypoint][i].Values
+		a, b := got[lab.Envoy][i].ObservedValues, got[lab.Waypoint][i].ObservedValues
 		a["asked"], b["asked"] = envoyRequests[a["id"]], waypointRequests[b["id"]]
 	}
-	lab.Compare(t, got, []string{".http_local_rate_limit.", ".ratelimit."}, "testdata/differences.txt")
+	lab.CompareOutcomes(t, got, []string{".http_local_rate_limit.", ".ratelimit."}, "testdata/differences.txt")
 }

@@ -41,10 +41,10 @@ type routingScenario struct {
 	} `json:"cases"`
 }
 
-func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
+func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
-func (s *routingScenario) configure(r *testmesh.Resources) {
-	hcm := sidebyside.ConnectionManager(r)
+func (s *routingScenario) applyToResources(r *testmesh.Resources) {
+	hcm := sidebyside.ServiceConnectionManager(r)
 	maps.Copy(hcm, s.Manager)
 	rc := hcm["route_config"].(jsonObject)
 	maps.Copy(rc, s.Routes)
@@ -62,7 +62,7 @@ func (s *routingScenario) configure(r *testmesh.Resources) {
 					"header": jsonObject{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"},
 				}}}
 		}
-		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
+		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{hostForCase(i)}, "routes": []any{
 			route("wanted", c.Match, c.Rewrite), route("other", jsonObject{"prefix": "/"}, "")}})
 	}
 	rc["virtual_hosts"] = hosts
@@ -93,7 +93,7 @@ var comparedHeaders = []string{
 
 // serveEcho is a pod application that responds with each request's path and
 // [comparedHeaders].
-func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.URL.RequestURI()
 		for _, name := range comparedHeaders {
@@ -135,10 +135,10 @@ func TestSameAsEnvoy(t *testing.T) {
 		t.Run(s.Name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel:   serveEcho,
-				EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) { s.configure(r) },
+				EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) { s.applyToResources(r) },
 			})
-			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(side *sidebyside.Side) {
+			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(side *sidebyside.ProxySide) {
 				clients := []*http.Client{
 					side.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 					side.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),
@@ -146,18 +146,18 @@ func TestSameAsEnvoy(t *testing.T) {
 				for k, c := range s.Cases {
 					for _, request := range c.Requests {
 						for v, client := range clients {
-							o, err := sendRequest(client, caseHost(k), request)
+							o, err := sendRequest(client, hostForCase(k), request)
 							if err != nil {
 								t.Fatalf("%s: %s: %s: %v", side.Name, c.Name, request, err)
 							}
 							got[side] = append(got[side], sidebyside.RequestOutcome{
-								Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+								CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 							})
 						}
 					}
 				}
 			})
-			lab.Compare(t, got, nil, "testdata/"+s.Name+"-differences.txt")
+			lab.CompareOutcomes(t, got, nil, "testdata/"+s.Name+"-differences.txt")
 		})
 	}
 }

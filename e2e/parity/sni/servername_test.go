@@ -94,8 +94,10 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	for _, action := range []string{"DENY", "ALLOW"} {
 		t.Run(action, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{PortProtocol: testmesh.TCP,
-				EditResources: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
-				ServeTunnel: func(_ *sidebyside.Side, c *sidebyside.Conn) {
+				EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+					configureSNIPolicy(s, r, action)
+				},
+				ServeTunnel: func(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
 						_, _ = io.WriteString(c, "heard") // the client detects a failure
 						// Returning with unread data would reset the tunnel,
@@ -108,7 +110,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				if action == "ALLOW" {
 					want = c.allow
 				}
-				lab.ForEachSide(func(s *sidebyside.Side) {
+				lab.ForEachSide(func(s *sidebyside.ProxySide) {
 					want := want
 					if c.stricter && s == lab.Waypoint {
 						want = "closed"
@@ -118,7 +120,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 					}
 				})
 			}
-			lab.ForEachSide(func(s *sidebyside.Side) {
+			lab.ForEachSide(func(s *sidebyside.ProxySide) {
 				if s == lab.Envoy {
 					s.Stop() // Envoy flushes every 10 s and on exit
 				}
@@ -129,7 +131,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				var b []byte
 				for range 100 { // gowaypoint flushes every second
 					var err error
-					if b, err = os.ReadFile(filepath.Join(s.Dir, "log")); err == nil &&
+					if b, err = os.ReadFile(filepath.Join(s.TempDir, "log")); err == nil &&
 						strings.Count(string(b), "\n") >= len(want) {
 						break
 					}
@@ -145,7 +147,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 
 // sendFirstBytes opens a tunnel and sends firstBytes in two writes. It returns
 // "passes" if the pod responded, and "closed" otherwise.
-func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string {
+func sendFirstBytes(t *testing.T, s *sidebyside.ProxySide, firstBytes string) string {
 	t.Helper()
 	c, err := s.Client().OpenTunnel(sidebyside.ServiceAuthority)
 	if err != nil { // the reset arrived before the 200 was seen
@@ -167,7 +169,7 @@ func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string 
 
 // configureSNIPolicy adds to r the configuration that istiod sends for a TLS
 // port with a connection.sni policy, and an access log.
-func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string) {
+func configureSNIPolicy(s *sidebyside.ProxySide, r *testmesh.Resources, action string) {
 	r.ForEachJSONObject(func(o map[string]any) {
 		switch {
 		case o["name"] == "main_internal" && o["listener_filters"] != nil:
@@ -188,7 +190,7 @@ func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string
 		case o["stat_prefix"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local":
 			o["access_log"] = []any{jsonObject{"name": "envoy.access_loggers.file", "typed_config": jsonObject{
 				"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
-				"path":  filepath.Join(s.Dir, "log"),
+				"path":  filepath.Join(s.TempDir, "log"),
 				"log_format": jsonObject{
 					"text_format_source": jsonObject{"inline_string": "%REQUESTED_SERVER_NAME%\n"},
 				}}}}

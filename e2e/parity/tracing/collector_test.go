@@ -30,7 +30,7 @@ var _ = gzip.Name // registers gzip for the gRPC collector
 
 // connectEvent is the name of the span event for a request that opened a new
 // connection. It is ignored, because it is unpredictable which requests do so.
-const connectEvent = "connect"
+const connectSpanEventName = "connect"
 
 // A span is a trace span that a collector received, in a form that is the same
 // for Zipkin and OTLP. Envoy and gowaypoint must produce the same properties
@@ -43,7 +43,7 @@ type span struct {
 
 // startCollectors starts a side's Zipkin, OTLP/HTTP and OTLP/gRPC collectors.
 // It returns their addresses, keyed by cluster name.
-func startCollectors(t *testing.T, s *sidebyside.Side, rec *trafficRecorder) map[string]net.Addr {
+func startCollectors(t *testing.T, s *sidebyside.ProxySide, rec *trafficRecorder) map[string]net.Addr {
 	t.Helper()
 	web, rpc := s.Listen(), s.Listen()
 	mux := http.NewServeMux()
@@ -72,7 +72,7 @@ func startCollectors(t *testing.T, s *sidebyside.Side, rec *trafficRecorder) map
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	})
 	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) {
-		rec.recordExtAuthzCheck(r.Header.Get(caseHeader), r.Header)
+		rec.recordExtAuthzCheck(r.Header.Get(testCaseNameHeader), r.Header)
 	})
 	server := &http.Server{Handler: mux} // a test server needs no timeouts
 	go func() { _ = server.Serve(web) }()
@@ -108,7 +108,8 @@ type authzServer struct {
 
 func (a *authzServer) Check(ctx context.Context, r *authv3.CheckRequest) (*authv3.CheckResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
-	a.recorder.recordExtAuthzCheck(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[caseHeader], http.Header(md))
+	a.recorder.recordExtAuthzCheck(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[testCaseNameHeader],
+		http.Header(md))
 	return &authv3.CheckResponse{Status: &rpcstatus.Status{}}, nil
 }
 
@@ -132,7 +133,7 @@ func (z *zipkinSpan) toSpan() *span {
 	}
 	for _, a := range z.Annotations {
 		// gowaypoint appends a duration to the name.
-		if name, _, _ := strings.Cut(a.Value, " "); name != connectEvent {
+		if name, _, _ := strings.Cut(a.Value, " "); name != connectSpanEventName {
 			f["annotation "+name] = "yes"
 		}
 	}
@@ -167,7 +168,7 @@ func spanFromOTLP(s *tracepb.Span) *span {
 		"has times": fmt.Sprint(s.GetStartTimeUnixNano() > 0 && s.GetEndTimeUnixNano() > s.GetStartTimeUnixNano()),
 	}
 	for _, e := range s.GetEvents() {
-		if e.GetName() != connectEvent {
+		if e.GetName() != connectSpanEventName {
 			n.properties["event "+e.GetName()] = "yes"
 		}
 	}

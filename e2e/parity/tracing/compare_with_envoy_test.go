@@ -64,8 +64,8 @@ func readRequests(t *testing.T) []requestCase {
 func TestTracesMatchEnvoy(t *testing.T) {
 	configs, requests := readConfigs(t), readRequests(t)
 	lab, all := startLab(t, configs)
-	responses := map[*sidebyside.Side]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.Side) { sendAllRequests(t, s, configs, requests, responses[s]) })
+	responses := map[*sidebyside.ProxySide]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
+	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) { sendAllRequests(t, s, configs, requests, responses[s]) })
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
 	for end := time.Now().Add(10 * time.Second); ; { // a delayed proxy may send its last spans late
@@ -92,8 +92,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 // unexpectedDifferences returns the differences between the two proxies that
 // are not in the list of known differences. Each consists of the request name,
 // the key that differs, Envoy's value and gowaypoint's value.
-func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*trafficRecorder,
-	responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
+func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxySide]*trafficRecorder,
+	responses map[*sidebyside.ProxySide]map[string]http.Header, configs []tracingConfig, requests []requestCase,
 	known *sidebyside.ExpectedDifferences,
 ) (found [][4]string) {
 	for _, c := range configs {
@@ -102,8 +102,9 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*traffi
 				continue
 			}
 			name := c.name + "/" + r.name
-			envoyValues := observedValues(lab.Envoy, all[lab.Envoy], name, &r, responses[lab.Envoy][name])
-			waypointValues := observedValues(lab.Waypoint, all[lab.Waypoint], name, &r, responses[lab.Waypoint][name])
+			envoyValues := observedHeadersAndSpans(lab.Envoy, all[lab.Envoy], name, &r, responses[lab.Envoy][name])
+			waypointValues := observedHeadersAndSpans(lab.Waypoint, all[lab.Waypoint], name, &r,
+				responses[lab.Waypoint][name])
 			// A span that only one side created is already reported by the span
 			// count.
 			onlyIn := func(v, other map[string]string, key string) bool {
@@ -139,11 +140,12 @@ func isSampledRandomly(c tracingConfig, r requestCase) bool {
 // using one connection per configuration. It stores the response headers in
 // responses.
 func sendAllRequests(
-	t *testing.T, s *sidebyside.Side, configs []tracingConfig, requests []requestCase, responses map[string]http.Header,
+	t *testing.T, s *sidebyside.ProxySide, configs []tracingConfig, requests []requestCase,
+	responses map[string]http.Header,
 ) {
 	c := s.Client()
 	for i, cfg := range configs {
-		client := c.NewHTTPClient(serviceAuthority(i), cfg.http2)
+		client := c.NewHTTPClient(serviceAuthority(i), cfg.useHTTP2)
 		for _, r := range requests {
 			if isSampledRandomly(cfg, r) {
 				continue
@@ -154,7 +156,7 @@ func sendAllRequests(
 				return
 			}
 			name := cfg.name + "/" + r.name
-			req.Header.Set(caseHeader, name)
+			req.Header.Set(testCaseNameHeader, name)
 			req.Header.Set("User-Agent", "") // omits the header
 			if hasLowRandomSampling(cfg) {
 				// Fixes the sampling value at 5535 of 10,000.
@@ -184,16 +186,16 @@ func sendAllRequests(
 // observedValues returns the effects of the named request: the headers that the
 // backend and the client received, and the spans. The values are normalized for
 // comparison, and each key describes its value.
-func observedValues(
-	s *sidebyside.Side, all *trafficRecorder, name string, r *requestCase, response http.Header,
+func observedHeadersAndSpans(
+	s *sidebyside.ProxySide, all *trafficRecorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	out := map[string]string{"to the backend, times": fmt.Sprint(all.requestCounts[name])}
-	for h, v := range all.requests[name] {
+	for h, v := range all.backendHeadersByCase[name] {
 		out["to the backend "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
-	for h, v := range all.requests[name+mirroredSuffix] {
+	for h, v := range all.backendHeadersByCase[name+mirroredRequestSuffix] {
 		out["to the mirror "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
 	for h, v := range all.extAuthzHeaders[name] {
@@ -226,7 +228,7 @@ func observedValues(
 	for _, h := range r.headers {
 		sentValues += " " + h[1]
 	}
-	ids := idPlaceholders(out, sentValues)
+	ids := newIDMaskingReplacer(out, sentValues)
 	for k, v := range out {
 		out[k] = s.MaskNetworkPrefix(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
 			if strings.Contains(sentValues, id) {
@@ -247,7 +249,7 @@ var (
 // that a proxy generated, so that the two proxies' values can be compared. Each
 // placeholder names the ID's role and length. IDs that occur in sentValues are
 // not masked.
-func idPlaceholders(values map[string]string, sentValues string) *strings.Replacer {
+func newIDMaskingReplacer(values map[string]string, sentValues string) *strings.Replacer {
 	var pairs []string
 	done := map[string]bool{}
 	name := func(id, label string) {

@@ -33,18 +33,18 @@ type jsonObject = map[string]any
 // A tracingConfig is one tracing configuration under test. Each gets a separate
 // service, so that all of them can share the two proxies.
 type tracingConfig struct {
-	name    string
-	tracing jsonObject
+	name            string
+	tracingSettings jsonObject
 	// requestIDExtension is the configuration of request_id_extension. If it is
 	// nil, istiod's default is used.
 	requestIDExtension jsonObject
 	// filters are inserted before the existing HTTP filters.
-	filters []any
+	extraHTTPFilters []any
 	// hcmOverrides holds fields that override those of the
 	// HttpConnectionManager.
 	hcmOverrides jsonObject
 	// http2 makes the clients and the backend use HTTP/2.
-	http2 bool
+	useHTTP2 bool
 }
 
 // readConfigs returns the configurations in testdata/configs.json, sorted by
@@ -95,7 +95,7 @@ func withHTTP2(cluster jsonObject) jsonObject {
 
 // addServices adds to r a copy of the existing filter chain for each
 // configuration in list, and a cluster for each collector.
-func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[string]net.Addr) {
+func addServicePerTracingConfig(r *testmesh.Resources, list []tracingConfig, collectors map[string]net.Addr) {
 	for _, l := range r.Listeners {
 		if l["name"] != "main_internal" {
 			continue
@@ -107,16 +107,16 @@ func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[str
 			chain := deepCopy(chains[0].(jsonObject))
 			chain["name"] = c.name
 			hcm := nestedObject(chain["filters"].([]any)[0].(jsonObject), "typed_config")
-			hcm["tracing"] = c.tracing
+			hcm["tracing"] = c.tracingSettings
 			if c.requestIDExtension != nil {
 				nestedObject(hcm, "request_id_extension")["typed_config"] = c.requestIDExtension
 			}
 			maps.Copy(hcm, c.hcmOverrides)
-			if c.http2 {
+			if c.useHTTP2 {
 				host := nestedObject(hcm, "route_config")["virtual_hosts"].([]any)[0].(jsonObject)
 				nestedObject(host["routes"].([]any)[0].(jsonObject), "route")["cluster"] = http2Cluster
 			}
-			hcm["http_filters"] = append(slices.Clone(c.filters), hcm["http_filters"].([]any)...)
+			hcm["http_filters"] = append(slices.Clone(c.extraHTTPFilters), hcm["http_filters"].([]any)...)
 			chains = append(chains, chain)
 			m := deepCopy(match[0].(jsonObject))
 			address := nestedObject(m["ranges"].([]any)[0].(jsonObject))
@@ -181,29 +181,29 @@ func deepCopy(o jsonObject) jsonObject {
 
 // caseHeader is the header that identifies a test request to the backend and
 // the collector.
-const caseHeader = "x-case"
+const testCaseNameHeader = "x-case"
 
 // mirroredSuffix is appended to the name of a mirrored request.
-const mirroredSuffix = " mirrored"
+const mirroredRequestSuffix = " mirrored"
 
 // A trafficRecorder stores the requests and spans that one side's backend,
 // authorization service and collectors received.
 type trafficRecorder struct {
-	mu              sync.Mutex
-	requests        map[string]http.Header
-	requestCounts   map[string]int
-	extAuthzHeaders map[string]http.Header
-	spans           map[string][]*span
+	mu                   sync.Mutex
+	backendHeadersByCase map[string]http.Header
+	requestCounts        map[string]int
+	extAuthzHeaders      map[string]http.Header
+	spans                map[string][]*span
 }
 
 func (s *trafficRecorder) recordRequest(r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	name := r.Header.Get(caseHeader)
+	name := r.Header.Get(testCaseNameHeader)
 	if strings.Contains(r.Host, "-shadow") {
-		name += mirroredSuffix
+		name += mirroredRequestSuffix
 	}
-	s.requests[name] = r.Header
+	s.backendHeadersByCase[name] = r.Header
 	s.requestCounts[name]++
 }
 
@@ -234,16 +234,16 @@ func (s *trafficRecorder) spanCount() (n int) {
 
 // startLab starts both proxies with their collectors and backends. It returns
 // the lab and each side's recorder.
-func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.Side]*trafficRecorder) {
+func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.ProxySide]*trafficRecorder) {
 	t.Helper()
-	all := map[*sidebyside.Side]*trafficRecorder{}
+	all := map[*sidebyside.ProxySide]*trafficRecorder{}
 	var mu sync.Mutex
-	recorderFor := func(s *sidebyside.Side) *trafficRecorder {
+	recorderFor := func(s *sidebyside.ProxySide) *trafficRecorder {
 		mu.Lock()
 		defer mu.Unlock()
 		if all[s] == nil {
 			all[s] = &trafficRecorder{
-				requests: map[string]http.Header{}, extAuthzHeaders: map[string]http.Header{},
+				backendHeadersByCase: map[string]http.Header{}, extAuthzHeaders: map[string]http.Header{},
 				requestCounts: map[string]int{}, spans: map[string][]*span{},
 			}
 		}
@@ -256,17 +256,17 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 	lab := sidebyside.Start(t, sidebyside.Options{
 		EnvoyRuntime: jsonObject{"tracing.zipkin.flush_interval_ms": 200, "tracing.zipkin.min_flush_spans": 20,
 			"tracing.opentelemetry.flush_interval_ms": 200, "tracing.opentelemetry.min_flush_spans": 20},
-		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
-			addServices(r, list, startCollectors(t, s, recorderFor(s)))
+		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+			addServicePerTracingConfig(r, list, startCollectors(t, s, recorderFor(s)))
 		},
-		ServeTunnel: func(s *sidebyside.Side, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
+		ServeTunnel: func(s *sidebyside.ProxySide, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
 	})
 	return lab, all
 }
 
 // awaitSpansSettled waits until no new span has arrived for 1.5 seconds. Both
 // proxies flush their spans at least once a second.
-func awaitSpansSettled(all map[*sidebyside.Side]*trafficRecorder) {
+func awaitSpansSettled(all map[*sidebyside.ProxySide]*trafficRecorder) {
 	count := func() (n int) {
 		for _, s := range all {
 			n += s.spanCount()

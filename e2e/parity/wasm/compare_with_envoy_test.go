@@ -41,7 +41,7 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 	}
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("health", health, true))
-	hcm := sidebyside.ConnectionManager(r)
+	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -61,7 +61,7 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 }
 
 // serveCallout is the handler for the HTTP calls that plugins make.
-func serveCallout(w http.ResponseWriter, r *http.Request) {
+func servePluginHTTPCall(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/deny" {
 		w.Header().Set("X-Why", "because")
 		http.Error(w, "no", http.StatusForbidden)
@@ -97,11 +97,11 @@ func TestSameAsEnvoy(t *testing.T) {
 				module = buildGoPlugin(t)
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
-				ServeTunnel: sidebyside.Echo,
-				EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+				ServeTunnel: sidebyside.ServeEcho,
+				EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
 					l := s.Listen()
 					go func() {
-						_ = http.Serve(l, http.HandlerFunc(serveCallout))
+						_ = http.Serve(l, http.HandlerFunc(servePluginHTTPCall))
 					}() // returns when the listener closes
 					h := s.Listen()
 					grpcServer, state := grpc.NewServer(), health.NewServer()
@@ -111,19 +111,19 @@ func TestSameAsEnvoy(t *testing.T) {
 					configurePlugin(t, r, l.Addr().String(), h.Addr().String(), module)
 				},
 			})
-			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(s *sidebyside.Side) {
+			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.ProxySide) {
 				for v, http2 := range []bool{false, true} {
 					client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, http2)
 					for _, r := range requests[language] {
 						got[s] = append(got[s], sidebyside.RequestOutcome{
-							Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r),
-							Values: sidebyside.SendRequest(client, sidebyside.ServiceAuthority, r),
+							CaseName: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r),
+							ObservedValues: sidebyside.SendRequest(client, sidebyside.ServiceAuthority, r),
 						})
 					}
 				}
 			})
-			lab.Compare(t, got, []string{"wasmcustom"}, "testdata/differences-"+language+".txt")
+			lab.CompareOutcomes(t, got, []string{"wasmcustom"}, "testdata/differences-"+language+".txt")
 		})
 	}
 }

@@ -42,7 +42,7 @@ func (l *accessLogFlags) readLogs(
 		}
 	}
 	if r.Stats.EntryCount == 0 {
-		return nil, noEntriesError(&r.Stats)
+		return nil, noLogEntriesError(&r.Stats)
 	}
 	return &r.Stats, nil
 }
@@ -68,8 +68,8 @@ func (l *accessLogFlags) readLogFile(
 	return errors.Join(firstErr, err)
 }
 
-func noEntriesError(s *traffic.ReadStats) error {
-	if s.LineCount == 0 && len(s.Windows) > 0 {
+func noLogEntriesError(s *traffic.ReadStats) error {
+	if s.LineCount == 0 && len(s.ObservationWindows) > 0 {
 		return errors.New("no calls were observed")
 	}
 	if s.LineCount == 0 {
@@ -93,8 +93,9 @@ func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {
 		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, "+
 			"the policies of the called Service apply\n", s.ReroutedRequests)
 	}
-	if s.ProxyLogLines > 0 {
-		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n", s.ProxyLogLines)
+	if s.ApplicationLogLineCount > 0 {
+		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n",
+			s.ApplicationLogLineCount)
 	}
 	if s.UnparsedLines > 0 {
 		fmt.Fprintf(w, "warning: could not parse %d of %d lines, for example:\n", s.UnparsedLines, s.LineCount)
@@ -102,8 +103,8 @@ func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {
 			fmt.Fprintf(w, "  %s:%d: %s\n", x.File, x.Line, strconv.Quote(x.Text))
 		}
 	}
-	for _, window := range s.Windows {
-		writeWindowWarnings(w, window)
+	for _, window := range s.ObservationWindows {
+		writeIncompleteMetricsWarnings(w, window)
 	}
 	for _, name := range s.TruncatedFiles {
 		fmt.Fprintf(w, "warning: %s is truncated; only the entries up to the truncation were read\n", name)

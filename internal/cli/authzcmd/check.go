@@ -40,7 +40,7 @@ the input is not enough to decide.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.addFileArgs(args)
-			versions, err := q.loadVariants(cmd)
+			versions, err := q.loadManifestVariants(cmd)
 			if err == nil {
 				err = q.checkExcludesMatched()
 			}
@@ -48,7 +48,7 @@ the input is not enough to decide.`,
 				return err
 			}
 			if len(versions) > 1 {
-				return q.checkVariants(cmd, versions)
+				return q.checkManifestVariants(cmd, versions)
 			}
 			q.manifests = versions[0].Set
 			r, all, err := q.evaluate(cmd)
@@ -67,7 +67,7 @@ the input is not enough to decide.`,
 // such as a kustomize overlay or an environment. It prints a single result if
 // all variants agree, and one result per variant otherwise. If the variants
 // have different exit codes, the command exits with exitError.
-func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.InputVariant) error {
+func (q *checkRun) checkManifestVariants(cmd *cobra.Command, versions []manifest.ManifestVariant) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
 	for i, v := range versions {
@@ -80,7 +80,7 @@ func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.InputVa
 		}
 		r.Notes = append(r.Notes, unappliedPolicyNotes(all)...)
 		results[i] = r
-		outcomes[r.Decision+" "+r.Reason+fmt.Sprint(r.Policy)] = true
+		outcomes[r.Decision+" "+r.Reason+fmt.Sprint(r.DecidingPolicy)] = true
 	}
 	if len(outcomes) == 1 {
 		if errs[0] != nil {
@@ -96,7 +96,7 @@ func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.InputVa
 	}
 	codes := map[int]bool{}
 	for i, v := range versions {
-		fmt.Fprintf(cmd.OutOrStdout(), "with %s:\n", v.Dir)
+		fmt.Fprintf(cmd.OutOrStdout(), "with %s:\n", v.OverlayPath)
 		if errs[i] != nil {
 			fmt.Fprintf(cmd.OutOrStdout(), "error: %v\n", errs[i])
 			codes[exitError] = true
@@ -162,8 +162,8 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 // decision and its reason.
 func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	writeSecondaryDecisions(w, r)
-	writeClosestRule(w, "  ", r.ClosestRule)
+	writeCustomAuditDryRunResults(w, r)
+	writeClosestRule(w, "  ", r.ClosestAllowRule)
 	if r.Decision == decisionDepends {
 		writePossibleDecisions(w, r)
 	}
@@ -176,7 +176,7 @@ func writePossibleDecisions(w io.Writer, r *checkResult) {
 	for i := range r.PossibleDecisions {
 		p := &r.PossibleDecisions[i]
 		fmt.Fprintf(w, "  if %s: %s: %s\n", p.Condition, p.Decision, p.Reason)
-		writeClosestRule(w, "    ", p.ClosestRule)
+		writeClosestRule(w, "    ", p.ClosestAllowRule)
 	}
 }
 
@@ -197,20 +197,21 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 
 // writeSecondaryDecisions writes the outcomes of the CUSTOM, AUDIT and dry-run
 // policies in r.
-func writeSecondaryDecisions(w io.Writer, r *checkResult) {
+func writeCustomAuditDryRunResults(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {
-			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n", c.Provider,
+			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n",
+				c.ExtensionProvider,
 				c.shortString())
 		} else {
-			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.Provider,
+			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.ExtensionProvider,
 				c.shortString())
 		}
 	}
 	if r.AuditPolicy != nil {
 		fmt.Fprintf(w, "  audited: %s matches\n", r.AuditPolicy)
 	}
-	for _, d := range []*dryRunResult{r.DryRunDeny, r.DryRunAllow} {
+	for _, d := range []*dryRunResult{r.DryRunDenyResult, r.DryRunAllowResult} {
 		switch {
 		case d == nil, d.Decision == "ALLOW" && r.deniedByDryRun():
 		case d.Policy != nil:
@@ -223,7 +224,7 @@ func writeSecondaryDecisions(w io.Writer, r *checkResult) {
 
 // String returns a one-line explanation of why the condition does not match.
 func (r *matchReason) String() string {
-	if r.Attribute == ruleCountAttribute {
+	if r.Attribute == ruleCountPseudoAttribute {
 		return noRulesMessage
 	}
 	if r.AnyOf == nil {

@@ -33,7 +33,7 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		check, checked := runForCheckResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
 		explain, explained := runForCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
 		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason ||
-			fmt.Sprint(check.Policy) != fmt.Sprint(explain.Policy) {
+			fmt.Sprint(check.DecidingPolicy) != fmt.Sprint(explain.DecidingPolicy) {
 			t.Fatalf("seed %d: check says %d, %s: %s; explain %d, %s: %s\nwaypoint authz check %q\n%s", seed, checked,
 				check.Decision, check.Reason, explained, explain.Decision, explain.Reason, args, text)
 		}
@@ -67,11 +67,11 @@ func decisionFromProxies(r *checkResult) string {
 		return "ALLOW"
 	}
 	if r.PossibleDecisions == nil {
-		return pathOutcome(r.Proxies)
+		return pathOutcome(r.ResultsPerProxy)
 	}
-	out := pathOutcome(r.PossibleDecisions[0].Proxies)
+	out := pathOutcome(r.PossibleDecisions[0].ResultsPerProxy)
 	for i := range r.PossibleDecisions {
-		if pathOutcome(r.PossibleDecisions[i].Proxies) != out {
+		if pathOutcome(r.PossibleDecisions[i].ResultsPerProxy) != out {
 			return decisionDepends
 		}
 	}
@@ -109,8 +109,8 @@ func runForCheckResult(t *testing.T, args []string) (*checkResult, int) {
 // against file.
 func checkArgsForQuery(file string, q meshgen.TargetedQuery) []string {
 	args := append([]string{"-f", file}, q.CheckCommandArgs()...)
-	if q.For != "" {
-		args = append(args, "--for", q.For)
+	if q.TargetResource != "" {
+		args = append(args, "--for", q.TargetResource)
 	}
 	return args
 }

@@ -26,10 +26,10 @@ type checkResult struct {
 	// termination details that the proxy logs.
 	ResponseCodeDetails string `json:"details,omitempty"`
 	// Policy is the rule that made the decision, or nil if no rule matched.
-	Policy *policyRef `json:"policy,omitempty"`
+	DecidingPolicy *policyRef `json:"policy,omitempty"`
 	// ClosestRule is the rule that is closest to allowing the request, if no
 	// ALLOW rule matches.
-	ClosestRule *ruleResult `json:"nearest,omitempty"`
+	ClosestAllowRule *ruleResult `json:"nearest,omitempty"`
 	// CustomPolicy is the matching CUSTOM rule, if any. Its extension provider
 	// makes the final decision, so ALLOW then means only that the other
 	// policies allow the request.
@@ -37,29 +37,29 @@ type checkResult struct {
 	AuditPolicy  *policyRef `json:"audit,omitempty"`
 	// DryRunDeny and DryRunAllow are the decisions of the DENY and ALLOW steps
 	// if their dry-run policies were enforced.
-	DryRunDeny  *dryRunResult `json:"dryRunDeny,omitempty"`
-	DryRunAllow *dryRunResult `json:"dryRunAllow,omitempty"`
-	Target      targetInfo    `json:"for"`
-	Request     requestInfo   `json:"request"`
-	Warnings    []string      `json:"warnings,omitempty"`
-	Notes       []string      `json:"notes,omitempty"`
+	DryRunDenyResult  *dryRunResult `json:"dryRunDeny,omitempty"`
+	DryRunAllowResult *dryRunResult `json:"dryRunAllow,omitempty"`
+	Target            targetInfo    `json:"for"`
+	Request           requestInfo   `json:"request"`
+	Warnings          []string      `json:"warnings,omitempty"`
+	Notes             []string      `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 	// DecidedBy is the proxy that makes the decision. It is nil if that is the
 	// waypoint named in Target.
-	DecidedBy *proxyInfo `json:"by,omitempty"`
+	DecidingProxy *proxyInfo `json:"by,omitempty"`
 	// PossibleDecisions lists the decision for each case that the input leaves
 	// open.
-	PossibleDecisions []possibleDecision `json:"possibilities,omitempty"`
+	PossibleDecisions []conditionalDecision `json:"possibilities,omitempty"`
 
 	// Only "waypoint authz explain" sets the remaining fields. Proxies has the
 	// result at each proxy on the path, if there are several.
-	Proxies []proxyResult       `json:"way,omitempty"`
-	Stages  []policyStageResult `json:"stages,omitempty"`
+	ResultsPerProxy  []proxyResult        `json:"way,omitempty"`
+	ResultsPerAction []policyActionResult `json:"stages,omitempty"`
 	// NotEnforced lists the policies, or single rules of policies, that do not
 	// apply to the request.
-	NotEnforced []unappliedPolicy   `json:"notEnforcedHere,omitempty"`
-	Enforcement []policyEnforcement `json:"enforcement,omitempty"`
+	UnappliedPolicies  []unappliedPolicy   `json:"notEnforcedHere,omitempty"`
+	PolicyEnforcements []policyEnforcement `json:"enforcement,omitempty"`
 }
 
 // decisionDepends is the decision reported when the input is not enough to
@@ -71,31 +71,31 @@ type proxyInfo struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
-	Name   string `json:"name"`
-	Client string `json:"client,omitempty"` // the client identity that the proxy sees
+	Name           string `json:"name"`
+	ClientIdentity string `json:"client,omitempty"` // the client identity that the proxy sees
 }
 
 // A possibleDecision is an authorization decision that applies only under a
 // stated condition. It is used when the manifests are not enough to determine
 // whether that condition is true.
-type possibleDecision struct {
-	Condition   string        `json:"when"` // the case in which Decision applies
-	Decision    string        `json:"verdict"`
-	Reason      string        `json:"because"`
-	Policy      *policyRef    `json:"policy,omitempty"`
-	ClosestRule *ruleResult   `json:"nearest,omitempty"`
-	DecidedBy   *proxyInfo    `json:"by,omitempty"`
-	Proxies     []proxyResult `json:"way,omitempty"`
+type conditionalDecision struct {
+	Condition        string        `json:"when"` // the case in which Decision applies
+	Decision         string        `json:"verdict"`
+	Reason           string        `json:"because"`
+	DecidingPolicy   *policyRef    `json:"policy,omitempty"`
+	ClosestAllowRule *ruleResult   `json:"nearest,omitempty"`
+	DecidingProxy    *proxyInfo    `json:"by,omitempty"`
+	ResultsPerProxy  []proxyResult `json:"way,omitempty"`
 }
 
 // A proxyResult is the decision of one proxy on the request path. For a proxy
 // after a denial, it is the decision that the proxy would have made.
 type proxyResult struct {
-	Proxy    proxyInfo           `json:"by"`
-	Decision string              `json:"verdict"`
-	Reason   string              `json:"because"`
-	Request  requestInfo         `json:"request"` // as this proxy sees it
-	Stages   []policyStageResult `json:"stages,omitempty"`
+	Proxy            proxyInfo            `json:"by"`
+	Decision         string               `json:"verdict"`
+	Reason           string               `json:"because"`
+	Request          requestInfo          `json:"request"` // as this proxy sees it
+	ResultsPerAction []policyActionResult `json:"stages,omitempty"`
 }
 
 // A policyRef identifies a rule of a policy and its location in the input.
@@ -104,11 +104,11 @@ type policyRef struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Name is the policy's name, or Envoy's name for the RBAC rule if istiod
 	// did not generate the rule.
-	Name     string `json:"name"`
-	Rule     string `json:"rule,omitempty"` // such as "rules[0]"
-	Provider string `json:"provider,omitempty"`
-	File     string `json:"file,omitempty"`
-	Line     int    `json:"line,omitempty"`
+	Name              string `json:"name"`
+	Rule              string `json:"rule,omitempty"` // such as "rules[0]"
+	ExtensionProvider string `json:"provider,omitempty"`
+	File              string `json:"file,omitempty"`
+	Line              int    `json:"line,omitempty"`
 }
 
 // String returns a description such as "ALLOW policy shop/get, rules[0]
@@ -137,50 +137,50 @@ type dryRunResult struct {
 }
 
 type targetInfo struct {
-	Target            string `json:"target,omitempty"` // such as Service/shop/cart
+	ResourceName      string `json:"target,omitempty"` // such as Service/shop/cart
 	Waypoint          string `json:"waypoint,omitempty"`
-	Chain             string `json:"chain,omitempty"` // filter chain name from a config_dump
+	FilterChainName   string `json:"chain,omitempty"` // filter chain name from a config_dump
 	Protocol          string `json:"protocol"`        // HTTP or TCP
 	PathNormalization string `json:"pathNormalization,omitempty"`
 }
 
 // A requestInfo describes the request as the policies see it.
 type requestInfo struct {
-	Source   string         `json:"source,omitempty"`
-	Method   string         `json:"method,omitempty"`
-	Host     string         `json:"host,omitempty"`
-	Path     string         `json:"path,omitempty"`
-	RawPath  string         `json:"rawPath,omitempty"` // the path as sent, if different from Path
-	Scheme   string         `json:"scheme,omitempty"`
-	Headers  []string       `json:"headers,omitempty"`
-	Port     uint16         `json:"port,omitempty"`
-	SourceIP string         `json:"sourceIp,omitempty"`
-	RemoteIP string         `json:"remoteIp,omitempty"`
-	DestIP   string         `json:"destinationIp,omitempty"`
-	SNI      string         `json:"sni,omitempty"`
-	Claims   map[string]any `json:"claims,omitempty"`
+	SourceIdentity string         `json:"source,omitempty"`
+	Method         string         `json:"method,omitempty"`
+	Host           string         `json:"host,omitempty"`
+	Path           string         `json:"path,omitempty"`
+	RawPath        string         `json:"rawPath,omitempty"` // the path as sent, if different from Path
+	Scheme         string         `json:"scheme,omitempty"`
+	Headers        []string       `json:"headers,omitempty"`
+	Port           uint16         `json:"port,omitempty"`
+	SourceIP       string         `json:"sourceIp,omitempty"`
+	RemoteIP       string         `json:"remoteIp,omitempty"`
+	DestIP         string         `json:"destinationIp,omitempty"`
+	SNI            string         `json:"sni,omitempty"`
+	Claims         map[string]any `json:"claims,omitempty"`
 }
 
 // A policyStageResult is the result of evaluating all policies that have one
 // action, such as DENY or ALLOW. Results are listed in the order in which a
 // waypoint evaluates the actions.
-type policyStageResult struct {
-	Action   string       `json:"action"`
-	Provider string       `json:"provider,omitempty"`
-	DryRun   bool         `json:"dryRun,omitempty"`
-	Outcome  string       `json:"outcome"`
-	Reached  bool         `json:"reached"`
-	Policies []ruleResult `json:"policies"`
+type policyActionResult struct {
+	Action            string       `json:"action"`
+	ExtensionProvider string       `json:"provider,omitempty"`
+	DryRun            bool         `json:"dryRun,omitempty"`
+	Outcome           string       `json:"outcome"`
+	ReachedByRequest  bool         `json:"reached"`
+	RuleResults       []ruleResult `json:"policies"`
 	// OmittedRules is the number of rules that --nearest leaves out of
 	// Policies.
-	OmittedRules int `json:"omitted,omitempty"`
+	OmittedRuleCount int `json:"omitted,omitempty"`
 }
 
 type ruleResult struct {
 	policyRef
-	Matched   bool          `json:"matched"`
-	IsClosest bool          `json:"nearest,omitempty"`
-	Reasons   []matchReason `json:"reasons,omitempty"`
+	Matched             bool          `json:"matched"`
+	IsClosestToMatching bool          `json:"nearest,omitempty"`
+	Reasons             []matchReason `json:"reasons,omitempty"`
 }
 
 // A matchReason describes one condition of a rule in AuthorizationPolicy terms.
@@ -192,9 +192,9 @@ type matchReason struct {
 	ActualValue   string `json:"got,omitempty"`
 	// RuleFields are the rule's fields that define the condition, such as
 	// to[0].operation.methods.
-	RuleFields []string        `json:"fields,omitempty"`
-	Line       int             `json:"line,omitempty"`
-	AnyOf      [][]matchReason `json:"anyOf,omitempty"`
+	RuleFieldPaths []string        `json:"fields,omitempty"`
+	Line           int             `json:"line,omitempty"`
+	AnyOf          [][]matchReason `json:"anyOf,omitempty"`
 }
 
 type unappliedPolicy struct {
@@ -216,13 +216,13 @@ func actionName(a authz.Action) string {
 
 // newPolicyRef returns a reference to the policy rule from which the RBAC rule
 // with the given name and source was generated.
-func (s *evalContext) newPolicyRef(name string, source authz.Source, action string) *policyRef {
+func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
 	}
 	p := &policyRef{
 		Action: action, Namespace: source.Namespace, Name: source.Name, Rule: fmt.Sprintf("rules[%d]", source.Rule),
-		Provider: source.Provider,
+		ExtensionProvider: source.Provider,
 	}
 	if object := s.manifests.Policy(source.Namespace, source.Name); object != nil {
 		field := "spec." + p.Rule
@@ -237,7 +237,7 @@ func (s *evalContext) newPolicyRef(name string, source authz.Source, action stri
 
 // ruleCountAttribute is a placeholder attribute name. It is reported as the
 // reason for a mismatch when a policy has no rules.
-const ruleCountAttribute = "the number of rules"
+const ruleCountPseudoAttribute = "the number of rules"
 
 // noRulesMessage is the text output for a matchReason whose attribute is
 // ruleCountAttribute.
@@ -246,19 +246,19 @@ const noRulesMessage = "the policy has no rules"
 // allowsNothing reports whether p is the result for a policy without rules. It
 // returns false if p is nil.
 func (p *ruleResult) allowsNothing() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountAttribute
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountPseudoAttribute
 }
 
 // convertMatchReasons rewrites the reasons why RBAC conditions did or did not
 // match in the terms of an AuthorizationPolicy. It adds to each reason the
 // policy fields that define the condition.
-func (s *evalContext) convertMatchReasons(source authz.Source, list []authz.Reason) []matchReason {
+func (s *proxyAuthzContext) convertMatchReasons(source authz.Source, list []authz.Reason) []matchReason {
 	var out []matchReason
 	for _, r := range list {
 		// istiod translates a policy without rules to one RBAC rule that never
 		// matches.
 		if r.Attribute == "any" && r.AnyOf == nil {
-			return []matchReason{{Attribute: ruleCountAttribute, ExpectedValue: "at least 1", ActualValue: "0"}}
+			return []matchReason{{Attribute: ruleCountPseudoAttribute, ExpectedValue: "at least 1", ActualValue: "0"}}
 		}
 		if r.AnyOf != nil {
 			var any [][]matchReason
@@ -270,14 +270,16 @@ func (s *evalContext) convertMatchReasons(source authz.Source, list []authz.Reas
 		}
 		one := matchReason{
 			Attribute:     reasontext.AttributeName(r.Attribute),
-			ExpectedValue: reasontext.FormatExpected(r.Attribute, r.Wanted),
-			ActualValue:   reasontext.FormatActual(r.Attribute, r.Got),
+			ExpectedValue: reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
+			ActualValue:   reasontext.FormatActualValue(r.Attribute, r.Got),
 		}
 		if object := s.manifests.Policy(source.Namespace, source.Name); object != nil &&
 			source.Rule < len(object.Spec.GetRules()) {
-			one.RuleFields = fieldsForReason(object.Spec.GetRules()[source.Rule], one.Attribute, one.ExpectedValue)
-			if len(one.RuleFields) > 0 {
-				one.Line = object.FieldLocation(fmt.Sprintf("spec.rules[%d].%s", source.Rule, one.RuleFields[0])).Line
+			one.RuleFieldPaths = fieldPathsForAttribute(object.Spec.GetRules()[source.Rule], one.Attribute,
+				one.ExpectedValue)
+			if len(one.RuleFieldPaths) > 0 {
+				one.Line = object.FieldLocation(fmt.Sprintf("spec.rules[%d].%s", source.Rule,
+					one.RuleFieldPaths[0])).Line
 			}
 		}
 		out = append(out, one)

@@ -31,7 +31,7 @@ func TestEmptyAllowFilterIsReported(t *testing.T) {
 			chain.Filters = append(chain.Filters, manifest.Filter{NetworkRBAC: &networkv3.RBAC{Rules: rules}})
 		}
 		var out strings.Builder
-		writeChainComments(&out, []*manifest.FilterChain{chain})
+		writeFilterChainYAMLComments(&out, []*manifest.FilterChain{chain})
 		if got := strings.Contains(out.String(), "denies all connections"); got != c.want {
 			t.Errorf("%s: reported = %v, want %v:\n%s", name, got, c.want, &out)
 		}

@@ -43,7 +43,7 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 		}
 		policies := 0
 		for i := range set.FilterChains {
-			for _, p := range decompile.Policies(rbacFilters(&set.FilterChains[i])) {
+			for _, p := range decompile.RecoverPolicies(rbacFilters(&set.FilterChains[i])) {
 				policies++
 				if p.DecompileProblem != "" {
 					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.FilterChains[i], p.Namespace, p.Name,

@@ -104,7 +104,7 @@ func (v *convertRun) run(cmd *cobra.Command) error {
 	if _, err = cmd.OutOrStdout().Write(text); err != nil {
 		return err
 	}
-	return skipped.exitErr()
+	return skipped.errIfAffectsResult()
 }
 
 // A convertedChain holds the Envoy filters that "waypoint authz convert"
@@ -113,14 +113,14 @@ func (v *convertRun) run(cmd *cobra.Command) error {
 type convertedChain struct {
 	// Name is the name of the target. It becomes the filter chain's name when
 	// the output is read back as input.
-	Name     string            `json:"name"`
-	Waypoint string            `json:"waypoint,omitempty"`
-	Protocol string            `json:"protocol"`
-	Filters  []json.RawMessage `json:"filters"`
+	TargetName string            `json:"name"`
+	Waypoint   string            `json:"waypoint,omitempty"`
+	Protocol   string            `json:"protocol"`
+	Filters    []json.RawMessage `json:"filters"`
 	// Skipped lists the policies, or parts of policies, that do not apply to
 	// the target.
-	Skipped []string `json:"skipped,omitempty"`
-	Notes   []string `json:"notes,omitempty"`
+	SkippedPolicies []string `json:"skipped,omitempty"`
+	Notes           []string `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be converted.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
@@ -141,7 +141,7 @@ func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]
 	}
 	var out []convertedChain
 	for _, c := range choices {
-		plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: c, SkipNameCheck: v.TargetName == ""})
+		plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: c, SkipTargetNameCheck: v.TargetName == ""})
 		if err != nil {
 			return nil, err
 		}
@@ -170,9 +170,9 @@ func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]
 				if err != nil {
 					return nil, err
 				}
-				filters.Name = podTargetName(p.Target.Workload)
+				filters.TargetName = podTargetName(p.Target.Workload)
 				if len(filters.Filters) > 0 && !slices.ContainsFunc(out, func(o convertedChain) bool {
-					return o.Name == filters.Name && o.Protocol == filters.Protocol
+					return o.TargetName == filters.TargetName && o.Protocol == filters.Protocol
 				}) {
 					out = append(out, *filters)
 				}
@@ -197,7 +197,7 @@ func podTargetName(w *istio.Workload) string {
 }
 
 func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target) (*convertedChain, error) {
-	out := &convertedChain{Name: manifest.ObjectName(target.Object), Protocol: "HTTP"}
+	out := &convertedChain{TargetName: manifest.ObjectName(target.Object), Protocol: "HTTP"}
 	if target.TCP {
 		out.Protocol = "TCP"
 	}
@@ -206,13 +206,13 @@ func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target
 	}
 	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
 	if err != nil {
-		return nil, set.LocateErrors(err)
+		return nil, set.AddSourceLocationsToErrors(err)
 	}
 	tokens := target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // this command does not fetch keys
 	jwt, err := istio.Authenticate(set.IstioAuthentications(), tokens)
 	if err != nil {
-		return nil, set.LocateErrors(err)
+		return nil, set.AddSourceLocationsToErrors(err)
 	}
 	var messages []proto.Message
 	if target.TCP {
@@ -242,7 +242,7 @@ func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target
 		out.Filters = append(out.Filters, raw)
 	}
 	for _, s := range append(rules.Skipped, jwt.Skipped...) {
-		out.Skipped = append(out.Skipped, s.String())
+		out.SkippedPolicies = append(out.SkippedPolicies, s.String())
 	}
 	for _, n := range append(rules.Notes, jwt.Notes...) {
 		out.Notes = append(out.Notes, n.String())

@@ -24,10 +24,10 @@ import (
 // RBAC rules of one or more filter chains.
 type recoveredPolicy struct {
 	decompile.Policy
-	chains []*manifest.FilterChain
+	sourceFilterChains []*manifest.FilterChain
 	// conflictingChains names the chains in which a policy of the same name has
 	// different rules.
-	conflictingChains []string
+	conflictingChainNames []string
 }
 
 // printPolicies reconstructs and prints the AuthorizationPolicies from which
@@ -46,7 +46,7 @@ func (v *convertRun) printPolicies(cmd *cobra.Command, set *manifest.Set) error 
 	if v.outputFormat == "json" {
 		return writeRecoveredPoliciesJSON(cmd.OutOrStdout(), all)
 	}
-	writeChainComments(cmd.OutOrStdout(), chains)
+	writeFilterChainYAMLComments(cmd.OutOrStdout(), chains)
 	for _, r := range all {
 		fmt.Fprintln(cmd.OutOrStdout(), "---")
 		if err := r.writeYAML(cmd.OutOrStdout()); err != nil {
@@ -62,22 +62,23 @@ func (v *convertRun) printPolicies(cmd *cobra.Command, set *manifest.Set) error 
 func recoverPolicies(chains []*manifest.FilterChain) []*recoveredPolicy {
 	var out []*recoveredPolicy
 	for _, c := range chains {
-		for _, p := range decompile.Policies(rbacFilters(c)) {
+		for _, p := range decompile.RecoverPolicies(rbacFilters(c)) {
 			i := slices.IndexFunc(out, func(r *recoveredPolicy) bool {
 				return r.Namespace == p.Namespace && r.Name == p.Name && r.Spec.GetAction() == p.Spec.GetAction()
 			})
 			if i < 0 {
-				out = append(out, &recoveredPolicy{Policy: p, chains: []*manifest.FilterChain{c}})
+				out = append(out, &recoveredPolicy{Policy: p, sourceFilterChains: []*manifest.FilterChain{c}})
 				continue
 			}
 			r := out[i]
-			switch better := r.TCP && !p.TCP; {
+			switch better := r.FromNetworkFilter && !p.FromNetworkFilter; {
 			case better:
 				r.Policy = p
-			case r.TCP == p.TCP && !equalRBACPolicies(r.RBAC, p.RBAC):
-				r.conflictingChains = append(r.conflictingChains, c.String())
+			case r.FromNetworkFilter == p.FromNetworkFilter &&
+				!equalRBACPolicies(r.OriginalRBACPolicies, p.OriginalRBACPolicies):
+				r.conflictingChainNames = append(r.conflictingChainNames, c.String())
 			}
-			r.chains = append(r.chains, c)
+			r.sourceFilterChains = append(r.sourceFilterChains, c)
 		}
 	}
 	return out
@@ -101,13 +102,14 @@ func rbacFilters(c *manifest.FilterChain) []decompile.Filter {
 		switch {
 		case f.HTTPRBAC != nil:
 			out = append(out, decompile.Filter{
-				Rules: f.HTTPRBAC.GetRules(), Shadow: f.HTTPRBAC.GetShadowRules(),
-				Custom: f.HTTPRBAC.GetShadowRulesStatPrefix() == customStatPrefix,
+				Rules: f.HTTPRBAC.GetRules(), ShadowRules: f.HTTPRBAC.GetShadowRules(),
+				IsCustomAction: f.HTTPRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
 			})
 		case f.NetworkRBAC != nil:
 			out = append(out, decompile.Filter{
-				Rules: f.NetworkRBAC.GetRules(), Shadow: f.NetworkRBAC.GetShadowRules(),
-				Custom: f.NetworkRBAC.GetShadowRulesStatPrefix() == customStatPrefix, TCP: true,
+				Rules: f.NetworkRBAC.GetRules(), ShadowRules: f.NetworkRBAC.GetShadowRules(),
+				IsCustomAction:  f.NetworkRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
+				IsNetworkFilter: true,
 			})
 		}
 	}
@@ -116,12 +118,12 @@ func rbacFilters(c *manifest.FilterChain) []decompile.Filter {
 
 // customStatPrefix is the stat prefix that istiod gives to the shadow rules of
 // CUSTOM policies.
-const customStatPrefix = "istio_ext_authz_"
+const customActionStatPrefix = "istio_ext_authz_"
 
 // writeChainComments writes YAML comments that list the given filter chains and
 // those of their security settings that cannot be converted to
 // AuthorizationPolicies.
-func writeChainComments(w io.Writer, chains []*manifest.FilterChain) {
+func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 	fmt.Fprintln(w, "# Filter chains with policies:")
 	for _, c := range chains {
 		fmt.Fprintf(w, "#   %s\n", c)
@@ -148,19 +150,19 @@ func allowsNothing(rules *rbacv3.RBAC) bool {
 // an AuthorizationPolicy, it writes the RBAC rules as a comment instead.
 func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	var names []string
-	for _, c := range r.chains {
+	for _, c := range r.sourceFilterChains {
 		names = append(names, c.String())
 	}
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
-	if len(r.conflictingChains) > 0 {
+	if len(r.conflictingChainNames) > 0 {
 		fmt.Fprintf(w,
 			"# The rules in these filter chains differ from those printed here, possibly because the policy "+
-				"changed between xDS pushes: %s\n", strings.Join(r.conflictingChains, ", "))
+				"changed between xDS pushes: %s\n", strings.Join(r.conflictingChainNames, ", "))
 	}
 	if r.DecompileProblem != "" {
 		return r.writeRulesAsComment(w)
 	}
-	if r.TCP {
+	if r.FromNetworkFilter {
 		fmt.Fprintln(w,
 			"# This policy was rebuilt from TCP filters, so any HTTP conditions of the original are missing.")
 	}
@@ -181,7 +183,7 @@ func (r *recoveredPolicy) writeRulesAsComment(w io.Writer) error {
 	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name,
 		r.Spec.GetAction(), r.DecompileProblem)
 	rules := map[string]json.RawMessage{}
-	for name, p := range r.RBAC {
+	for name, p := range r.OriginalRBACPolicies {
 		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(p)
 		if err != nil {
 			return err
@@ -227,10 +229,10 @@ func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 // A sidecar's config_dump does not record them, so selectorLabels then returns
 // a placeholder that the API server rejects.
 func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
-	if r.chains[0].ListenerName == "virtualInbound" {
+	if r.sourceFilterChains[0].ListenerName == "virtualInbound" {
 		return map[string]string{"app": "<label of the pods>"}, true
 	}
-	rest, ok := strings.CutPrefix(r.chains[0].Name, "Pod/")
+	rest, ok := strings.CutPrefix(r.sourceFilterChains[0].Name, "Pod/")
 	if !ok {
 		return nil, false
 	}
@@ -241,7 +243,7 @@ func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 			labels[name] = value
 		}
 	}
-	for _, c := range r.chains[1:] { // keep only labels common to all chains
+	for _, c := range r.sourceFilterChains[1:] { // keep only labels common to all chains
 		for name, value := range labels {
 			if !strings.Contains(","+c.Name[strings.LastIndexByte(c.Name, '/')+1:]+",", ","+name+"="+value+",") {
 				delete(labels, name)
@@ -259,8 +261,8 @@ func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 // name, so the default name is assumed.
 func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 	var out []*typev1beta1.PolicyTargetReference
-	for _, c := range r.chains {
-		o := chainTarget(c)
+	for _, c := range r.sourceFilterChains {
+		o := filterChainTargetResource(c)
 		if o.Namespace != r.Namespace || o.Kind == "Gateway" {
 			class := &typev1beta1.PolicyTargetReference{
 				Group: "gateway.networking.k8s.io", Kind: "GatewayClass", Name: "istio-waypoint",
@@ -285,7 +287,7 @@ func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 // the filter chain c handles. It parses the chain's name, as generated by
 // istiod or by "waypoint authz convert". It returns the zero Object for any
 // other name.
-func chainTarget(c *manifest.FilterChain) istio.Object {
+func filterChainTargetResource(c *manifest.FilterChain) istio.Object {
 	if o, err := manifest.ParseObject(c.Name); err == nil {
 		return o
 	}

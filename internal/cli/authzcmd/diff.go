@@ -32,21 +32,21 @@ import (
 type diffRun struct {
 	inputFlags
 	targetFlags
-	pathNormalization string
-	podsFlag          string
+	pathNormalization    string
+	podDataplaneModeFlag string
 	// podsMode is the parsed value of --pods.
-	podsMode             istio.Mode
-	maxRequestsPerTarget int
-	outputFormat         string
-	inputNames           [2]string // the two command-line arguments
-	manifestSets         [2]*manifest.Set
-	pathOptions          [2]pathnorm.Options
+	podDataplaneMode           istio.Mode
+	maxRequestsPerTarget       int
+	outputFormat               string
+	oldAndNewInputNames        [2]string // the two command-line arguments
+	oldAndNewManifests         [2]*manifest.Set
+	oldAndNewPathNormalization [2]pathnorm.Options
 	// changedPolicies is the set of policies that differ between the two
 	// inputs, keyed by namespace/name.
 	changedPolicies map[string]bool
 	// uncomparedTargets has a message for each target that was not compared
 	// because its enforcing proxies could not be determined.
-	uncomparedTargets []string
+	uncomparedTargetMessages []string
 	// skippedFiles lists the unevaluated input files that differ between the
 	// two sides or that could hide the effect of a change.
 	skippedFiles skippedInput
@@ -88,8 +88,8 @@ invalid or a change could not be compared.`,
 	}
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
-	c.Flags().IntVar(&r.maxRequestsPerTarget, "limit", witness.DefaultLimit,
+	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
+	c.Flags().IntVar(&r.maxRequestsPerTarget, "limit", witness.DefaultMaxRequests,
 		"maximum number of requests to generate per target")
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or markdown (for a pull "+
 		"request comment)")
@@ -105,7 +105,7 @@ type targetDiff struct {
 	Protocol string   `json:"protocol"`
 	*policydiff.Report
 	// Commands has a "waypoint authz check" command for each change.
-	Commands []string `json:"commands"`
+	CheckCommandLines []string `json:"commands"`
 }
 
 func (r *diffRun) run(cmd *cobra.Command, args []string) error {
@@ -121,43 +121,47 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	var err error
-	if r.podsMode, err = (&evalFlags{podsFlag: r.podsFlag}).podMode(); err != nil {
+	if r.podDataplaneMode, err = (&evalFlags{
+		podDataplaneModeFlag: r.podDataplaneModeFlag,
+	}).podDataplaneMode(); err != nil {
 		return err
 	}
 	r.manifestCache = manifest.NewParseCache() // the two inputs are mostly the same
-	r.buildOverlays, r.quiet = true, true
-	var sides [2][]manifest.InputVariant
+	r.buildKustomizeOverlays, r.quiet = true, true
+	var sides [2][]manifest.ManifestVariant
 	for i, arg := range args {
-		r.inputNames[i], r.files = arg, []string{arg}
+		r.oldAndNewInputNames[i], r.files = arg, []string{arg}
 		var err error
-		if sides[i], err = r.loadVariants(cmd); err != nil {
+		if sides[i], err = r.loadManifestVariants(cmd); err != nil {
 			return err
 		}
 	}
-	if err := r.buildMatchingOverlays(cmd, &sides); err != nil {
+	if err := r.buildSameKustomizeOverlays(cmd, &sides); err != nil {
 		return err
 	}
 	r.manifestCache = nil // release the cache, which is large
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
-	return r.compareVariants(cmd, r.pairVariants(cmd, sides))
+	return r.compareVariants(cmd, r.pairOldAndNewVariants(cmd, sides))
 }
 
 // buildMatchingOverlays makes both inputs of the diff include the same
 // kustomize overlays. If an overlay patches policies in only one input, it is
 // built in the other input too. An added or removed patch then shows up as a
 // change.
-func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest.InputVariant) error {
+func (r *diffRun) buildSameKustomizeOverlays(cmd *cobra.Command, sides *[2][]manifest.ManifestVariant) error {
 	for i, side := range *sides {
 		for _, v := range side {
-			relativeDir, err := filepath.Rel(r.inputNames[i], v.Dir)
+			relativeDir, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath)
 			if !v.IsBuiltOverlay || err != nil {
 				continue
 			}
-			other := filepath.Join(r.inputNames[1-i], relativeDir)
+			other := filepath.Join(r.oldAndNewInputNames[1-i], relativeDir)
 			if _, err := os.Stat(other); err != nil ||
-				slices.ContainsFunc(sides[1-i], func(o manifest.InputVariant) bool { return o.Dir == other }) {
+				slices.ContainsFunc(sides[1-i], func(o manifest.ManifestVariant) bool {
+					return o.OverlayPath == other
+				}) {
 				continue
 			}
 			one := inputFlags{
@@ -170,7 +174,8 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 			if r.variant != "" { // compare only the selected variant
 				sides[1-i] = nil
 			}
-			sides[1-i] = append(sides[1-i], manifest.InputVariant{Dir: other, IsBuiltOverlay: true, Set: set})
+			sides[1-i] = append(sides[1-i],
+				manifest.ManifestVariant{OverlayPath: other, IsBuiltOverlay: true, Set: set})
 		}
 	}
 	return nil
@@ -178,40 +183,40 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 
 // A variantPair holds the old and the new resources of one variant (overlay or
 // environment) of the input.
-type variantPair struct {
-	dir          string
-	manifestSets [2]*manifest.Set
+type manifestVariantPair struct {
+	relativeDir        string
+	oldAndNewManifests [2]*manifest.Set
 }
 
 // pairVariants pairs each variant (overlay or environment) of the old input
 // with the variant of the new input that has the same relative directory. If
 // one input has a single variant, that variant is paired with every variant of
 // the other input.
-func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.InputVariant) []variantPair {
-	relativeDir := func(i int, v manifest.InputVariant) string {
-		if rest, err := filepath.Rel(r.inputNames[i], v.Dir); err == nil && v.Dir != "" {
+func (r *diffRun) pairOldAndNewVariants(cmd *cobra.Command, sides [2][]manifest.ManifestVariant) []manifestVariantPair {
+	relativeDir := func(i int, v manifest.ManifestVariant) string {
+		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
 			return rest
 		}
 		return ""
 	}
-	var out []variantPair
+	var out []manifestVariantPair
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
-			at := slices.IndexFunc(other, func(o manifest.InputVariant) bool {
+			at := slices.IndexFunc(other, func(o manifest.ManifestVariant) bool {
 				return relativeDir(1-i, o) == relativeDir(i, v)
 			})
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
-						"inputs and was not compared\n", v.Dir)
+						"inputs and was not compared\n", v.OverlayPath)
 				}
 				// The variant is already paired, will be paired from the other
 				// side, or has no counterpart.
 				continue
 			}
-			pair := variantPair{dir: relativeDir(i, v)}
-			pair.manifestSets[i], pair.manifestSets[1-i] = v.Set, other[max(at, 0)].Set
+			pair := manifestVariantPair{relativeDir: relativeDir(i, v)}
+			pair.oldAndNewManifests[i], pair.oldAndNewManifests[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
 	}
@@ -220,38 +225,38 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.InputVari
 
 // A variantReport is the output of "waypoint authz diff" for one or more
 // overlays or environments that have the same decision changes.
-type variantReport struct {
-	variantDirs     []string
-	changeKey, text string
-	exitCode        int
+type variantDiffReport struct {
+	variantDirs           []string
+	changeKey, outputText string
+	exitCode              int
 }
 
 // compareVariants compares the old and the new policies of each overlay or
 // environment in pairs, and prints the decision changes. Variants with
 // identical changes are reported together. Variants without changes are omitted
 // unless no variant has any.
-func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error {
-	var all []*variantReport
+func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []manifestVariantPair) error {
+	var all []*variantDiffReport
 	for _, pair := range pairs {
 		variantRun := *r
-		if variantRun.manifestSets = pair.manifestSets; len(pairs) > 1 {
-			variantRun.variant = pair.dir
+		if variantRun.oldAndNewManifests = pair.oldAndNewManifests; len(pairs) > 1 {
+			variantRun.variant = pair.relativeDir
 		}
 		one, err := variantRun.buildReport()
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(all, func(o *variantReport) bool {
+		if i := slices.IndexFunc(all, func(o *variantDiffReport) bool {
 			return o.changeKey == one.changeKey && o.exitCode == one.exitCode
 		}); i >= 0 {
 			one = all[i]
 		} else {
 			all = append(all, one)
 		}
-		one.variantDirs = append(one.variantDirs, cmp.Or(pair.dir, "the base files"))
+		one.variantDirs = append(one.variantDirs, cmp.Or(pair.relativeDir, "the base files"))
 	}
 	if some := slices.DeleteFunc(slices.Clone(all),
-		func(o *variantReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
+		func(o *variantDiffReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
 		all = some
 	}
 	if len(all) > 1 && r.outputFormat == "json" {
@@ -264,7 +269,7 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 				"text": "with %s:\n", "markdown": "# With %s\n\n",
 			}[r.outputFormat], strings.Join(one.variantDirs, ", "))
 		}
-		fmt.Fprint(cmd.OutOrStdout(), one.text)
+		fmt.Fprint(cmd.OutOrStdout(), one.outputText)
 	}
 	worst := exitOK
 	for _, one := range all {
@@ -278,10 +283,10 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 
 // buildReport compares the old and the new resources in r.manifestSets and
 // returns the formatted output and the exit code.
-func (r *diffRun) buildReport() (*variantReport, error) {
+func (r *diffRun) buildReport() (*variantDiffReport, error) {
 	var err error
-	for i, set := range r.manifestSets {
-		if r.pathOptions[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
+	for i, set := range r.oldAndNewManifests {
+		if r.oldAndNewPathNormalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
 			return nil, err
 		}
 	}
@@ -290,7 +295,7 @@ func (r *diffRun) buildReport() (*variantReport, error) {
 		return nil, err
 	}
 	r.skippedFiles = r.relevantSkippedFiles(found)
-	out := &variantReport{changeKey: r.skippedFiles.fileList()}
+	out := &variantDiffReport{changeKey: r.skippedFiles.fileList()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
@@ -312,16 +317,16 @@ func (r *diffRun) buildReport() (*variantReport, error) {
 	switch {
 	case r.skippedFiles.affectsResult():
 		out.exitCode = exitError
-	case hasChanges(found):
+	case hasDecisionChanges(found):
 		out.exitCode = exitDenied
-	case len(r.uncomparedTargets) > 0 && len(r.changedPolicies) > 0:
+	case len(r.uncomparedTargetMessages) > 0 && len(r.changedPolicies) > 0:
 		out.exitCode = exitError
 	}
-	out.text = b.String()
+	out.outputText = b.String()
 	return out, err
 }
 
-func hasChanges(found []*targetDiff) bool {
+func hasDecisionChanges(found []*targetDiff) bool {
 	return slices.ContainsFunc(found, func(d *targetDiff) bool { return len(d.Changes) > 0 })
 }
 
@@ -333,7 +338,7 @@ func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
-			if parts := strings.SplitN(name, "/", 3); len(d.Edits) > 0 && len(parts) == 3 {
+			if parts := strings.SplitN(name, "/", 3); len(d.PolicyEdits) > 0 && len(parts) == 3 {
 				edited = append(edited, istio.Object{Kind: parts[0], Namespace: parts[1], Name: parts[2]})
 			}
 		}
@@ -341,24 +346,24 @@ func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 	var out skippedInput
 	listed := map[string]bool{}
 	for _, i := range []int{1, 0} {
-		set, other := r.manifestSets[i], map[[sha256.Size]byte]int{}
-		for _, k := range r.manifestSets[1-i].SkippedInputs {
+		set, other := r.oldAndNewManifests[i], map[[sha256.Size]byte]int{}
+		for _, k := range r.oldAndNewManifests[1-i].SkippedInputs {
 			other[k.Digest]++
 		}
 		for _, k := range skippedInputFor(set, parseTargetFlag(r.TargetName, r.namespace)...) {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
+				k.ChangedInDiff, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
 					return set.SkippedInputAffects(&k.SkippedInput, o)
 				}):
-				k.AffectsResult = !hasChanges(found)
+				k.AffectsResult = !hasDecisionChanges(found)
 			default:
 				continue
 			}
-			name, err := filepath.Rel(r.inputNames[i], k.File)
+			name, err := filepath.Rel(r.oldAndNewInputNames[i], k.File)
 			if err != nil {
 				name = k.File
 			}
@@ -376,25 +381,26 @@ func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 func (r *diffRun) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
-		for i := range r.manifestSets { // the target may exist in only one input
-			if _, err := proxypath.Find(r.manifestSets[i], r.targetOptions(r.TargetName, r.TCP)); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", r.inputNames[i], err))
+		for i := range r.oldAndNewManifests { // the target may exist in only one input
+			if _, err := proxypath.Find(r.oldAndNewManifests[i], r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", r.oldAndNewInputNames[i], err))
 			}
 		}
-		if len(errs) == len(r.manifestSets) {
+		if len(errs) == len(r.oldAndNewManifests) {
 			return nil, errs[0]
 		}
 		return []string{r.TargetName}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(parallelMap(r.manifestSets[:], proxypath.Targets)...) {
+	for _, o := range slices.Concat(parallelMap(r.oldAndNewManifests[:], proxypath.Targets)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !skippedInputFor(r.manifestSets[0]).affectsResult() &&
-		!skippedInputFor(r.manifestSets[1]).affectsResult() {
-		for _, set := range r.manifestSets {
+	if len(out) == 0 && !skippedInputFor(r.oldAndNewManifests[0]).affectsResult() &&
+		!skippedInputFor(r.oldAndNewManifests[1]).affectsResult() {
+		for _, set := range r.oldAndNewManifests {
 			if len(set.Policies) == 0 &&
-				(len(set.FilterChains) > 0 || len(r.manifestSets[0].Policies)+len(r.manifestSets[1].Policies) == 0) {
+				(len(set.FilterChains) > 0 ||
+					len(r.oldAndNewManifests[0].Policies)+len(r.oldAndNewManifests[1].Policies) == 0) {
 				return nil, noPoliciesError(set, "diff")
 			}
 		}
@@ -407,8 +413,8 @@ func (r *diffRun) targetNames() ([]string, error) {
 
 // targetOptions returns the options for finding the proxies on the path to the
 // named target.
-func (r *diffRun) targetOptions(name string, tcp bool) proxypath.Options {
-	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podsMode}
+func (r *diffRun) proxyPathOptions(name string, tcp bool) proxypath.Options {
+	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
 	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
@@ -423,18 +429,19 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.extraClientIdentities = slices.Concat(proxypath.ClientsWithDistinctPaths(r.manifestSets[0]),
-		proxypath.ClientsWithDistinctPaths(r.manifestSets[1]))
+	r.extraClientIdentities = slices.Concat(proxypath.ClientsWithDistinctProxyPaths(r.oldAndNewManifests[0]),
+		proxypath.ClientsWithDistinctProxyPaths(r.oldAndNewManifests[1]))
 	slices.Sort(r.extraClientIdentities)
 	r.extraClientIdentities = slices.Compact(r.extraClientIdentities)
 	var out []*targetDiff
 	known := map[string]*targetDiff{}
-	for _, keyed := range parallelMap(targets, r.comparisonKeys) {
+	for _, keyed := range parallelMap(targets, r.policyFingerprints) {
 		for _, k := range keyed {
-			name, tcp, key, same, err := k.target, k.isTCP, k.key, k.unchanged, k.err
-			sides, o := r.comparisonSides(name, tcp)
+			name, tcp, key, same, err := k.targetName, k.isTCP, k.fingerprint, k.unchanged, k.err
+			sides, o := r.oldAndNewTargetConfigs(name, tcp)
 			if err != nil && r.TargetName == "" && !errors.As(err, new(manifest.Errors)) {
-				r.uncomparedTargets = append(r.uncomparedTargets, fmt.Sprintf("%s was not compared: %v", name, err))
+				r.uncomparedTargetMessages = append(r.uncomparedTargetMessages,
+					fmt.Sprintf("%s was not compared: %v", name, err))
 				continue
 			}
 			if err != nil {
@@ -451,12 +458,12 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 					return nil, fmt.Errorf("%s: %w", name, err)
 				}
 			}
-			d := &targetDiff{Targets: []string{name}, Protocol: "HTTP", Report: report, Commands: []string{}}
+			d := &targetDiff{Targets: []string{name}, Protocol: "HTTP", Report: report, CheckCommandLines: []string{}}
 			if tcp {
 				d.Protocol = "TCP"
 			}
 			for _, c := range report.Changes {
-				d.Commands = append(d.Commands, r.checkCommandLine(name, &c.ExampleRequest))
+				d.CheckCommandLines = append(d.CheckCommandLines, r.checkCommandLine(name, &c.ExampleRequest))
 			}
 			known[key] = d
 			out = append(out, d)
@@ -468,19 +475,19 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 // A targetComparisonKey summarizes the policies of one Service or workload for
 // one protocol. Targets with the same key have the same decision changes, so
 // they are compared only once. See [policydiff.ComparisonKey].
-type targetComparisonKey struct {
-	target, key      string
-	isTCP, unchanged bool
-	err              error
+type targetPolicyFingerprint struct {
+	targetName, fingerprint string
+	isTCP, unchanged        bool
+	err                     error
 }
 
-func (r *diffRun) comparisonKeys(target string) (out []targetComparisonKey) {
+func (r *diffRun) policyFingerprints(target string) (out []targetPolicyFingerprint) {
 	for _, tcp := range r.protocolsToCompare(target) {
-		sides, _ := r.comparisonSides(target, tcp)
+		sides, _ := r.oldAndNewTargetConfigs(target, tcp)
 		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool {
 			return r.changedPolicies[policy]
 		})
-		out = append(out, targetComparisonKey{target, key, tcp, same, err})
+		out = append(out, targetPolicyFingerprint{target, key, tcp, same, err})
 	}
 	return out
 }
@@ -511,7 +518,7 @@ func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 		return nil
 	}
 	var out []uint16
-	for _, set := range r.manifestSets {
+	for _, set := range r.oldAndNewManifests {
 		s := set.Service(o)
 		if s == nil {
 			continue
@@ -543,16 +550,18 @@ func (r *diffRun) protocolsToCompare(name string) []bool {
 // comparisonSides returns the old and the new configuration of the named
 // Service or workload, and the options for comparing them with
 // [policydiff.Compare].
-func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.ComparisonSide, o policydiff.Options) {
-	o.MaxRequests, o.ExtraClients = r.maxRequestsPerTarget, r.extraClientIdentities
+func (r *diffRun) oldAndNewTargetConfigs(
+	name string, tcp bool,
+) (sides [2]policydiff.PolicyRevision, o policydiff.Options) {
+	o.MaxRequests, o.ExtraClientIdentities = r.maxRequestsPerTarget, r.extraClientIdentities
 	if o.Ports = r.servicePorts(name, tcp); len(o.Ports) == 1 {
 		o.DefaultRequest.Port = o.Ports[0]
 	}
-	for i, set := range r.manifestSets {
-		sides[i] = policydiff.ComparisonSide{
-			Set: set, PathOptions: r.pathOptions[i], Options: r.targetOptions(name, tcp),
+	for i, set := range r.oldAndNewManifests {
+		sides[i] = policydiff.PolicyRevision{
+			Manifests: set, PathOptions: r.oldAndNewPathNormalization[i], Options: r.proxyPathOptions(name, tcp),
 		}
-		sides[i].Options.SkipNameCheck = true
+		sides[i].Options.SkipTargetNameCheck = true
 	}
 	return sides, o
 }
@@ -561,11 +570,11 @@ func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Co
 // between the two inputs. It returns an error if any policy is invalid.
 func (r *diffRun) findChangedPolicies() error {
 	r.changedPolicies = map[string]bool{}
-	for i, set := range r.manifestSets {
+	for i, set := range r.oldAndNewManifests {
 		var errs []error
 		for j := range set.Policies {
 			p := &set.Policies[j].Policy
-			other := r.manifestSets[1-i].Policy(p.Namespace, p.Name)
+			other := r.oldAndNewManifests[1-i].Policy(p.Namespace, p.Name)
 			changed := other == nil || !proto.Equal(p.Spec, other.Spec) ||
 				p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
 			if changed {
@@ -577,7 +586,7 @@ func (r *diffRun) findChangedPolicies() error {
 			}
 		}
 		if err := errors.Join(errs...); err != nil {
-			return set.LocateErrors(err)
+			return set.AddSourceLocationsToErrors(err)
 		}
 	}
 	return nil
@@ -586,12 +595,12 @@ func (r *diffRun) findChangedPolicies() error {
 // checkCommandLine returns the "waypoint authz check" command that evaluates q
 // for target against the new input.
 func (r *diffRun) checkCommandLine(target string, q *query.Query) string {
-	s := "waypoint authz check -f " + query.ShellQuote(r.inputNames[1]) + " --for " + query.ShellQuote(target)
+	s := "waypoint authz check -f " + query.ShellQuote(r.oldAndNewInputNames[1]) + " --for " + query.ShellQuote(target)
 	if r.Waypoint != "" {
 		s += " --waypoint " + query.ShellQuote(r.Waypoint)
 	}
-	if r.podsFlag != "" {
-		s += " --pods " + r.podsFlag
+	if r.podDataplaneModeFlag != "" {
+		s += " --pods " + r.podDataplaneModeFlag
 	}
 	if r.pathNormalization != "" {
 		s += " --path-normalization " + query.ShellQuote(r.pathNormalization)

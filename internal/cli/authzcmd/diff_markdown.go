@@ -28,7 +28,7 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 	var gains, losses, others []decisionChangeRow
 	for _, d := range found {
 		for i := range d.Changes {
-			row := decisionChangeRow{d, &d.Changes[i], d.Commands[i]}
+			row := decisionChangeRow{d, &d.Changes[i], d.CheckCommandLines[i]}
 			switch opens := row.PermissivenessDelta(); {
 			case opens > 0:
 				gains = append(gains, row)
@@ -55,12 +55,12 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 	effect := map[string]bool{}
 	var order []string
 	for _, d := range found {
-		for _, e := range d.Edits {
-			line := fmt.Sprintf("%s was %s", markdownCode(e.Namespace+"/"+e.Name), e.Kind)
+		for _, e := range d.PolicyEdits {
+			line := fmt.Sprintf("%s was %s", markdownCode(e.Namespace+"/"+e.Name), e.ChangeType)
 			if _, known := effect[line]; !known {
 				order = append(order, line)
 			}
-			effect[line] = effect[line] || e.HasEffect
+			effect[line] = effect[line] || e.ChangesDecisions
 		}
 	}
 	notCompared := r.notComparedNotes(found)

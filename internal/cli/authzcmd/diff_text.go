@@ -24,17 +24,17 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Result, c.After.Result,
 				lint.EscapeControlChars(c.ExampleRequest.String()))
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
-			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.Commands[i]))
+			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.CheckCommandLines[i]))
 		}
-		for _, e := range d.Edits {
-			description := fmt.Sprintf("%s/%s was %s", e.Namespace, e.Name, e.Kind)
+		for _, e := range d.PolicyEdits {
+			description := fmt.Sprintf("%s/%s was %s", e.Namespace, e.Name, e.ChangeType)
 			if _, known := edits[description]; !known {
 				order = append(order, description)
 			}
-			edits[description] = edits[description] || e.HasEffect
+			edits[description] = edits[description] || e.ChangesDecisions
 		}
-		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.Requests,
-			truncated || d.Coverage.Truncated
+		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.RequestCount,
+			truncated || d.Coverage.SearchLimitReached
 	}
 	for _, description := range order {
 		if edits[description] {
@@ -76,14 +76,14 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
 	compared := map[string]bool{}
 	for _, d := range found {
-		for _, e := range d.Edits {
+		for _, e := range d.PolicyEdits {
 			compared[e.Namespace+"/"+e.Name] = true
 		}
 	}
-	out := append([]string{}, r.uncomparedTargets...)
+	out := append([]string{}, r.uncomparedTargetMessages...)
 	for _, k := range r.skippedFiles {
 		description := " is unchanged and was not evaluated, but may affect the result: it "
-		if k.Changed {
+		if k.ChangedInDiff {
 			description = " changed, but was not compared: it "
 		}
 		out = append(out, lint.EscapeControlChars(k.File+description+k.Reason))
@@ -101,7 +101,7 @@ func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
 		out = append(out, fmt.Sprintf("%s %s was %s, but was not compared: %s", kind, name, description, cause))
 	}
 	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
-	for i, set := range r.manifestSets {
+	for i, set := range r.oldAndNewManifests {
 		for j := range set.Policies {
 			if p := &set.Policies[j]; !compared[p.Namespace+"/"+p.Name] {
 				policies[i][p.Namespace+"/"+p.Name] = p.Spec

@@ -18,24 +18,24 @@ import (
 // An evalContext holds the authorization configuration of one proxy, against
 // which a request is evaluated. The configuration is either compiled from
 // AuthorizationPolicies or read from a filter chain in an Envoy config_dump.
-type evalContext struct {
+type proxyAuthzContext struct {
 	manifests  *manifest.Set
 	authzChain authz.Chain
 	isTCP      bool
 	// destinationPort is the destination port: the one that the user specified,
 	// or else the Service's only port, or else 0.
-	destinationPort   uint16
-	pathOptions       pathnorm.Options
-	pathNormalization string                // the mode name of pathOptions
-	target            *manifest.Target      // nil for a config_dump chain
-	compiledRules     *istio.Rules          // nil for a config_dump chain
-	dumpedChain       *manifest.FilterChain // nil when evaluating policies
-	notes             []string
+	destinationPort          uint16
+	pathNormalizationOptions pathnorm.Options
+	pathNormalization        string                // the mode name of pathOptions
+	target                   *manifest.Target      // nil for a config_dump chain
+	compiledRules            *istio.Rules          // nil for a config_dump chain
+	configDumpFilterChain    *manifest.FilterChain // nil when evaluating policies
+	notes                    []string
 	// requestedPort is the Service port that the request is sent to, which is
 	// checked against the Service's ports. It is 0 if no check is needed.
-	requestedPort uint16
+	requestedServicePort uint16
 	// unenforced is true if no proxy evaluates the request.
-	unenforced bool
+	hasNoEnforcingProxy bool
 }
 
 // evalFlags holds the flags that select the proxy configuration against which a
@@ -43,22 +43,23 @@ type evalContext struct {
 // and the pods' data plane mode.
 type evalFlags struct {
 	targetFlags
-	chainName         string
-	pathNormalization string
-	podsFlag          string
-	hasHTTPOnlyFlag   bool // the user passed an HTTP-only flag
+	filterChainName      string
+	pathNormalization    string
+	podDataplaneModeFlag string
+	hasHTTPOnlyFlag      bool // the user passed an HTTP-only flag
 }
 
 func (f *evalFlags) register(cmd *cobra.Command) {
 	f.targetFlags.register(cmd)
-	cmd.Flags().StringVar(&f.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
+	cmd.Flags().StringVar(&f.filterChainName, "chain", "",
+		"filter chain to use from a config_dump, by full or partial name")
 	cmd.Flags().StringVar(&f.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	cmd.Flags().StringVar(&f.podsFlag, "pods", "", podsFlagHelp)
+	cmd.Flags().StringVar(&f.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
 }
 
 // podMode returns the data plane mode that --pods selects.
-func (f *evalFlags) podMode() (istio.Mode, error) {
-	switch f.podsFlag {
+func (f *evalFlags) podDataplaneMode() (istio.Mode, error) {
+	switch f.podDataplaneModeFlag {
 	case "":
 		return istio.ModeUnknown, nil
 	case "ambient":
@@ -66,26 +67,26 @@ func (f *evalFlags) podMode() (istio.Mode, error) {
 	case "sidecar":
 		return istio.HasSidecar, nil
 	}
-	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podsFlag)
+	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podDataplaneModeFlag)
 }
 
 // dumpedChainContexts returns an evalContext for the selected filter chain of a
 // config_dump. It returns several if chains share the name, as in a sidecar,
 // which has one chain for TLS and one for plaintext. The port is the request's
 // destination port, or 0 for any port.
-func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*evalContext, error) {
+func (f *evalFlags) configDumpChainContexts(set *manifest.Set, port uint16) ([]*proxyAuthzContext, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
 			"listener -o json\" as input")
 	}
-	chains, err := f.selectChains(set, port)
+	chains, err := f.selectFilterChains(set, port)
 	if err != nil {
 		return nil, err
 	}
-	var out []*evalContext
+	var out []*proxyAuthzContext
 	for _, c := range chains {
-		s := &evalContext{manifests: set, destinationPort: port}
-		if err := errors.Join(f.loadDumpedChain(s, c), f.applyNormalizationFlag(s)); err != nil {
+		s := &proxyAuthzContext{manifests: set, destinationPort: port}
+		if err := errors.Join(f.loadConfigDumpChain(s, c), f.applyNormalizationFlag(s)); err != nil {
 			return nil, err
 		}
 		out = append(out, s)
@@ -95,10 +96,10 @@ func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*eval
 
 // applyNormalizationFlag overrides the path normalization of s if
 // --path-normalization is set.
-func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
+func (f *evalFlags) applyNormalizationFlag(s *proxyAuthzContext) (err error) {
 	if f.pathNormalization != "" {
 		s.pathNormalization = strings.ToUpper(f.pathNormalization)
-		if s.pathOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+		if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
 			return fmt.Errorf("--path-normalization: %w", err)
 		}
 	}
@@ -108,17 +109,17 @@ func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
 // compilePolicies compiles policies into the authorization chain of s's target
 // and sets the path normalization of s. It also validates the
 // RequestAuthentications.
-func (f *evalFlags) compilePolicies(s *evalContext, policies []istio.Policy) error {
+func (f *evalFlags) compilePolicies(s *proxyAuthzContext, policies []istio.Policy) error {
 	s.pathNormalization = s.manifests.PathNormalization()
 	var err error
-	if s.pathOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+	if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
 		return err
 	}
 	if err := f.applyNormalizationFlag(s); err != nil {
 		return err
 	}
 	if s.compiledRules, err = istio.Compile(policies, s.target.Target); err != nil {
-		return s.manifests.LocateErrors(err)
+		return s.manifests.AddSourceLocationsToErrors(err)
 	}
 	for _, n := range s.compiledRules.Notes {
 		s.notes = append(s.notes, s.describePolicy(n.Namespace, n.Name)+": "+n.Text)
@@ -126,14 +127,14 @@ func (f *evalFlags) compilePolicies(s *evalContext, policies []istio.Policy) err
 	tokens := s.target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // keys do not matter here
 	if _, err := istio.Authenticate(s.manifests.IstioAuthentications(), tokens); err != nil {
-		return s.manifests.LocateErrors(err)
+		return s.manifests.AddSourceLocationsToErrors(err)
 	}
 	s.authzChain, err = s.compiledRules.Chain()
 	return err
 }
 
 // isZtunnel reports whether the proxy that evaluates the request is a ztunnel.
-func (s *evalContext) isZtunnel() bool {
+func (s *proxyAuthzContext) isZtunnel() bool {
 	return s.target != nil && s.target.Workload != nil && s.target.Workload.Mode == istio.Ambient
 }
 
@@ -150,8 +151,8 @@ func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, err
 	return o, nil
 }
 
-func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.FilterChain) (err error) {
-	s.dumpedChain, s.isTCP, s.pathOptions, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
+func (f *evalFlags) loadConfigDumpChain(s *proxyAuthzContext, c *manifest.FilterChain) (err error) {
+	s.configDumpFilterChain, s.isTCP, s.pathNormalizationOptions, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
 		normalizationModeName(c.PathOptions)
 	if f.TCP && c.IsHTTP {
 		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
@@ -191,29 +192,31 @@ var pathNormalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_A
 
 // chainWithLocation returns the name of c followed by its location in the
 // input, which distinguishes chains that have the same name.
-func chainWithLocation(c *manifest.FilterChain) string { return fmt.Sprintf("%s (%s)", c, c.Place) }
+func chainNameWithLocation(c *manifest.FilterChain) string {
+	return fmt.Sprintf("%s (%s)", c, c.Location)
+}
 
 // selectChains returns the filter chain that the flags and port select, or
 // several chains if they share a name. It returns an error if no chain matches
 // or if the matching chains have different names.
-func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
+func (f *evalFlags) selectFilterChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
 	var exact, fit []*manifest.FilterChain
 	for i := range set.FilterChains {
 		c := &set.FilterChains[i]
 		switch {
-		case f.chainName != "" && f.chainName == chainWithLocation(c):
+		case f.filterChainName != "" && f.filterChainName == chainNameWithLocation(c):
 			return []*manifest.FilterChain{c}, nil
-		case f.chainName != "" && (c.Name == f.chainName || c.String() == f.chainName):
+		case f.filterChainName != "" && (c.Name == f.filterChainName || c.String() == f.filterChainName):
 			exact = append(exact, c)
-		case f.chainName != "" && strings.Contains(c.String(), f.chainName),
-			f.chainName == "" && c.HasRBAC() && f.matchesChain(c, port):
+		case f.filterChainName != "" && strings.Contains(c.String(), f.filterChainName),
+			f.filterChainName == "" && c.HasRBAC() && f.matchesFilterChain(c, port):
 			fit = append(fit, c)
 		}
 	}
 	if len(exact) > 0 {
 		fit = exact
 	}
-	if f.chainName == "" && len(fit) == 0 &&
+	if f.filterChainName == "" && len(fit) == 0 &&
 		!slices.ContainsFunc(set.FilterChains, func(c manifest.FilterChain) bool { return c.HasRBAC() }) {
 		return nil, errors.New("no filter chain in the input has an RBAC filter, so no policy is enforced; to " +
 			"evaluate a chain anyway, select it with --chain")
@@ -224,7 +227,7 @@ func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Fi
 	}
 	var names []string
 	for _, c := range fit {
-		names = append(names, chainWithLocation(c))
+		names = append(names, chainNameWithLocation(c))
 	}
 	if len(fit) == 0 {
 		for i := range set.FilterChains {
@@ -242,7 +245,7 @@ func ambiguousChainError(names []string) error {
 // matchesChain reports whether c can serve the request's protocol, port and
 // target. It relies on istiod's chain names, which have the form
 // inbound-vip|<port>|<http or tcp>|<host>.
-func (f *evalFlags) matchesChain(c *manifest.FilterChain, port uint16) bool {
+func (f *evalFlags) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
 	if f.TCP && c.IsHTTP || f.hasHTTPOnlyFlag && !c.IsHTTP {
 		return false
 	}

@@ -18,7 +18,7 @@ import (
 // A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	checkAtProxy checkRun // the request as this proxy sees it
+	requestAsSeenByProxy checkRun // the request as this proxy sees it
 	// proxy is nil for a filter chain from a config_dump, and when no proxy
 	// enforces any policy.
 	proxy *proxypath.Proxy
@@ -31,20 +31,22 @@ type proxyPathDecision struct {
 	condition string
 	// variesByPod is true if this is one of several paths that all exist, each
 	// for different pods.
-	variesByPod bool
-	proxies     []*proxyDecision
+	variesByPod    bool
+	proxyDecisions []*proxyDecision
 	// deciderIndex is the index in proxies of the proxy that makes the
 	// decision.
-	deciderIndex int
+	decidingProxyIndex int
 }
 
-func (o *proxyPathDecision) decidingProxy() *proxyDecision { return o.proxies[o.deciderIndex] }
+func (o *proxyPathDecision) decidingProxy() *proxyDecision {
+	return o.proxyDecisions[o.decidingProxyIndex]
+}
 
 // evaluateProxyPaths evaluates the request on each sequence of proxies that it
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
 func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
-	pods, err := q.podMode()
+	pods, err := q.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -52,7 +54,7 @@ func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPa
 		TargetOptions: q.TargetOptions, Port: q.Port, Client: q.ClientIdentity, DefaultPodMode: pods,
 	}
 	options.TCP = options.TCP || q.Query.TCP
-	judge := proxypath.Evaluator{Set: q.manifests}
+	judge := proxypath.Evaluator{Manifests: q.manifests}
 	plan, err := judge.Plan(options)
 	if err != nil {
 		return nil, nil, err
@@ -77,26 +79,26 @@ func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPa
 	}
 	var all []proxyPathDecision
 	for i, evaluated := range evaluation.ProxyResults {
-		o := proxyPathDecision{condition: plan.Paths[i].Condition, variesByPod: plan.VariesByPod}
+		o := proxyPathDecision{condition: plan.Paths[i].ConditionDescription, variesByPod: plan.PathVariesByPod}
 		decider := proxypath.DecidingProxy(evaluated)
 		for j := range evaluated {
 			a := proxies[evaluated[j].Proxy]
 			a.recordDecision(c, &evaluated[j])
-			if o.proxies = append(o.proxies, a); &evaluated[j] == decider {
-				o.deciderIndex = j
+			if o.proxyDecisions = append(o.proxyDecisions, a); &evaluated[j] == decider {
+				o.decidingProxyIndex = j
 			}
 		}
 		if len(evaluated) == 0 {
-			a, err := q.evaluateUnenforced(plan)
+			a, err := q.evaluateWithoutEnforcingProxy(plan)
 			if err != nil {
 				return nil, nil, err
 			}
-			o.proxies = []*proxyDecision{a}
+			o.proxyDecisions = []*proxyDecision{a}
 		}
 		all = append(all, o)
 	}
 	decision, _ := evaluation.Decision()
-	return mergeDecisions(all, decision == proxypath.DependsOnPath), all, nil
+	return mergeDecisions(all, decision == proxypath.DependsOnProxyPath), all, nil
 }
 
 // gatewayRewriteNotes returns a note for each gateway route to the given
@@ -134,25 +136,25 @@ func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Objec
 // that is ready for evaluation. If first is true, it compiles all policies in
 // the input, so that all errors are reported.
 func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
-	a := &proxyDecision{checkAtProxy: *q, proxy: p}
-	s := &evalContext{
+	a := &proxyDecision{requestAsSeenByProxy: *q, proxy: p}
+	s := &proxyAuthzContext{
 		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
 		destinationPort: p.Port,
 	}
 	policies := q.manifests.PoliciesFor(&p.Target.Target)
 	if first {
-		s.notes, s.requestedPort = slices.Clone(plan.Notes), plan.Port
+		s.notes, s.requestedServicePort = slices.Clone(plan.AssumptionNotes), plan.Port
 		policies = q.manifests.IstioPolicies()
 	}
 	if err := q.compilePolicies(s, policies); err != nil {
 		return nil, err
 	}
-	a.checkAtProxy.evalCtx, a.checkAtProxy.Query = s, p.ObservedQuery(q.Query)
-	if a.checkAtProxy.Path != q.Path || a.checkAtProxy.Host != q.Host {
+	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Query = s, p.RequestAsSeenByProxy(q.Query)
+	if a.requestAsSeenByProxy.Path != q.Path || a.requestAsSeenByProxy.Host != q.Host {
 		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
-			a.checkAtProxy.Path, cmp.Or(a.checkAtProxy.Host, "none")))
+			a.requestAsSeenByProxy.Path, cmp.Or(a.requestAsSeenByProxy.Host, "none")))
 	}
-	a.checkResult = a.checkAtProxy.newResult()
+	a.checkResult = a.requestAsSeenByProxy.newResult()
 	return a, nil
 }
 
@@ -160,8 +162,8 @@ func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, fi
 // claims in queryAtProxy. It returns the reason if the proxy would reject the
 // token.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
-	rejected, err := a.checkAtProxy.simulateJWTFilter(a.checkResult)
-	if queryAtProxy.Claims = a.checkAtProxy.Claims; rejected {
+	rejected, err := a.requestAsSeenByProxy.simulateJWTFilter(a.checkResult)
+	if queryAtProxy.Claims = a.requestAsSeenByProxy.Claims; rejected {
 		return a.Reason, err
 	}
 	return "", err
@@ -171,9 +173,9 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 // evaluating the request at one proxy.
 func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.checkAtProxy.ToAuthzRequest(a.checkAtProxy.evalCtx.pathOptions)
+	request, err := a.requestAsSeenByProxy.ToAuthzRequest(a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
 	if err == nil {
-		a.Request = a.checkAtProxy.describeRequest(request)
+		a.Request = a.requestAsSeenByProxy.describeRequest(request)
 	}
 	switch {
 	case p.RejectionReason != "":
@@ -183,20 +185,21 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 	case evaluated.RejectReason != "":
 		a.setRejected(cmp.Or(a.HTTPStatus, 400), evaluated.RejectReason)
 	default:
-		a.checkAtProxy.evalCtx.authzChain = evaluated.Rules.Chain
-		a.checkAtProxy.describeDecision(c, a.checkResult, evaluated.Request)
+		a.requestAsSeenByProxy.authzContext.authzChain = evaluated.Rules.Chain
+		a.requestAsSeenByProxy.describeDecision(c, a.checkResult, evaluated.Request)
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		proxyName := p.String()
-		if p.WaypointIdentity != "" {
-			proxyName += ", which sees the waypoint " + p.WaypointIdentity + " as the client"
+		if p.PrecedingWaypointIdentity != "" {
+			proxyName += ", which sees the waypoint " + p.PrecedingWaypointIdentity + " as the client"
 		}
 		a.Reason = "at " + proxyName + ": " + a.Reason
 		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.RejectionReason == "" {
 			a.describeZtunnelDenial(p)
 		}
-		a.DecidedBy = &proxyInfo{
-			Kind: p.Enforcer.String(), Name: p.Object.String(), Client: a.checkAtProxy.ClientIdentity,
+		a.DecidingProxy = &proxyInfo{
+			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
+			ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
 		}
 	}
 }
@@ -205,12 +208,12 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 // when the ztunnel p denies a connection.
 func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	a.ResponseCodeDetails = "connection closed due to policy rejection: allow policies exist, but none allowed"
-	if a.Policy != nil {
+	if a.DecidingPolicy != nil {
 		a.ResponseCodeDetails = "connection closed due to policy rejection: explicitly denied by: " +
-			a.Policy.Namespace +
-			"/" + a.Policy.Name
+			a.DecidingPolicy.Namespace +
+			"/" + a.DecidingPolicy.Name
 	}
-	if p.WaypointIdentity != "" && !p.Target.TCP {
+	if p.PrecedingWaypointIdentity != "" && !p.Target.TCP {
 		a.HTTPStatus = 503 // the waypoint cannot connect upstream
 	}
 }
@@ -218,24 +221,24 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 // evaluateUnenforced returns the decision for a request that passes no proxy
 // with policies. It still compiles the policies, so that errors in the input
 // are reported.
-func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, error) {
+func (q *checkRun) evaluateWithoutEnforcingProxy(plan *proxypath.Plan) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
 			Version: q.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
 		},
 	}
-	s := &evalContext{
-		manifests: q.manifests, target: &t, destinationPort: plan.Port, requestedPort: plan.Port, isTCP: q.TCP,
-		notes: plan.Notes,
+	s := &proxyAuthzContext{
+		manifests: q.manifests, target: &t, destinationPort: plan.Port, requestedServicePort: plan.Port, isTCP: q.TCP,
+		notes: plan.AssumptionNotes,
 	}
 	if err := q.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}
-	s.authzChain, s.unenforced = nil, true
-	a := &proxyDecision{checkAtProxy: *q}
-	a.checkAtProxy.evalCtx, a.checkAtProxy.Port = s, plan.Port
+	s.authzChain, s.hasNoEnforcingProxy = nil, true
+	a := &proxyDecision{requestAsSeenByProxy: *q}
+	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port = s, plan.Port
 	var err error
-	a.checkResult, err = a.checkAtProxy.evaluateChain(nil)
+	a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(nil)
 	return a, err
 }
 
@@ -244,7 +247,7 @@ func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, err
 // proxy has policies, or else the first path.
 func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
 	for i := range all {
-		if len(all[i].decidingProxy().checkAtProxy.evalCtx.authzChain) > 0 {
+		if len(all[i].decidingProxy().requestAsSeenByProxy.authzContext.authzChain) > 0 {
 			return &all[i]
 		}
 	}
@@ -258,9 +261,9 @@ func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 	first := path.decidingProxy()
 	out := *first.checkResult
 	// A dry-run denial matters at any proxy, not only at the one that decides.
-	for _, a := range path.proxies {
+	for _, a := range path.proxyDecisions {
 		if out.Decision == "ALLOW" && !out.deniedByDryRun() && a.deniedByDryRun() {
-			out.DryRunDeny, out.DryRunAllow = a.DryRunDeny, a.DryRunAllow
+			out.DryRunDenyResult, out.DryRunAllowResult = a.DryRunDenyResult, a.DryRunAllowResult
 		}
 	}
 	if pathsDisagree {
@@ -273,14 +276,14 @@ func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 	out.Notes, out.Warnings = nil, nil
 	for i := range all {
 		o := &all[i]
-		for _, a := range o.proxies {
+		for _, a := range o.proxyDecisions {
 			out.Notes, out.Warnings = appendUnique(out.Notes, a.Notes), appendUnique(out.Warnings, a.Warnings)
 		}
 		if len(all) > 1 {
 			d := o.decidingProxy()
-			out.PossibleDecisions = append(out.PossibleDecisions, possibleDecision{
-				Condition: o.condition, Decision: d.Decision, Reason: d.Reason, Policy: d.Policy,
-				ClosestRule: d.ClosestRule, DecidedBy: d.DecidedBy,
+			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
+				Condition: o.condition, Decision: d.Decision, Reason: d.Reason, DecidingPolicy: d.DecidingPolicy,
+				ClosestAllowRule: d.ClosestAllowRule, DecidingProxy: d.DecidingProxy,
 			})
 		}
 	}

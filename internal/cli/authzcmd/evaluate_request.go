@@ -25,13 +25,13 @@ type checkRun struct {
 	inputFlags
 	evalFlags
 	requestFlags
-	outputFormat     string
-	nearestRuleCount int // rules to explain per action; 0 for all
+	outputFormat      string
+	maxExplainedRules int // rules to explain per action; 0 for all
 	// nearestFlagSet is true if the user passed --nearest, which then also
 	// limits actions with few rules.
-	nearestFlagSet bool
+	hasNearestFlag bool
 	manifests      *manifest.Set
-	evalCtx        *evalContext
+	authzContext   *proxyAuthzContext
 }
 
 func (q *checkRun) register(c *cobra.Command) {
@@ -40,7 +40,7 @@ func (q *checkRun) register(c *cobra.Command) {
 	q.requestFlags.register(c)
 	c.Flags().StringVarP(&q.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
-	c.Flags().IntVar(&q.nearestRuleCount, "nearest", defaultNearestRules,
+	c.Flags().IntVar(&q.maxExplainedRules, "nearest", defaultMaxExplainedRules,
 		"number of rules to explain for each action, such as DENY, "+
 			"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
@@ -49,21 +49,21 @@ func (q *checkRun) register(c *cobra.Command) {
 // such as ALLOW has more than maxRulesShownInFull rules, only the
 // defaultNearestRules rules that come closest to matching are shown by default.
 const (
-	maxRulesShownInFull = 20 // about two screens
-	defaultNearestRules = 5
+	maxRulesShownInFull      = 20 // about two screens
+	defaultMaxExplainedRules = 5
 )
 
 // rulesToExplain returns the maximum number of policy rules that "waypoint
 // authz explain" shows for each action, such as ALLOW or DENY.
-func (q *checkRun) rulesToExplain() int {
+func (q *checkRun) explainedRuleLimit() int {
 	maxRules := 0
-	for i := range q.evalCtx.authzChain {
-		maxRules = max(maxRules, q.evalCtx.authzChain[i].Shadow.Len(), q.evalCtx.authzChain[i].Enforced.Len())
+	for i := range q.authzContext.authzChain {
+		maxRules = max(maxRules, q.authzContext.authzChain[i].Shadow.Len(), q.authzContext.authzChain[i].Enforced.Len())
 	}
-	if q.nearestRuleCount == 0 || maxRules <= maxRulesShownInFull && !q.nearestFlagSet {
+	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.hasNearestFlag {
 		return math.MaxInt
 	}
-	return q.nearestRuleCount
+	return q.maxExplainedRules
 }
 
 // evaluate loads the manifests and evaluates the request against their
@@ -73,9 +73,9 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 	if q.outputFormat != "text" && q.outputFormat != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
 	}
-	q.nearestFlagSet = c.Flags().Changed("nearest")
-	if q.nearestRuleCount < 0 {
-		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.nearestRuleCount)
+	q.hasNearestFlag = c.Flags().Changed("nearest")
+	if q.maxExplainedRules < 0 {
+		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
 	}
 	err := errors.Join(q.parseRequest(c, q.evalFlags.TCP), q.targetFlags.parseIstioVersion())
 	if err != nil {
@@ -90,8 +90,8 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 	q.Namespace = q.namespace
 	var out *checkResult
 	var all []proxyPathDecision
-	if len(q.manifests.FilterChains) > 0 || q.chainName != "" {
-		if all, err = q.evaluateDumpedChains(c); err == nil {
+	if len(q.manifests.FilterChains) > 0 || q.filterChainName != "" {
+		if all, err = q.evaluateConfigDumpChains(c); err == nil {
 			out = mergeDecisions(all, false)
 		}
 	} else {
@@ -100,7 +100,7 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 	if err != nil {
 		return nil, nil, err
 	}
-	if target := all[0].decidingProxy().checkAtProxy.evalCtx.target; target != nil {
+	if target := all[0].decidingProxy().requestAsSeenByProxy.authzContext.target; target != nil {
 		notes, err := q.gatewayRewriteNotes(c, target.Object)
 		if err != nil {
 			return nil, nil, err
@@ -114,8 +114,8 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 // evaluateDumpedChains evaluates the request against the selected filter chain
 // of a config_dump. If several chains have the same name, it returns the result
 // of the first, or an error if their decisions differ.
-func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]proxyPathDecision, error) {
-	subjects, err := q.dumpedChainContexts(q.manifests, q.Port)
+func (q *checkRun) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathDecision, error) {
+	subjects, err := q.configDumpChainContexts(q.manifests, q.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -123,9 +123,10 @@ func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]proxyPathDecision, 
 	var names []string
 	same := true
 	for _, s := range subjects {
-		a := &proxyDecision{checkAtProxy: *q}
-		a.checkAtProxy.evalCtx, a.checkAtProxy.Port, a.checkAtProxy.TCP = s, s.destinationPort, s.isTCP
-		if a.checkResult, err = a.checkAtProxy.evaluateChain(c); err != nil {
+		a := &proxyDecision{requestAsSeenByProxy: *q}
+		a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port, a.requestAsSeenByProxy.TCP = s,
+			s.destinationPort, s.isTCP
+		if a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(c); err != nil {
 			return nil, err
 		}
 		if first == nil {
@@ -133,16 +134,16 @@ func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]proxyPathDecision, 
 		}
 		same = same && a.Decision == first.Decision && a.Reason == first.Reason &&
 			reflect.DeepEqual(a.CustomPolicy, first.CustomPolicy)
-		names = append(names, chainWithLocation(s.dumpedChain))
+		names = append(names, chainNameWithLocation(s.configDumpFilterChain))
 	}
 	if !same {
 		return nil, ambiguousChainError(names)
 	}
 	if len(subjects) > 1 {
 		first.Notes = append(first.Notes, fmt.Sprintf("%d filter chains are named %s, and the decision is the same "+
-			"for all of them", len(subjects), first.checkAtProxy.evalCtx.dumpedChain))
+			"for all of them", len(subjects), first.requestAsSeenByProxy.authzContext.configDumpFilterChain))
 	}
-	return []proxyPathDecision{{proxies: []*proxyDecision{first}}}, nil
+	return []proxyPathDecision{{proxyDecisions: []*proxyDecision{first}}}, nil
 }
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
@@ -150,10 +151,10 @@ const nulInPathReason = "the path contains a NUL byte, so the request is rejecte
 // newResult returns a result in which the target, the notes and the warnings
 // are set, but not the decision.
 func (q *checkRun) newResult() *checkResult {
-	s := q.evalCtx
+	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
-	if s.requestedPort != 0 {
-		out.Notes = append(out.Notes, s.unknownPortNotes(s.requestedPort)...)
+	if s.requestedServicePort != 0 {
+		out.Notes = append(out.Notes, s.unknownPortNotes(s.requestedServicePort)...)
 	}
 	return out
 }
@@ -162,12 +163,12 @@ func (q *checkRun) newResult() *checkResult {
 // a sequence of proxies. The chain is either one from a config_dump, or the
 // empty chain that is used when no proxy enforces a policy.
 func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
-	s, out := q.evalCtx, q.newResult()
+	s, out := q.authzContext, q.newResult()
 	rejected, err := q.simulateJWTFilter(out)
 	if err != nil {
 		return nil, err
 	}
-	request, err := q.ToAuthzRequest(s.pathOptions)
+	request, err := q.ToAuthzRequest(s.pathNormalizationOptions)
 	switch {
 	case errors.Is(err, query.ErrInvalidPath):
 		out.setRejected(400, nulInPathReason)
@@ -185,22 +186,23 @@ func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 // describeDecision evaluates request against the chain and adds the decision to
 // out, with its reasons and hints.
 func (q *checkRun) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
-	s := q.evalCtx
-	x := s.authzChain.ExplainTop(request, q.rulesToExplain())
+	s := q.authzContext
+	x := s.authzChain.ExplainTop(request, q.explainedRuleLimit())
 	s.fillDecision(out, &x)
 	// The dry-run ALLOW policies add to the enforced ones, and lose to a DENY.
-	if v := s.authzChain.DecideAsEnforced(request); out.DryRunAllow != nil && v.Action == authz.Allow && v.Stage >= 0 {
-		out.DryRunAllow = s.newDryRunResult(&v.Decision)
+	if v := s.authzChain.DecideAsEnforced(request); out.DryRunAllowResult != nil &&
+		v.Action == authz.Allow && v.Stage >= 0 {
+		out.DryRunAllowResult = s.newDryRunResult(&v.Decision)
 	}
 	q.addPathBypassWarning(out)
 	out.Notes = append(out.Notes, q.missingAttributeNotes(c, &x)...)
-	out.Warnings = append(out.Warnings, nearMissHints(&x)...)
+	out.Warnings = append(out.Warnings, almostMatchingConditionHints(&x)...)
 }
 
 // deniedByDryRun reports whether enforcing the dry-run policies would deny.
 func (out *checkResult) deniedByDryRun() bool {
-	return out.DryRunDeny != nil && out.DryRunDeny.Decision == "DENY" ||
-		out.DryRunAllow != nil && out.DryRunAllow.Decision == "DENY"
+	return out.DryRunDenyResult != nil && out.DryRunDenyResult.Decision == "DENY" ||
+		out.DryRunAllowResult != nil && out.DryRunAllowResult.Decision == "DENY"
 }
 
 func (out *checkResult) setRejected(status int, because string) {
@@ -212,12 +214,12 @@ func (out *checkResult) setRejected(status int, because string) {
 // the rejection in out.
 func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.Rule
-	if q.evalCtx.unenforced || q.evalCtx.isZtunnel() { // no proxy here sees HTTP or tokens
+	if q.authzContext.hasNoEnforcingProxy || q.authzContext.isZtunnel() { // no proxy here sees HTTP or tokens
 		q.Claims = nil
 		return false, nil
 	}
-	if q.evalCtx.target != nil {
-		rules = jwtsim.RulesFor(q.manifests, q.evalCtx.target)
+	if q.authzContext.target != nil {
+		rules = jwtsim.JWTRulesForTarget(q.manifests, q.authzContext.target)
 	}
 	if q.token == "" {
 		if q.token, err = jwtsim.ExtractToken(&q.Query, rules); err != nil {
@@ -240,7 +242,7 @@ func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error
 	if err != nil {
 		return false, err
 	}
-	if q.evalCtx.target != nil && !jwtsim.VerifiesTokens(q.manifests, rules) {
+	if q.authzContext.target != nil && !jwtsim.VerifiesTokens(q.manifests, rules) {
 		out.Notes = append(out.Notes, "the token is ignored because no RequestAuthentication in the input applies to "+
 			"this target; add the Service or Gateway to its targetRefs")
 		return false, nil
@@ -248,7 +250,7 @@ func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error
 	if t.DecodeErr != nil && len(rules) == 0 {
 		return false, fmt.Errorf("--jwt: the token cannot be decoded: %w", t.DecodeErr)
 	}
-	if t.IsEncoded {
+	if t.IsEncodedJWT {
 		out.Notes = append(out.Notes, "the token's signature was not verified")
 	}
 	if len(rules) == 0 {
@@ -269,16 +271,16 @@ func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error
 	return false, nil
 }
 
-func (s *evalContext) describeTarget() targetInfo {
+func (s *proxyAuthzContext) describeTarget() targetInfo {
 	i := targetInfo{Protocol: "HTTP", PathNormalization: s.pathNormalization}
 	if s.isTCP {
 		i.Protocol, i.PathNormalization = "TCP", ""
 	}
-	if s.dumpedChain != nil {
-		i.Chain = s.dumpedChain.String()
+	if s.configDumpFilterChain != nil {
+		i.FilterChainName = s.configDumpFilterChain.String()
 		return i
 	}
-	i.Target = manifest.ObjectName(s.target.Object)
+	i.ResourceName = manifest.ObjectName(s.target.Object)
 	if g := s.target.Gateway; g.Name != "" {
 		i.Waypoint = g.Namespace + "/" + g.Name
 	}
@@ -286,7 +288,7 @@ func (s *evalContext) describeTarget() targetInfo {
 }
 
 func (q *checkRun) describeRequest(r *authz.Request) requestInfo {
-	i := requestInfo{Source: q.Identity(), Port: q.Port, SNI: q.ServerName}
+	i := requestInfo{SourceIdentity: q.Identity(), Port: q.Port, SNI: q.ServerName}
 	if r.SourceIP.IsValid() {
 		i.SourceIP = r.SourceIP.String()
 	}
@@ -311,7 +313,7 @@ func (q *checkRun) describeRequest(r *authz.Request) requestInfo {
 
 // fillDecision copies the filter chain's decision from the explanation x into
 // the result out, along with the policies that caused it.
-func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) {
+func (s *proxyAuthzContext) fillDecision(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details
 	if !v.Allowed {
@@ -321,27 +323,27 @@ func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) 
 		}
 	}
 	if v.Policy != "" {
-		out.Policy = s.newPolicyRef(v.Policy, v.Source, actionName(v.Action))
+		out.DecidingPolicy = s.newPolicyRef(v.Policy, v.Source, actionName(v.Action))
 	}
 	if c := v.Custom; c != nil {
 		out.CustomPolicy = s.newPolicyRef(c.Policy, c.Source, "CUSTOM")
 		// Before istiod 1.30, rule names do not include the provider, but the
 		// stage may.
 		for _, stage := range x.Stages {
-			if out.CustomPolicy.Provider == "" && stage.Provider != "" && stage.Shadow != nil &&
+			if out.CustomPolicy.ExtensionProvider == "" && stage.Provider != "" && stage.Shadow != nil &&
 				stage.Shadow.Decision.Policy == c.Policy {
-				out.CustomPolicy.Provider = stage.Provider
+				out.CustomPolicy.ExtensionProvider = stage.Provider
 			}
 		}
 	}
 	if a := v.Audit; a != nil {
 		out.AuditPolicy = s.newPolicyRef(a.Policy, a.Source, "AUDIT")
 	}
-	out.DryRunDeny, out.DryRunAllow = s.newDryRunResult(v.DryRunDeny), s.newDryRunResult(v.DryRunAllow)
+	out.DryRunDenyResult, out.DryRunAllowResult = s.newDryRunResult(v.DryRunDeny), s.newDryRunResult(v.DryRunAllow)
 	var rules int
 	if v.Stage >= 0 {
 		rules = s.authzChain[v.Stage].Enforced.Len()
-		out.ClosestRule = s.closestRule(x.Stages[v.Stage].Enforced)
+		out.ClosestAllowRule = s.closestAllowRule(x.Stages[v.Stage].Enforced)
 	}
 	out.Reason = decisionReason(out, v, rules)
 }
@@ -349,18 +351,19 @@ func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) 
 func decisionReason(out *checkResult, v *authz.Verdict, rules int) string {
 	switch {
 	case v.Policy != "" && strings.HasSuffix(v.Policy, "-deny-due-to-bad-CUSTOM-action"):
-		out.Policy.Action = "CUSTOM"
-		return out.Policy.String() + " matches, and denies the request because its extension provider is missing or " +
+		out.DecidingPolicy.Action = "CUSTOM"
+		return out.DecidingPolicy.String() +
+			" matches, and denies the request because its extension provider is missing or " +
 			"invalid"
 	case v.Policy != "":
-		return "policy " + out.Policy.shortString() + " matches"
+		return "policy " + out.DecidingPolicy.shortString() + " matches"
 	case v.Stage < 0:
 		return "no policy applies to " + out.Target.describe() + ", so every request is allowed"
 	case v.Allowed:
 		return "no DENY policy matches, and there is no ALLOW policy"
 	case rules == 0:
 		return "an ALLOW policy applies, but none of its rules can match this connection"
-	case rules == 1 && out.ClosestRule.allowsNothing():
+	case rules == 1 && out.ClosestAllowRule.allowsNothing():
 		return "the only ALLOW policy has no rules, so it allows nothing"
 	case rules == 1:
 		return "the only ALLOW rule does not match"
@@ -368,7 +371,7 @@ func decisionReason(out *checkResult, v *authz.Verdict, rules int) string {
 	return fmt.Sprintf("none of the %d ALLOW rules matches", rules)
 }
 
-func (s *evalContext) newDryRunResult(d *authz.Decision) *dryRunResult {
+func (s *proxyAuthzContext) newDryRunResult(d *authz.Decision) *dryRunResult {
 	if d == nil {
 		return nil
 	}
@@ -382,7 +385,7 @@ func (s *evalContext) newDryRunResult(d *authz.Decision) *dryRunResult {
 	return out
 }
 
-func (s *evalContext) closestRule(x *authz.Explanation) *ruleResult {
+func (s *proxyAuthzContext) closestAllowRule(x *authz.Explanation) *ruleResult {
 	if x == nil || x.Nearest < 0 || x.Decision.Allowed {
 		return nil
 	}
@@ -390,7 +393,7 @@ func (s *evalContext) closestRule(x *authz.Explanation) *ruleResult {
 	return &r
 }
 
-func (s *evalContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
+func (s *proxyAuthzContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
 	return ruleResult{
 		policyRef: *s.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
 		Reasons: s.convertMatchReasons(p.Source, p.Reasons),
@@ -399,7 +402,7 @@ func (s *evalContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
 
 // unknownPortNotes returns a note if the target is a Service in the input that
 // does not have the given port.
-func (s *evalContext) unknownPortNotes(port uint16) []string {
+func (s *proxyAuthzContext) unknownPortNotes(port uint16) []string {
 	if _, known := s.manifests.Port(s.target.Object, port); known {
 		return nil
 	}
@@ -453,7 +456,7 @@ func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplana
 // otherTargetExamples returns a phrase that lists other resources to which the
 // loaded policies apply, as a hint for a user who mistyped --for. It returns ""
 // if there are none.
-func (s *evalContext) otherTargetExamples() string {
+func (s *proxyAuthzContext) otherTargetsHint() string {
 	var names []string
 	for _, o := range s.manifests.CandidateTargets() {
 		if o != s.target.Object {
@@ -471,7 +474,7 @@ func (s *evalContext) otherTargetExamples() string {
 
 // describePolicy returns the name of a policy, followed by its file and line if
 // the policy is in the input.
-func (s *evalContext) describePolicy(namespace, name string) string {
+func (s *proxyAuthzContext) describePolicy(namespace, name string) string {
 	text := "policy " + namespace + "/" + name
 	if p := s.manifests.Policy(namespace, name); p != nil {
 		text += " (" + p.FieldLocation("").String() + ")"

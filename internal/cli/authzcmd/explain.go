@@ -54,38 +54,38 @@ denied, 2 on an error or if the input is not enough to decide.`,
 func addExplanation(out *checkResult, all []proxyPathDecision) error {
 	for i := range all {
 		o := &all[i]
-		for _, a := range o.proxies {
+		for _, a := range o.proxyDecisions {
 			if err := a.explainPolicyActions(); err != nil {
 				return err
 			}
 		}
-		if (len(o.proxies) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
+		if (len(o.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
 			proxies := o.proxyResults()
 			if len(all) > 1 {
-				out.PossibleDecisions[i].Proxies = proxies
+				out.PossibleDecisions[i].ResultsPerProxy = proxies
 			} else {
-				out.Proxies = proxies
+				out.ResultsPerProxy = proxies
 			}
 		}
 	}
 	if out.Decision != decisionDepends {
-		out.Stages = representativeProxyPath(all).decidingProxy().Stages
+		out.ResultsPerAction = representativeProxyPath(all).decidingProxy().ResultsPerAction
 	}
-	first := all[0].proxies[0].checkAtProxy.evalCtx
+	first := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
 	for _, k := range unappliedPolicies(all) {
 		n := unappliedPolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
 		if p := first.manifests.Policy(k.Namespace, k.Name); p != nil {
 			n.File, n.Line = p.FieldLocation("").File, p.FieldLocation("").Line
 		}
-		out.NotEnforced = append(out.NotEnforced, n)
+		out.UnappliedPolicies = append(out.UnappliedPolicies, n)
 	}
 	if first.compiledRules != nil {
-		out.Enforcement = first.findPolicyEnforcements()
-		for i := range out.Enforcement {
+		out.PolicyEnforcements = first.findPolicyEnforcements()
+		for i := range out.PolicyEnforcements {
 			// The text output shows few entries, and looks up their lines when
 			// it prints them.
-			if all[0].proxies[0].checkAtProxy.outputFormat == "json" {
-				out.Enforcement[i].setPitfallLineNumbers(first.manifests)
+			if all[0].proxyDecisions[0].requestAsSeenByProxy.outputFormat == "json" {
+				out.PolicyEnforcements[i].setMisconfigurationLineNumbers(first.manifests)
 			}
 		}
 	}
@@ -99,13 +99,14 @@ func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.checkAtProxy.ToAuthzRequest(a.checkAtProxy.evalCtx.pathOptions)
+	request, err := a.requestAsSeenByProxy.ToAuthzRequest(a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
 	if err != nil {
 		return err
 	}
-	x := a.checkAtProxy.evalCtx.authzChain.ExplainTop(request, a.checkAtProxy.rulesToExplain())
+	x := a.requestAsSeenByProxy.authzContext.authzChain.ExplainTop(request, a.requestAsSeenByProxy.explainedRuleLimit())
 	for i := range x.Stages {
-		a.Stages = append(a.Stages, a.checkAtProxy.evalCtx.stageResults(&x, i)...)
+		a.ResultsPerAction = append(a.ResultsPerAction,
+			a.requestAsSeenByProxy.authzContext.policyActionResults(&x, i)...)
 	}
 	return nil
 }
@@ -114,11 +115,14 @@ func (a *proxyDecision) explainPolicyActions() error {
 // output.
 func (o *proxyPathDecision) proxyResults() []proxyResult {
 	var out []proxyResult
-	for _, a := range o.proxies {
-		p := proxyResult{Decision: a.Decision, Reason: a.Reason, Request: a.Request, Stages: a.Stages}
+	for _, a := range o.proxyDecisions {
+		p := proxyResult{
+			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.ResultsPerAction,
+		}
 		if a.proxy != nil {
 			p.Proxy = proxyInfo{
-				Kind: a.proxy.Enforcer.String(), Name: a.proxy.Object.String(), Client: a.checkAtProxy.ClientIdentity,
+				Kind: a.proxy.Enforcer.String(), Name: a.proxy.GatewayOrWorkload.String(),
+				ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
 			}
 		}
 		out = append(out, p)
@@ -129,26 +133,26 @@ func (o *proxyPathDecision) proxyResults() []proxyResult {
 // stageResults returns the rule-by-rule results for the RBAC filter at index i
 // of the filter chain. The result for the filter's shadow rules precedes the
 // result for its enforced rules. Either may be absent.
-func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []policyStageResult {
+func (s *proxyAuthzContext) policyActionResults(x *authz.ChainExplanation, i int) []policyActionResult {
 	in := &x.Stages[i]
-	var out []policyStageResult
+	var out []policyActionResult
 	add := func(e *authz.Explanation, set *authz.PolicySet, dry bool) {
 		if e == nil {
 			return
 		}
-		r := policyStageResult{
-			Action: actionName(set.Action()), Provider: in.Provider, DryRun: dry, Reached: in.Reached,
+		r := policyActionResult{
+			Action: actionName(set.Action()), ExtensionProvider: in.Provider, DryRun: dry, ReachedByRequest: in.Reached,
 		}
 		if dry && in.Provider != "" {
 			r.Action, r.DryRun = "CUSTOM", false
 		}
 		for j := range e.Policies {
 			p := s.newRuleResult(&e.Policies[j])
-			p.Action, p.IsClosest = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
-			r.Policies = append(r.Policies, p)
+			p.Action, p.IsClosestToMatching = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
+			r.RuleResults = append(r.RuleResults, p)
 		}
-		r.OmittedRules = e.Omitted
-		r.Outcome = stageOutcome(&r, e)
+		r.OmittedRuleCount = e.Omitted
+		r.Outcome = policyActionOutcome(&r, e)
 		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil &&
 			in.Enforced.Decision.Allowed {
 			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be " +
@@ -161,7 +165,7 @@ func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []policySta
 	return out
 }
 
-func stageOutcome(r *policyStageResult, e *authz.Explanation) string {
+func policyActionOutcome(r *policyActionResult, e *authz.Explanation) string {
 	matched := e.Decision.Policy != ""
 	text := "no rule matches"
 	if matched {
@@ -169,16 +173,16 @@ func stageOutcome(r *policyStageResult, e *authz.Explanation) string {
 	}
 	switch {
 	case r.Action == "CUSTOM" && matched:
-		text += fmt.Sprintf(", so extension provider %q is called", r.Provider)
+		text += fmt.Sprintf(", so extension provider %q is called", r.ExtensionProvider)
 	case r.Action == "CUSTOM":
 		text += ", so no extension provider is called"
 	case r.DryRun && r.Action != "AUDIT":
-		text += ", so the request " + stageEffect(e.Decision.Allowed, r.Action, "would be")
+		text += ", so the request " + describePolicyActionEffect(e.Decision.Allowed, r.Action, "would be")
 	case r.Action == "AUDIT" && matched:
 		text += ", so the request is marked for logging"
 	case r.Action == "AUDIT":
 	default:
-		text += ", so the request " + stageEffect(e.Decision.Allowed, r.Action, "is")
+		text += ", so the request " + describePolicyActionEffect(e.Decision.Allowed, r.Action, "is")
 	}
 	return text
 }
@@ -186,7 +190,7 @@ func stageOutcome(r *policyStageResult, e *authz.Explanation) string {
 // stageEffect describes the effect that the policies of one action have on a
 // request. The argument verb is "is" for enforced policies and "would be" for a
 // dry run.
-func stageEffect(allowed bool, action, verb string) string {
+func describePolicyActionEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
 		return verb + " denied"
@@ -198,7 +202,7 @@ func stageEffect(allowed bool, action, verb string) string {
 
 func writeExplanation(w io.Writer, r *checkResult, all []proxyPathDecision) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	writeSecondaryDecisions(w, r)
+	writeCustomAuditDryRunResults(w, r)
 	if r.HTTPStatus != 0 {
 		fmt.Fprintf(w, "  The client receives %s\n",
 			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.HTTPStatus, formatResponseDetails(r.ResponseCodeDetails))))
@@ -214,20 +218,20 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyPathDecision) {
 		}
 		all[i].writeProxySections(w)
 	}
-	writeNotEnforced(w, r)
-	writeEnforcement(w, r, all[0].proxies[0].checkAtProxy.manifests)
+	writeUnappliedPolicies(w, r)
+	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].requestAsSeenByProxy.manifests)
 }
 
 // writeProxySections writes a section for the first proxy on the path and for
 // each later proxy that has policies.
 func (o *proxyPathDecision) writeProxySections(w io.Writer) {
 	denied := false
-	for i, a := range o.proxies {
-		if i > 0 && len(a.Stages) == 0 {
+	for i, a := range o.proxyDecisions {
+		if i > 0 && len(a.ResultsPerAction) == 0 {
 			continue
 		}
 		heading := "For " + a.Target.describe()
-		if a.DecidedBy != nil {
+		if a.DecidingProxy != nil {
 			heading = "At " + a.proxy.String()
 		}
 		if denied {
@@ -238,18 +242,18 @@ func (o *proxyPathDecision) writeProxySections(w io.Writer) {
 		for _, line := range a.Request.attributeRows() {
 			fmt.Fprintf(w, "  %-16s %s\n", line[0], line[1])
 		}
-		for j := range a.Stages {
-			writeEvaluationStage(w, j+1, &a.Stages[j])
+		for j := range a.ResultsPerAction {
+			writePolicyActionResult(w, j+1, &a.ResultsPerAction[j])
 		}
 	}
 }
 
 // writeNotEnforced lists the policies that do not apply to the target. Policies
 // for other targets are only counted.
-func writeNotEnforced(w io.Writer, r *checkResult) {
+func writeUnappliedPolicies(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"
-	for _, n := range r.NotEnforced {
+	for _, n := range r.UnappliedPolicies {
 		if isForOtherTarget(n.Reason) {
 			others++
 			continue
@@ -282,11 +286,11 @@ func formatResponseDetails(details string) string {
 }
 
 func (i *targetInfo) describe() string {
-	if i.Chain != "" {
-		return "filter chain " + i.Chain + " (" + i.Protocol + ")"
+	if i.FilterChainName != "" {
+		return "filter chain " + i.FilterChainName + " (" + i.Protocol + ")"
 	}
-	s := i.Target
-	if i.Waypoint != "" && i.Target != "Gateway/"+i.Waypoint {
+	s := i.ResourceName
+	if i.Waypoint != "" && i.ResourceName != "Gateway/"+i.Waypoint {
 		s += " at waypoint " + i.Waypoint
 	}
 	return s + " (" + i.Protocol + ")"
@@ -301,7 +305,7 @@ func (i *requestInfo) attributeRows() [][2]string {
 			out = append(out, [2]string{name, value})
 		}
 	}
-	source := strings.TrimPrefix(i.Source, spiffePrefix)
+	source := strings.TrimPrefix(i.SourceIdentity, spiffePrefix)
 	if source == "" {
 		source = "none"
 	}
@@ -329,40 +333,40 @@ func (i *requestInfo) attributeRows() [][2]string {
 	return out
 }
 
-func writeEvaluationStage(w io.Writer, n int, s *policyStageResult) {
+func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
 	name := s.Action
 	if s.DryRun {
 		name += " (dry run)"
 	}
 	fmt.Fprintf(w, "\n%d. %s policies: %s", n, name, s.Outcome)
-	if !s.Reached {
+	if !s.ReachedByRequest {
 		fmt.Fprint(w, " (not evaluated: the request is already denied above)")
 	}
 	fmt.Fprintln(w)
-	for i := range s.Policies {
-		p := &s.Policies[i]
+	for i := range s.RuleResults {
+		p := &s.RuleResults[i]
 		switch {
 		case p.Matched && len(p.Reasons) == 0:
 			fmt.Fprintf(w, "   + %s matches every request\n", p.shortString())
 		case p.Matched:
 			fmt.Fprintf(w, "   + %s matches\n", p.shortString())
-		case p.IsClosest:
+		case p.IsClosestToMatching:
 			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", p.shortString())
 		default:
 			fmt.Fprintf(w, "   - %s does not match\n", p.shortString())
 		}
-		writeReasons(w, p.Reasons, p.Matched, "       ")
+		writeMatchReasons(w, p.Reasons, p.Matched, "       ")
 	}
-	if s.OmittedRules > 0 {
+	if s.OmittedRuleCount > 0 {
 		rules := "rules that match less closely"
-		if s.OmittedRules == 1 {
+		if s.OmittedRuleCount == 1 {
 			rules = "rule that matches less closely"
 		}
-		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.OmittedRules, rules)
+		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.OmittedRuleCount, rules)
 	}
 }
 
-func writeReasons(w io.Writer, reasons []matchReason, matched bool, indent string) {
+func writeMatchReasons(w io.Writer, reasons []matchReason, matched bool, indent string) {
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
@@ -370,13 +374,13 @@ func writeReasons(w io.Writer, reasons []matchReason, matched bool, indent strin
 			for _, alternative := range r.AnyOf {
 				fmt.Fprintf(w, "%s* ", indent)
 				var inner strings.Builder
-				writeReasons(&inner, alternative, matched, indent+"  ")
+				writeMatchReasons(&inner, alternative, matched, indent+"  ")
 				fmt.Fprint(w, strings.TrimPrefix(inner.String(), indent+"  "))
 			}
 			continue
 		}
 		switch {
-		case r.Attribute == ruleCountAttribute:
+		case r.Attribute == ruleCountPseudoAttribute:
 			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
@@ -390,8 +394,8 @@ func writeReasons(w io.Writer, reasons []matchReason, matched bool, indent strin
 		default:
 			fmt.Fprintf(w, "%s%s is %s, which matches %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		}
-		if len(r.RuleFields) > 0 {
-			fmt.Fprintf(w, "   [%s", strings.Join(r.RuleFields, ", "))
+		if len(r.RuleFieldPaths) > 0 {
+			fmt.Fprintf(w, "   [%s", strings.Join(r.RuleFieldPaths, ", "))
 			if r.Line > 0 {
 				fmt.Fprintf(w, ", line %d", r.Line)
 			}

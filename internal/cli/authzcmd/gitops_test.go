@@ -64,7 +64,7 @@ func TestFluxAndKustomizeNamespaces(t *testing.T) {
 }
 
 func TestUnrelatedFilesDoNotAffectResult(t *testing.T) {
-	base := meshFiles(policyYAML("own",
+	base := filesFromManifests(policyYAML("own",
 		cartTargetRef+", rules: [{from: [{source: {principals: ["+frontPrincipal+"]}}]}]"))
 	release := func(chart, values string) string {
 		return objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "",

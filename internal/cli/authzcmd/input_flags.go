@@ -21,15 +21,15 @@ type inputFlags struct {
 	excludePatterns []string
 	// matchedExcludes lists the patterns in excludePatterns that matched at
 	// least one file or directory.
-	matchedExcludes []string
-	verbose         bool
+	matchedExcludePatterns []string
+	verbose                bool
 	// quiet suppresses the warnings about skipped files, for commands that
 	// report those files themselves.
 	quiet   bool
 	variant string
 	// buildOverlays makes each kustomize overlay that patches policies a
 	// separate variant.
-	buildOverlays bool
+	buildKustomizeOverlays bool
 	// manifestCache is shared between the inputs of a command that reads more
 	// than one. It may be nil.
 	manifestCache *manifest.ParseCache
@@ -70,14 +70,14 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 // the files and resources that were ignored. It returns an error if the input
 // has several variants and --variant does not choose one.
 func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
-	all, err := in.loadVariants(cmd)
+	all, err := in.loadManifestVariants(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) > 1 {
 		var names []string
 		for _, v := range all {
-			names = append(names, v.Dir)
+			names = append(names, v.OverlayPath)
 		}
 		return nil, fmt.Errorf("several overlays or environments in the input define the same resources; choose "+
 			"one with --variant:\n  %s", strings.Join(names, "\n  "))
@@ -87,15 +87,15 @@ func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 
 // loadVariants reads the manifest files and returns one set of Kubernetes
 // resources for each kustomize overlay or environment that they contain.
-func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.InputVariant, error) {
+func (in *inputFlags) loadManifestVariants(cmd *cobra.Command) ([]manifest.ManifestVariant, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
 	all, err := manifest.LoadVariants(in.files, manifest.Options{
 		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache,
 		SkipUnreadableInput: true,
-		BuildOverlays:       in.buildOverlays,
-		Kustomize: func(dir string) ([]byte, error) {
+		BuildOverlays:       in.buildKustomizeOverlays,
+		BuildKustomization: func(dir string) ([]byte, error) {
 			b, err := kustomize.Build(dir)
 			if err != nil {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: failed to build the kustomization in %s: %v\n", dir, err)
@@ -113,19 +113,19 @@ func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.InputVariant,
 // printInputWarnings writes notes and warnings to standard error about the
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
-func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.InputVariant) {
-	in.matchedExcludes = append(in.matchedExcludes, set.MatchedExcludes...)
-	if set.OmittedInputCount > 0 && !in.verbose {
+func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.ManifestVariant) {
+	in.matchedExcludePatterns = append(in.matchedExcludePatterns, set.MatchedExcludePatterns...)
+	if set.NonManifestInputCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
-			"valid Kubernetes resources: %d (use -v to list them)\n", set.OmittedInputCount)
+			"valid Kubernetes resources: %d (use -v to list them)\n", set.NonManifestInputCount)
 	}
 	if !in.quiet {
-		in.warnSkipped(cmd, set.SkippedInputs)
+		in.warnSkippedFiles(cmd, set.SkippedInputs)
 	}
-	in.warnDuplicates(cmd, set)
+	in.warnDuplicateResources(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
-		return slices.ContainsFunc(others, func(v manifest.InputVariant) bool {
-			return v.Dir == dir && v.IsBuiltOverlay
+		return slices.ContainsFunc(others, func(v manifest.ManifestVariant) bool {
+			return v.OverlayPath == dir && v.IsBuiltOverlay
 		})
 	})
 	for i, dir := range unbuilt {
@@ -159,7 +159,7 @@ func (in *inputFlags) loadAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, e
 // or directory, which usually indicates a typo.
 func (in *inputFlags) checkExcludesMatched() error {
 	for _, pattern := range in.excludePatterns {
-		if !slices.Contains(in.matchedExcludes, pattern) {
+		if !slices.Contains(in.matchedExcludePatterns, pattern) {
 			return fmt.Errorf("--exclude %s matches no file or directory in the input", pattern)
 		}
 	}
@@ -187,14 +187,14 @@ func (in *inputFlags) annotateLoadError(err error) error {
 
 // warnDuplicates prints a warning for each resource that has conflicting
 // definitions in set.
-func (in *inputFlags) warnDuplicates(cmd *cobra.Command, set *manifest.Set) {
-	for i, t := range set.Conflicts {
+func (in *inputFlags) warnDuplicateResources(cmd *cobra.Command, set *manifest.Set) {
+	for i, t := range set.DefinitionConflicts {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more resources have conflicting definitions (use -v to list "+
-				"them)\n", len(set.Conflicts)-maxListedItems)
+				"them)\n", len(set.DefinitionConflicts)-maxListedItems)
 			return
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.Consequence)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.HandlingDescription)
 	}
 }
 
@@ -237,7 +237,7 @@ func (c *targetFlags) parseIstioVersion() (err error) {
 // It prints a note for each assumption that it makes.
 func (c *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
 	t, err := set.ResolveTarget(c.TargetOptions)
-	for _, note := range t.Notes {
+	for _, note := range t.AssumptionNotes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 	}
 	return t, err

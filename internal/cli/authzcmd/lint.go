@@ -44,7 +44,7 @@ is invalid or has policies that could not be read.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.addFileArgs(args)
-			r.buildOverlays, r.quiet = true, true
+			r.buildKustomizeOverlays, r.quiet = true, true
 			// Hooks and CI jobs run lint alongside other tools. This limit
 			// keeps the process below 500 MB, including non-heap memory.
 			reduceGCFrequency(390 << 20)
@@ -114,7 +114,7 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 // collectFindings lints every variant of the input and returns the findings
 // without duplicates.
 func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
-	all, err := r.loadVariants(cmd)
+	all, err := r.loadManifestVariants(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	}
 	// Warn only about skipped files that are unrelated to policies. The other
 	// skipped files become findings.
-	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedInput) bool {
+	r.warnSkippedFiles(cmd, slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedInput) bool {
 		return k.Impact != manifest.ImpactNone
 	}))
 	var out []lint.Finding
@@ -132,7 +132,7 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
 		for _, f := range lint.Check(v.Set,
-			lint.Options{DisabledRules: r.disabledRules, SeparateExamples: len(all) > 1}) {
+			lint.Options{DisabledRules: r.disabledRules, InputHasSeparateExamples: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)

@@ -15,41 +15,51 @@ func TestLintReportsOverlyBroadPolicies(t *testing.T) {
 	const route = "targetRefs: [{kind: HTTPRoute, group: gateway.networking.k8s.io, name: r}]"
 	runCommandCases(t, []commandCase{
 		{
-			"allow-all", meshFiles(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied,
+			"allow-all", filesFromManifests(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied,
 			"warning: AuthorizationPolicy istio-system/all",
 		},
 		{
-			"reported once", meshFiles(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied,
+			"reported once", filesFromManifests(policyYAML("istio-system/all", "rules: [{}]"), own),
+			"lint .", exitDenied,
 			"!shadowed-rule",
 		},
 		{
-			"at all waypoints", meshFiles(policyYAML("istio-system/all", gatewayClassTargetRef+", rules: [{}]")),
+			"at all waypoints",
+			filesFromManifests(policyYAML("istio-system/all", gatewayClassTargetRef+", rules: [{}]")),
 			"lint .", exitDenied, "mesh-wide-allow-all",
 		},
 		{
-			"by a wildcard", meshFiles(policyYAML("istio-system/all", `rules: [{to: [{operation: {paths: ["/*"]}}]}]`)),
+			"by a wildcard",
+			filesFromManifests(policyYAML("istio-system/all", `rules: [{to: [{operation: {paths: ["/*"]}}]}]`)),
 			"lint .", exitDenied, "mesh-wide-allow-all",
 		},
 		{
-			"with a selector", meshFiles(policyYAML("istio-system/all", cartSelector+", rules: [{}]")), "lint .",
+			"with a selector",
+			filesFromManifests(policyYAML("istio-system/all", cartSelector+", rules: [{}]")), "lint .",
 			exitOK, "!mesh-wide-allow-all",
 		},
 		{
-			"a DENY closes a TCP port", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""),
+			"a DENY closes a TCP port",
+			filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""),
 				deny("")), "lint .", exitDenied, "port 15432 of the pods",
 		},
-		{"without the pods", meshFiles(db, deny("")), "lint .", exitDenied, "l7-on-tcp-port"},
+		{"without the pods", filesFromManifests(db, deny("")), "lint .", exitDenied, "l7-on-tcp-port"},
 		{
-			"limited to HTTP", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""),
+			"limited to HTTP", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""),
 				deny(`, ports: ["80"]`)), "lint .", exitOK, "!l7-on-tcp-port",
 		},
-		{"an HTTPRoute", meshFiles(policyYAML("r", route+denyAllSpec)), "lint .", exitDenied, "0 errors, 1 warning"},
 		{
-			"with the feature flag", meshFiles(policyYAML("r", route+denyAllSpec)), "lint . --disable target-route",
+			"an HTTPRoute", filesFromManifests(policyYAML("r", route+denyAllSpec)), "lint .", exitDenied,
+			"0 errors, 1 warning",
+		},
+		{
+			"with the feature flag", filesFromManifests(policyYAML("r", route+denyAllSpec)),
+			"lint . --disable target-route",
 			exitOK, "0 errors, 0 warnings",
 		},
 		{
-			"AUDIT for an HTTPRoute", meshFiles(policyYAML("r", route+", action: AUDIT, rules: [{}]")), "lint .",
+			"AUDIT for an HTTPRoute",
+			filesFromManifests(policyYAML("r", route+", action: AUDIT, rules: [{}]")), "lint .",
 			exitDenied, "target-kind",
 		},
 	})
@@ -59,21 +69,25 @@ func TestLintOmitsNotesWithoutEvidence(t *testing.T) {
 	const clean = "0 errors, 0 warnings, 0 notes"
 	unnamed := strings.Replace(annotatedDeploymentYAML("job", "", ""), "namespace: shop, ", "", 1)
 	selecting := func(app string) map[string]string {
-		return meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+		return filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
 			gatewayYAML("edge", "istio", ""), cartDeploymentYAML(""), unnamed,
 			policyYAML("p", "selector: {matchLabels: {app: "+app+"}}"))
 	}
 	runCommandCases(t, []commandCase{
 		{"pods from a chart", selecting("grafana"), "lint .", exitOK, clean},
 		{"a misspelled label", selecting("carts"), "lint .", exitOK, "selects-nothing"},
-		{"a Service from a chart", meshFiles(serviceYAML("grafana", ""), allowGetPolicy()), "lint .", exitOK, clean},
-		{"no HTTP attributes", meshFiles(policyYAML("none", "")), "lint .", exitOK, clean},
+		{
+			"a Service from a chart", filesFromManifests(serviceYAML("grafana", ""), allowGetPolicy()),
+			"lint .", exitOK, clean,
+		},
+		{"no HTTP attributes", filesFromManifests(policyYAML("none", "")), "lint .", exitOK, clean},
 	})
 }
 
 func TestLintEscapesPolicyValues(t *testing.T) {
 	path := func(value string) map[string]string {
-		return meshFiles(policyYAML("p", cartTargetRef+`, rules: [{to: [{operation: {paths: ["`+value+`"]}}]}]`))
+		return filesFromManifests(policyYAML("p",
+			cartTargetRef+`, rules: [{to: [{operation: {paths: ["`+value+`"]}}]}]`))
 	}
 	runCommandCases(t, []commandCase{
 		{"a line break in a hint", path(`a\n::error::x`), "lint .", exitDenied, "!\n::error"},
@@ -106,7 +120,7 @@ func TestMarkdownDiffShowsConditions(t *testing.T) {
 		"with x-team: ops` |": `{when: [{key: "request.headers[x-team]", values: [ops]}]}`,
 		" for 192.0.2.":       `{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}`,
 	} {
-		files := beforeAfterFiles(policyYAML("none", cartTargetRef),
+		files := diffInputFiles(policyYAML("none", cartTargetRef),
 			policyYAML("p", cartTargetRef+", rules: ["+rule+"]"))
 		all = append(all, commandCase{want, files, "diff a.yaml b.yaml -o markdown", exitDenied, want})
 	}

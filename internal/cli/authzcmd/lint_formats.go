@@ -102,7 +102,7 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 			RuleID: f.RuleID, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.RuleID }),
 			Level: severityNames[f.Severity].sarif,
 			Message: sarifText{
-				escapeSARIF(f.Object+": "+f.Message) + ".\n" + escapeSARIF(remedySentence(f)) + ".",
+				escapeSARIF(f.Object+": "+f.Message) + ".\n" + escapeSARIF(suggestedFixSentence(f)) + ".",
 			},
 			Locations:           make([]sarifLocation, 1),
 			PartialFingerprints: map[string]string{"finding/v1": findingFingerprint(f)},
@@ -128,8 +128,8 @@ func escapeSARIF(text string) string {
 
 // remedySentence returns the suggested fix for the lint finding f, with its
 // first letter capitalized.
-func remedySentence(f *lint.Finding) string {
-	text := f.Remedy()
+func suggestedFixSentence(f *lint.Finding) string {
+	text := f.FixOrHintText()
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
@@ -161,7 +161,7 @@ func writeGitHubAnnotations(w io.Writer, findings []lint.Finding) {
 	for _, f := range findings {
 		fmt.Fprintf(w, "::%s file=%s,line=%d,title=%s::%s\n", severityNames[f.Severity].github,
 			property.Replace(repoRelativePath(f.Location.File)), max(f.Location.Line, 1),
-			property.Replace(f.RuleID), message.Replace(f.Object+": "+f.Message+".\n"+remedySentence(&f)+"."))
+			property.Replace(f.RuleID), message.Replace(f.Object+": "+f.Message+".\n"+suggestedFixSentence(&f)+"."))
 	}
 }
 
@@ -184,7 +184,7 @@ func writeGitLabReport(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		issue := gitLabIssue{
-			Description: f.Object + ": " + f.Message + ". " + remedySentence(f), CheckName: f.RuleID,
+			Description: f.Object + ": " + f.Message + ". " + suggestedFixSentence(f), CheckName: f.RuleID,
 			Fingerprint: findingFingerprint(f), Severity: severityNames[f.Severity].gitlab,
 		}
 		issue.Location.Path, issue.Location.Lines.Begin = repoRelativePath(f.Location.File), max(f.Location.Line, 1)

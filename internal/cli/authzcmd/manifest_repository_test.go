@@ -14,7 +14,7 @@ func mergeFiles(files, more map[string]string) map[string]string {
 // TestInvalidUnrelatedResourcesAreSkipped verifies that an invalid resource is
 // an error only if a policy or the command line depends on it.
 func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
-	good := meshFiles(policyYAML("d", cartTargetRef+denyAllSpec))
+	good := filesFromManifests(policyYAML("d", cartTargetRef+denyAllSpec))
 	broken := mergeFiles(good, map[string]string{
 		"old.yaml":        objectYAML("apps/v1beta1", "Deployment", "old", "", ""),
 		"typo.yaml":       objectYAML("apps/v1", "StatefulSet", "db", "", "selector: {}, replica: 1"),

@@ -107,14 +107,14 @@ func runCommandCases(t *testing.T, all []commandCase) {
 	}
 }
 
-func meshFiles(objects ...string) map[string]string {
+func filesFromManifests(objects ...string) map[string]string {
 	return map[string]string{"m.yaml": strings.Join(objects, "")}
 }
 
 // beforeAfterFiles returns the two input files for a diff. a.yaml contains the
 // manifests in the argument before. b.yaml contains the same manifests,
 // followed by those in the argument more.
-func beforeAfterFiles(before, more string) map[string]string {
+func diffInputFiles(before, more string) map[string]string {
 	return map[string]string{"a.yaml": before, "b.yaml": before + more}
 }
 
@@ -129,58 +129,59 @@ func TestCheckFindsEveryEnforcingProxy(t *testing.T) {
 		gatewayYAML("other", "istio", "") + policyYAML("d", cartSelector+denyAdminSpec) +
 		rewriteRouteYAML("name: in", "/public", "/admin")
 	runCommandCases(t, []commandCase{
-		{"a class alone", meshFiles(class), "check m.yaml", exitDenied, "istio-system/all"},
+		{"a class alone", filesFromManifests(class), "check m.yaml", exitDenied, "istio-system/all"},
 		{
-			"the waypoint of the Namespace", meshFiles(shopNamespaceYAML(useWaypointLabels),
+			"the waypoint of the Namespace", filesFromManifests(shopNamespaceYAML(useWaypointLabels),
 				gatewayYAML("other", "istio-waypoint", ""), policyYAML("d", waypointTargetRef+denyAllSpec)),
 			"check m.yaml --for Service/shop/cart", exitDenied, "shop/d",
 		},
 		{
-			"a waypoint that pods name", meshFiles(shopNamespaceYAML(ambientLabel),
+			"a waypoint that pods name", filesFromManifests(shopNamespaceYAML(ambientLabel),
 				cartDeploymentYAML("istio.io/use-waypoint: waypoint"), policyYAML("d", waypointTargetRef+denyAllSpec)),
 			"check m.yaml --for Deployment/shop/cart", exitDenied, "shop/d",
 		},
 		{
-			"headless, a waypoint for workloads", meshFiles(shopNamespaceYAML(useWaypointLabels), headless,
+			"headless, a waypoint for workloads", filesFromManifests(shopNamespaceYAML(useWaypointLabels), headless,
 				gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: workload"),
 				policyYAML("d", waypointTargetRef+denyAllSpec)), cart, exitDenied, "shop/d",
 		},
 		{
-			"headless, one for services", meshFiles(shopNamespaceYAML(useWaypointLabels), headless,
+			"headless, one for services", filesFromManifests(shopNamespaceYAML(useWaypointLabels), headless,
 				gatewayYAML("waypoint", "istio-waypoint", ""), policyYAML("d", cartTargetRef+denyAllSpec)), cart,
 			exitOK, "ALLOW",
 		},
 		{
-			"pods with a revision", meshFiles(shopNamespaceYAML(""), serviceYAML("cart", ""),
+			"pods with a revision", filesFromManifests(shopNamespaceYAML(""), serviceYAML("cart", ""),
 				cartDeploymentYAML("istio.io/rev: canary"), policyYAML("d", "")), cart, exitDenied, "sidecar",
 		},
 		{
-			"no injection in the Namespace", meshFiles(shopNamespaceYAML(ambientLabel+", istio-injection: disabled"),
+			"no injection in the Namespace",
+			filesFromManifests(shopNamespaceYAML(ambientLabel+", istio-injection: disabled"),
 				serviceYAML("cart", ""), cartDeploymentYAML(`sidecar.istio.io/inject: "true"`), policyYAML("d", "")),
 			cart, exitDenied, "ztunnel",
 		},
 		{
-			"labels of a Gateway", meshFiles(gatewayYAML("in", "istio", "team: a"),
+			"labels of a Gateway", filesFromManifests(gatewayYAML("in", "istio", "team: a"),
 				policyYAML("d", "selector: {matchLabels: {team: a}}")), "check m.yaml --for Gateway/shop/in",
 			exitDenied, "gateway shop/in",
 		},
 		{
-			"a gateway by another label", meshFiles(shopNamespaceYAML(ambientLabel),
+			"a gateway by another label", filesFromManifests(shopNamespaceYAML(ambientLabel),
 				policyYAML("d",
 					"selector: {matchLabels: {app.kubernetes.io/name: internal-ingressgateway}}, action: DENY, "+
 						"rules: [{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}]")),
 			"check m.yaml --remote-ip 192.0.2.1", exitDenied, "the gateway of",
 		},
 		{
-			"the routes of a gateway", meshFiles(ingress),
+			"the routes of a gateway", filesFromManifests(ingress),
 			cart + " --path /public --source cluster.local/ns/shop/sa/in-istio", exitDenied, "shop/d",
 		},
 		{
-			"are not those of another", meshFiles(ingress),
+			"are not those of another", filesFromManifests(ingress),
 			cart + " --path /public --source cluster.local/ns/shop/sa/other-istio", exitOK, "ALLOW",
 		},
 		{
-			"two rewrites", meshFiles(shopNamespaceYAML(sidecarInjectionLabel+
+			"two rewrites", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel+
 				", istio.io/use-waypoint: waypoint, istio.io/ingress-use-waypoint: 'true'"), serviceYAML("cart", ""),
 				gatewayYAML("in", "istio", ""), policyYAML("d", cartSelector+denyAdminSpec),
 				gatewayYAML("waypoint", "istio-waypoint", ""), rewriteRouteYAML("name: in", "/a", "/b"),
@@ -202,22 +203,22 @@ func TestDiffDetectsIndirectChanges(t *testing.T) {
 		"gateways: [web], hosts: ['*'], http: [{match: [{uri: {prefix: /open/}}], rewrite: {uri: /}, route: "+
 			"[{destination: {host: cart}}]}]")
 	runCommandCases(t, []commandCase{
-		{"a class", beforeAfterFiles(serviceYAML("cart", ""), class), diff, exitDenied, "Service/shop/cart"},
-		{"a class alone", beforeAfterFiles("", class), diff, exitDenied, "ALLOWED -> DENIED"},
+		{"a class", diffInputFiles(serviceYAML("cart", ""), class), diff, exitDenied, "Service/shop/cart"},
+		{"a class alone", diffInputFiles("", class), diff, exitDenied, "ALLOWED -> DENIED"},
 		{
-			"a waypoint for workloads", beforeAfterFiles(shopNamespaceYAML(useWaypointLabels)+serviceYAML("cart", "")+
+			"a waypoint for workloads", diffInputFiles(shopNamespaceYAML(useWaypointLabels)+serviceYAML("cart", "")+
 				cartDeploymentYAML("")+gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: workload"),
 				policyYAML("d", waypointTargetRef+denyAllSpec)), diff, exitDenied, "Workload/shop/cart",
 		},
 		{
-			"the other pods of a namespace", beforeAfterFiles(policyYAML("open", cartSelector+", rules: [{}]"),
+			"the other pods of a namespace", diffInputFiles(policyYAML("open", cartSelector+", rules: [{}]"),
 				policyYAML("nothing", "")), diff, exitDenied, "--for 'Workload/shop/*'",
 		},
 		{
-			"a route", beforeAfterFiles(guarded+gatewayYAML("in", "istio", ""),
+			"a route", diffInputFiles(guarded+gatewayYAML("in", "istio", ""),
 				rewriteRouteYAML("name: in", "/public", "/admin")), diff, exitDenied, "GET /public",
 		},
-		{"a route of the classic gateway", beforeAfterFiles(guarded, classic), diff, exitDenied, "GET /open/admin"},
+		{"a route of the classic gateway", diffInputFiles(guarded, classic), diff, exitDenied, "GET /open/admin"},
 	})
 }
 
@@ -229,68 +230,69 @@ func TestLintFindingsAreAccurate(t *testing.T) {
 		gatewayYAML("waypoint", "istio-waypoint", "")
 	client := "{from: [{source: {principals: [" + frontPrincipal + "]}}]}"
 	paths := func(action, path string) map[string]string {
-		return meshFiles(policyYAML("p",
+		return filesFromManifests(policyYAML("p",
 			cartTargetRef+", action: "+action+", rules: [{to: [{operation: {paths: ['"+path+"']}}]}]"))
 	}
 	runCommandCases(t, []commandCase{
 		{
-			"tokens at a ztunnel", meshFiles(whole, requestAuthnYAML(cartSelector)), lint, exitDenied,
+			"tokens at a ztunnel", filesFromManifests(whole, requestAuthnYAML(cartSelector)), lint, exitDenied,
 			"RequestAuthentication shop/tokens spec.selector [l7-at-ztunnel]",
 		},
 		{
-			"tokens for no pod", meshFiles(whole, requestAuthnYAML("selector: {matchLabels: {app: carts}}")), lint,
+			"tokens for no pod",
+			filesFromManifests(whole, requestAuthnYAML("selector: {matchLabels: {app: carts}}")), lint,
 			exitDenied, "[selects-nothing]",
 		},
 		{
-			"tokens without a waypoint", meshFiles(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""),
+			"tokens without a waypoint", filesFromManifests(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""),
 				gatewayYAML("waypoint", "istio-waypoint", ""), requestAuthnYAML(cartTargetRef)), lint, exitDenied,
 			"[target-without-waypoint]",
 		},
 		{
-			"a provider of the mesh, and another", meshFiles(policyYAML("istio-system/a",
+			"a provider of the mesh, and another", filesFromManifests(policyYAML("istio-system/a",
 				"action: CUSTOM, provider: {name: a}, rules: [{}]"),
 				policyYAML("b", "action: CUSTOM, provider: {name: b}, rules: [{}]")), lint, exitDenied,
 			"[custom-providers]",
 		},
 		{
-			"another trust domain, without pods", meshFiles("trustDomain: corp.example\n",
+			"another trust domain, without pods", filesFromManifests("trustDomain: corp.example\n",
 				shopNamespaceYAML(ambientLabel), policyYAML("p", cartSelector+", rules: ["+client+"]")), lint,
 			exitDenied, "[foreign-domain-at-ztunnel]",
 		},
 		{
-			"a Service of another repository", meshFiles(serviceYAML("billing", ""),
+			"a Service of another repository", filesFromManifests(serviceYAML("billing", ""),
 				policyYAML("p", cartTargetRef+", rules: ["+client+"]")), lint, exitOK, "0 errors, 0 warnings, 0 notes",
 		},
 		{
-			"a slip in its name", meshFiles(serviceYAML("carts", ""),
+			"a slip in its name", filesFromManifests(serviceYAML("carts", ""),
 				policyYAML("p", cartTargetRef+", rules: ["+client+"]")), lint, exitDenied, "[target-missing]",
 		},
 		{
-			"the pods of a Gateway", meshFiles(whole, gatewayYAML("in", "istio", "team: a"),
+			"the pods of a Gateway", filesFromManifests(whole, gatewayYAML("in", "istio", "team: a"),
 				policyYAML("p", "selector: {matchLabels: {team: a}}")), lint, exitOK, "!selects-nothing",
 		},
 		{
-			"a name that says who else is denied", meshFiles(policyYAML("deny-all-but-front",
+			"a name that says who else is denied", filesFromManifests(policyYAML("deny-all-but-front",
 				cartTargetRef+", rules: ["+client+"]")), lint, exitOK, "!name-says-deny",
 		},
 		{
-			"metrics beside a client", meshFiles(policyYAML("p",
+			"metrics beside a client", filesFromManifests(policyYAML("p",
 				cartSelector+", rules: ["+client+", {to: [{operation: {ports: ['15020']}}]}]")), lint, exitOK,
 			"!rules-or-trap",
 		},
 		{
-			"an exception that a rule takes up", meshFiles(policyYAML("p",
+			"an exception that a rule takes up", filesFromManifests(policyYAML("p",
 				cartTargetRef+
 					", rules: [{to: [{operation: {notMethods: [PUT]}}]}, {from: [{source: {namespaces: [web]}}], "+
 					"to: [{operation: {methods: [PUT]}}]}]")), lint, exitOK, "!only-exceptions",
 		},
 		{
-			"addresses that a gateway tells", meshFiles(policyYAML("p",
+			"addresses that a gateway tells", filesFromManifests(policyYAML("p",
 				cartTargetRef+", rules: [{from: [{source: {principals: ["+frontPrincipal+
 					"], remoteIpBlocks: [192.0.2.0/24]}}]}]")), lint, exitOK, "!forwarded-address",
 		},
 		{
-			"hosts at a gateway", meshFiles(policyYAML("p",
+			"hosts at a gateway", filesFromManifests(policyYAML("p",
 				"selector: {matchLabels: {istio: ingressgateway}}, rules: [{to: [{operation: {hosts: "+
 					"[shop.example]}}]}]")), lint, exitOK, "!warning:",
 		},

@@ -101,7 +101,7 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 	if err != nil {
 		return nil, err
 	}
-	if err := requireCompleteInput(set); err != nil {
+	if err := checkNoRelevantFilesSkipped(set); err != nil {
 		return nil, err
 	}
 	if !set.HasKindInNamespace("Service", in.namespace) {
@@ -113,7 +113,7 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 		invalid = append(invalid, set.Policies[i].Validate(0))
 	}
 	if err := errors.Join(invalid...); err != nil {
-		return nil, set.LocateErrors(err)
+		return nil, set.AddSourceLocationsToErrors(err)
 	}
 	return migrate.New(set, in.namespace, waypoint)
 }
@@ -121,7 +121,7 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 // requireCompleteInput returns an error if a skipped file could contain a
 // policy or a Service. A result that is based on part of the input would be
 // unsafe.
-func requireCompleteInput(set *manifest.Set) error {
+func checkNoRelevantFilesSkipped(set *manifest.Set) error {
 	switch {
 	case skippedInputForMesh(set).affectsResult():
 		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead",
@@ -231,7 +231,7 @@ func writeMigration(w io.Writer, plan *migrate.Plan, differences []migrate.Decis
 		for _, change := range d.Changes {
 			fmt.Fprintf(w, "    %s\n", change)
 		}
-		if d.Truncated {
+		if d.SearchLimitReached {
 			fmt.Fprintln(w, "    The policies are too large to compare completely, so more decisions may change.")
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // almost matches, according to the explanation x. Examples are a host that
 // differs only by a port, and a method that differs only in case. The policy's
 // author probably intended such a request to match.
-func nearMissHints(x *authz.ChainExplanation) []string {
+func almostMatchingConditionHints(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}
 	var walk func(list []authz.Reason)
@@ -23,7 +23,7 @@ func nearMissHints(x *authz.ChainExplanation) []string {
 			for _, alternative := range r.AnyOf {
 				walk(alternative)
 			}
-			if h := nearMissHint(&r); h != "" && !seen[h] {
+			if h := almostMatchingConditionHint(&r); h != "" && !seen[h] {
 				seen[h] = true
 				out = append(out, h)
 			}
@@ -44,9 +44,9 @@ func nearMissHints(x *authz.ChainExplanation) []string {
 	return out
 }
 
-func nearMissHint(r *authz.Reason) string {
+func almostMatchingConditionHint(r *authz.Reason) string {
 	got, err := strconv.Unquote(r.Got)
-	wants := reasontext.FormatExpected(r.Attribute, r.Wanted)
+	wants := reasontext.FormatExpectedValue(r.Attribute, r.Wanted)
 	if err != nil || strings.HasPrefix(wants, "not ") {
 		return ""
 	}

@@ -41,7 +41,7 @@ warns that its result may be incomplete.`,
 			if err := traffic.WriteCalls(cmd.OutOrStdout(), history.ObservationWindow, history.Calls); err != nil {
 				return err
 			}
-			writeWindowWarnings(cmd.ErrOrStderr(), history.ObservationWindow)
+			writeIncompleteMetricsWarnings(cmd.ErrOrStderr(), history.ObservationWindow)
 			switch {
 			case len(history.Warnings) > 0:
 				return errors.New("the list of calls may be incomplete")

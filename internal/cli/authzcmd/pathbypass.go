@@ -18,14 +18,14 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	if out.Decision != "ALLOW" || q.TCP {
 		return
 	}
-	at := slices.Index(pathNormalizationModes, q.evalCtx.pathNormalization)
+	at := slices.Index(pathNormalizationModes, q.authzContext.pathNormalization)
 	for _, mode := range pathNormalizationModes[at+1:] {
 		o, err := manifest.ParsePathNormalization(mode)
 		if err != nil {
 			continue
 		}
 		if r, err := q.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
-			q.warnIfReinterpretedDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
+			q.warnIfReinterpretedPathDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
@@ -35,7 +35,7 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	other := *q
 	other.Path = decodePathLeniently(out.Request.Path)
 	if r, err := other.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnIfReinterpretedDenied(out, r,
+		q.warnIfReinterpretedPathDenied(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
@@ -44,14 +44,14 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 // deny r. The request r is a copy of the user's request, with the path
 // normalized as a backend might normalize it. The result reports whether a
 // warning was added.
-func (q *checkRun) warnIfReinterpretedDenied(out *checkResult, r *authz.Request, advice string) bool {
-	d := q.evalCtx.authzChain.Decide(r)
+func (q *checkRun) warnIfReinterpretedPathDenied(out *checkResult, r *authz.Request, advice string) bool {
+	d := q.authzContext.authzChain.Decide(r)
 	if d.Allowed {
 		return false
 	}
 	matchText := "which no ALLOW policy matches"
 	if d.Policy != "" {
-		matchText = "which matches " + q.evalCtx.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
+		matchText = "which matches " + q.authzContext.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
 	}
 	out.Warnings = append(out.Warnings,
 		fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, matchText, advice))

@@ -26,7 +26,7 @@ func TestReplayAndSuggestWithPodProxyLogs(t *testing.T) {
 		waypoint = "cluster.local/ns/shop/sa/waypoint"
 	)
 	log := func(text string, objects ...string) map[string]string {
-		return mergeFiles(meshFiles(objects...), map[string]string{"log": text})
+		return mergeFiles(filesFromManifests(objects...), map[string]string{"log": text})
 	}
 	withWaypoint := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "")
 	runCommandCases(t, []commandCase{

@@ -12,30 +12,30 @@ import (
 // A policyEnforcement lists the proxies that enforce a policy, and the policy's
 // likely misconfigurations.
 type policyEnforcement struct {
-	Namespace string           `json:"namespace"`
-	Name      string           `json:"name"`
-	File      string           `json:"file,omitempty"`
-	Line      int              `json:"line,omitempty"`
-	Enforcers []enforcingProxy `json:"by"` // empty if the policy is not enforced
+	Namespace        string           `json:"namespace"`
+	Name             string           `json:"name"`
+	File             string           `json:"file,omitempty"`
+	Line             int              `json:"line,omitempty"`
+	EnforcingProxies []enforcingProxy `json:"by"` // empty if the policy is not enforced
 	// OmittedEnforcers is the number of proxies left out of Enforcers. A policy
 	// in a large mesh can have thousands.
-	OmittedEnforcers int `json:"more,omitempty"`
+	OmittedProxyCount int `json:"more,omitempty"`
 	// MissingInput names the resources that determine where the policy is
 	// enforced but are not in the input.
-	MissingInput []string        `json:"unknown,omitempty"`
-	Pitfalls     []policyPitfall `json:"traps,omitempty"`
+	MissingResources  []string                 `json:"unknown,omitempty"`
+	Misconfigurations []policyMisconfiguration `json:"traps,omitempty"`
 }
 
 type enforcingProxy struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
-	Name              string `json:"name"`
-	ProtectedResource string `json:"guards"` // the protected resource
-	SeesHTTP          bool   `json:"http"`   // the proxy sees HTTP attributes
+	Name               string `json:"name"`
+	ProtectedResource  string `json:"guards"` // the protected resource
+	SeesHTTPAttributes bool   `json:"http"`   // the proxy sees HTTP attributes
 }
 
-type policyPitfall struct {
+type policyMisconfiguration struct {
 	ID    string `json:"id"`
 	Field string `json:"field,omitempty"`
 	Line  int    `json:"line,omitempty"`
@@ -45,7 +45,7 @@ type policyPitfall struct {
 
 // findPolicyEnforcements returns, for each policy in the input, the proxies
 // that enforce it.
-func (s *evalContext) findPolicyEnforcements() []policyEnforcement {
+func (s *proxyAuthzContext) findPolicyEnforcements() []policyEnforcement {
 	mesh := s.manifests.Mesh
 	mesh.Policies = s.manifests.IstioPolicies()
 	if s.target != nil {
@@ -57,19 +57,21 @@ func (s *evalContext) findPolicyEnforcements() []policyEnforcement {
 		p := &s.manifests.Policies[i]
 		place := p.FieldLocation("")
 		one := policyEnforcement{
-			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line, Enforcers: []enforcingProxy{},
+			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line,
+			EnforcingProxies: []enforcingProxy{},
 		}
 		e := enforcementOf(&p.Policy)
-		for _, by := range e.By[:min(len(e.By), maxListedEnforcers)] {
-			one.Enforcers = append(one.Enforcers,
+		for _, by := range e.By[:min(len(e.By), maxListedEnforcingProxies)] {
+			one.EnforcingProxies = append(one.EnforcingProxies,
 				enforcingProxy{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})
 		}
-		one.OmittedEnforcers = max(len(e.By)-maxListedEnforcers, 0)
+		one.OmittedProxyCount = max(len(e.By)-maxListedEnforcingProxies, 0)
 		for _, o := range e.Unknown {
-			one.MissingInput = append(one.MissingInput, missingInputName(o))
+			one.MissingResources = append(one.MissingResources, describeMissingResource(o))
 		}
 		for _, t := range e.Traps {
-			one.Pitfalls = append(one.Pitfalls, policyPitfall{t.ID, t.Field, place.Line, t.Text, t.Fix})
+			one.Misconfigurations = append(one.Misconfigurations,
+				policyMisconfiguration{t.ID, t.Field, place.Line, t.Text, t.Fix})
 		}
 		out = append(out, one)
 	}
@@ -78,9 +80,9 @@ func (s *evalContext) findPolicyEnforcements() []policyEnforcement {
 
 // setPitfallLineNumbers sets the line number of each likely misconfiguration in
 // e to the manifest line of the policy field that causes it.
-func (e *policyEnforcement) setPitfallLineNumbers(set *manifest.Set) {
-	for i := range e.Pitfalls {
-		if t := &e.Pitfalls[i]; t.Field != "" {
+func (e *policyEnforcement) setMisconfigurationLineNumbers(set *manifest.Set) {
+	for i := range e.Misconfigurations {
+		if t := &e.Misconfigurations[i]; t.Field != "" {
 			t.Line = set.Policy(e.Namespace, e.Name).FieldLocation("spec." + t.Field).Line
 		}
 	}
@@ -88,12 +90,12 @@ func (e *policyEnforcement) setPitfallLineNumbers(set *manifest.Set) {
 
 // maxListedEnforcers limits the number of proxies listed for one policy, such
 // as a mesh-wide policy.
-const maxListedEnforcers = 100
+const maxListedEnforcingProxies = 100
 
 // missingInputName returns a description of the Kubernetes resource o for
 // messages about resources that are missing from the manifests. An object
 // without a name represents all workloads of its namespace or of the mesh.
-func missingInputName(o istio.Object) string {
+func describeMissingResource(o istio.Object) string {
 	switch {
 	case o.Name == "" && o.Namespace == "":
 		return "the workloads of the mesh"
@@ -106,19 +108,19 @@ func missingInputName(o istio.Object) string {
 // writeEnforcement prints the proxies that enforce each policy. It omits
 // policies that are unrelated to the request's destination, unless they are
 // probably misconfigured.
-func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
+func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	others := map[string]bool{}
-	for _, n := range r.NotEnforced {
+	for _, n := range r.UnappliedPolicies {
 		if isForOtherTarget(n.Reason) {
 			others[n.Namespace+"/"+n.Name] = true
 		}
 	}
 	withPitfalls := 0
 	title := "\nWhere each policy is enforced\n"
-	unknown := unknownEnforcementGroups{}
-	for i := range r.Enforcement {
-		e := &r.Enforcement[i]
-		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Pitfalls) == 0 || unknown.addIfUnknown(e) {
+	unknown := policiesWithUnknownEnforcer{}
+	for i := range r.PolicyEnforcements {
+		e := &r.PolicyEnforcements[i]
+		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.addIfUnknown(e) {
 			continue
 		} else if other {
 			if withPitfalls++; withPitfalls > 4*maxListedItems {
@@ -127,10 +129,10 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 		}
 		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name,
 			manifest.SourceLocation{File: e.File, Line: e.Line},
-			e.describeEnforcers())
+			e.describeEnforcingProxies())
 		title = ""
-		e.setPitfallLineNumbers(set)
-		for _, t := range e.Pitfalls {
+		e.setMisconfigurationLineNumbers(set)
+		for _, t := range e.Misconfigurations {
 			fmt.Fprintf(w, "    ! %s", t.Text)
 			if t.Field != "" {
 				fmt.Fprintf(w, "   [%s, line %d]", t.Field, t.Line)
@@ -152,7 +154,7 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 // determined. It groups them by the resource that is missing from the input,
 // because in a large set of policies the same resource is often missing for all
 // of them.
-type unknownEnforcementGroups struct {
+type policiesWithUnknownEnforcer struct {
 	reasons          []string
 	policiesByReason map[string][]string
 }
@@ -160,14 +162,14 @@ type unknownEnforcementGroups struct {
 // addIfUnknown adds the policy e to the groups if missing manifests are the
 // only thing to report about it: it has no known enforcing proxy and no likely
 // misconfiguration. It reports whether the policy was added.
-func (q *unknownEnforcementGroups) addIfUnknown(e *policyEnforcement) bool {
-	if len(e.Enforcers) > 0 || len(e.Pitfalls) > 0 || len(e.MissingInput) == 0 {
+func (q *policiesWithUnknownEnforcer) addIfUnknown(e *policyEnforcement) bool {
+	if len(e.EnforcingProxies) > 0 || len(e.Misconfigurations) > 0 || len(e.MissingResources) == 0 {
 		return false
 	}
 	if q.policiesByReason == nil {
 		q.policiesByReason = map[string][]string{}
 	}
-	cause := e.describeEnforcers()
+	cause := e.describeEnforcingProxies()
 	if q.policiesByReason[cause] == nil {
 		q.reasons = append(q.reasons, cause)
 	}
@@ -178,7 +180,7 @@ func (q *unknownEnforcementGroups) addIfUnknown(e *policyEnforcement) bool {
 // write prints one line for each resource that is missing from the manifests.
 // Each line names a few of the policies whose enforcing proxies cannot be
 // determined without that resource.
-func (q *unknownEnforcementGroups) write(w io.Writer, title string) {
+func (q *policiesWithUnknownEnforcer) write(w io.Writer, title string) {
 	for _, cause := range q.reasons {
 		names := q.policiesByReason[cause]
 		if more := len(names) - maxListedItems; more > 1 {
@@ -196,9 +198,9 @@ const maxListedItems = 5
 
 // describeEnforcers returns a description of the proxies that enforce the
 // policy, for the text output.
-func (e *policyEnforcement) describeEnforcers() string {
+func (e *policyEnforcement) describeEnforcingProxies() string {
 	var parts []string
-	for _, by := range e.Enforcers {
+	for _, by := range e.EnforcingProxies {
 		text := by.Kind + " of " + by.Name
 		if by.Kind == "waypoint" || by.Kind == "gateway" {
 			text = by.Kind + " " + strings.TrimPrefix(by.Name, "Gateway ")
@@ -206,22 +208,22 @@ func (e *policyEnforcement) describeEnforcers() string {
 		if by.ProtectedResource != by.Name {
 			text += " for " + by.ProtectedResource
 		}
-		if !by.SeesHTTP {
+		if !by.SeesHTTPAttributes {
 			text += " (without HTTP attributes)"
 		}
 		parts = append(parts, text)
 	}
-	if more := len(parts) + e.OmittedEnforcers - 4*maxListedItems; more > 1 {
+	if more := len(parts) + e.OmittedProxyCount - 4*maxListedItems; more > 1 {
 		parts = append(parts[:4*maxListedItems], fmt.Sprintf("%d more", more))
 	}
 	switch {
-	case len(parts) > 0 && len(e.MissingInput) > 0:
+	case len(parts) > 0 && len(e.MissingResources) > 0:
 		return strings.Join(parts, "; ") + "; this list may be incomplete because the input does not " +
-			"include " + strings.Join(e.MissingInput, ", ")
+			"include " + strings.Join(e.MissingResources, ", ")
 	case len(parts) > 0:
 		return strings.Join(parts, "; ")
-	case len(e.MissingInput) > 0:
-		return "unknown, because the input does not include " + strings.Join(e.MissingInput, ", ")
+	case len(e.MissingResources) > 0:
+		return "unknown, because the input does not include " + strings.Join(e.MissingResources, ", ")
 	}
 	return "not enforced"
 }

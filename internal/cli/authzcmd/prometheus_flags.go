@@ -59,7 +59,8 @@ func (p *prometheusFlags) readCallHistory(
 	defer server.Client.CloseIdleConnections()
 	lastPercent := 0
 	return observe.ReadCallHistory(cmd.Context(), server, observe.HistoryOptions{
-		Namespaces: namespaces, Now: time.Now(), Since: time.Duration(since), Step: time.Duration(p.queryStep),
+		Namespaces: namespaces, Now: time.Now(), LookbackPeriod: time.Duration(since),
+		QueryStep: time.Duration(p.queryStep),
 		OnProgress: func(percent int) {
 			if percent < 100 && percent >= lastPercent+20 {
 				lastPercent = percent
@@ -115,13 +116,13 @@ func readCredential(name string) ([]byte, error) {
 // writeWindowWarnings prints the reasons why the traffic that Prometheus
 // recorded during the given period may be incomplete: query warnings and gaps
 // in the metrics.
-func writeWindowWarnings(w io.Writer, window traffic.ObservationWindow) {
+func writeIncompleteMetricsWarnings(w io.Writer, window traffic.ObservationWindow) {
 	for _, warning := range window.Warnings {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)
 	}
-	for i, gap := range window.Gaps {
+	for i, gap := range window.PeriodsWithoutMetrics {
 		if i == maxListedItems {
-			fmt.Fprintf(w, "warning: the metrics have %d more gaps\n", len(window.Gaps)-i)
+			fmt.Fprintf(w, "warning: the metrics have %d more gaps\n", len(window.PeriodsWithoutMetrics)-i)
 			break
 		}
 		fmt.Fprintf(w, "warning: Prometheus has no metrics from %s\n", gap)

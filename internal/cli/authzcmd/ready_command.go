@@ -21,15 +21,15 @@ import (
 // A readyRun holds the flags of one run of "waypoint authz ready".
 type readyRun struct {
 	inputFlags
-	prometheus                prometheusFlags
-	stableFor, lookbackPeriod model.Duration
-	ignoreCronJobs            []string
-	target, outputFormat      string
+	prometheus                           prometheusFlags
+	requiredStablePeriod, lookbackPeriod model.Duration
+	ignoreCronJobs                       []string
+	target, outputFormat                 string
 }
 
 func readyCommand() *cobra.Command {
 	// A week is long enough for weekly jobs.
-	r := readyRun{stableFor: model.Duration(7 * 24 * time.Hour)}
+	r := readyRun{requiredStablePeriod: model.Duration(7 * 24 * time.Hour)}
 	c := &cobra.Command{
 		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
 		Short: "Check against Prometheus whether policies are safe to enforce",
@@ -50,7 +50,7 @@ and otherwise 1.`,
 	r.inputFlags.register(c)
 	r.prometheus.register(c)
 	f := c.Flags()
-	f.Var(&r.stableFor, "stable-for", "required period with no missing metrics and no new callers")
+	f.Var(&r.requiredStablePeriod, "stable-for", "required period with no missing metrics and no new callers")
 	f.Var(&r.lookbackPeriod, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
 	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
 		"Services, as NAMESPACE/NAME (repeatable)")
@@ -62,13 +62,13 @@ and otherwise 1.`,
 
 func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	r.addFileArgs(args)
-	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.stableFor)
+	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.requiredStablePeriod)
 	switch {
 	case r.outputFormat != "text" && r.outputFormat != "json":
 		return fmt.Errorf("invalid --output %q: must be text or json", r.outputFormat)
-	case r.stableFor < r.prometheus.queryStep:
+	case r.requiredStablePeriod < r.prometheus.queryStep:
 		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.prometheus.queryStep)
-	case r.lookbackPeriod < r.stableFor+r.prometheus.queryStep:
+	case r.lookbackPeriod < r.requiredStablePeriod+r.prometheus.queryStep:
 		return errors.New(
 			"--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
 	}
@@ -83,12 +83,13 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesToQuery(policies.Set), r.lookbackPeriod)
+	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesToQuery(policies.Manifests), r.lookbackPeriod)
 	if err != nil {
 		return err
 	}
 	check := observe.ReadinessCheck{
-		Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs,
+		PolicyReplayer: policies, RequiredStablePeriod: time.Duration(r.requiredStablePeriod),
+		IgnoreCronJobs: r.ignoreCronJobs,
 	}
 	results, unprotected := check.Run(history)
 	if r.target != "" {
@@ -130,14 +131,14 @@ func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := requireCompleteInput(set); err != nil {
+	if err := checkNoRelevantFilesSkipped(set); err != nil {
 		return nil, err
 	}
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "ready")
 	}
 	observe.RemoveDryRunAnnotations(set)
-	p := &traffic.Replayer{Set: set}
+	p := &traffic.Replayer{Manifests: set}
 	if p.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err
 	}

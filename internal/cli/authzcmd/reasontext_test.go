@@ -77,12 +77,12 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 			continue
 		}
 		name, wants := reasontext.AttributeName(reasons[0].Attribute),
-			reasontext.FormatExpected(reasons[0].Attribute, reasons[0].Wanted)
+			reasontext.FormatExpectedValue(reasons[0].Attribute, reasons[0].Wanted)
 		if name != c.attribute || wants != c.wanted {
 			t.Errorf("%s: %s wanted %s; want %s wanted %s (of %s)", c.rule, name, wants, c.attribute,
 				c.wanted, reasons[0])
 		}
-		if fields := fieldsForReason(spec.GetRules()[0], name, wants); len(fields) != 1 {
+		if fields := fieldPathsForAttribute(spec.GetRules()[0], name, wants); len(fields) != 1 {
 			t.Errorf("%s: comes from the fields %v", c.rule, fields)
 		}
 	}

@@ -21,10 +21,10 @@ type replayRun struct {
 	inputFlags
 	targetFlags
 	accessLogFlags
-	baselinePolicyFiles []string
-	pathNormalization   string
-	podsFlag            string
-	outputFormat        string
+	baselinePolicyFiles  []string
+	pathNormalization    string
+	podDataplaneModeFlag string
+	outputFormat         string
 }
 
 // A replayResult is the result of "waypoint authz replay" and defines its JSON
@@ -33,13 +33,13 @@ type replayResult struct {
 	*traffic.ReplayReport
 	// NotDecided counts the requests that could not be evaluated, keyed by the
 	// reason.
-	NotDecided    map[string]int `json:"notDecided,omitempty"`
-	LogLineCount  int            `json:"lines"`
-	UnparsedLines int            `json:"unread"`
-	Notes         []string       `json:"notes,omitempty"`
+	UndecidedCountByReason map[string]int `json:"notDecided,omitempty"`
+	LogLineCount           int            `json:"lines"`
+	UnparsedLineCount      int            `json:"unread"`
+	Notes                  []string       `json:"notes,omitempty"`
 	// DryRun is the report that would result if the dry-run policies were
 	// enforced. Its groups are the requests whose decision would change.
-	DryRun *traffic.ReplayReport `json:"dryRun,omitempty"`
+	DryRunReport *traffic.ReplayReport `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
@@ -81,7 +81,7 @@ if some are denied, changed or undecided, 2 on an error.`,
 		"file or directory with the previous policies to compare "+
 			"against (repeatable)")
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
+	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
 	return c
@@ -106,21 +106,21 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			return err
 		}
 	}
-	r.matchedExcludes = after.Set.MatchedExcludes
+	r.matchedExcludePatterns = after.Manifests.MatchedExcludePatterns
 	if before != nil {
-		r.matchedExcludes = append(r.matchedExcludes, before.Set.MatchedExcludes...)
+		r.matchedExcludePatterns = append(r.matchedExcludePatterns, before.Manifests.MatchedExcludePatterns...)
 	}
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
-	out := replayResult{ReplayReport: &traffic.ReplayReport{}, NotDecided: map[string]int{}}
+	out := replayResult{ReplayReport: &traffic.ReplayReport{}, UndecidedCountByReason: map[string]int{}}
 	var enforced *traffic.Replayer
-	if set := after.Set.WithDryRunsEnforced(); set != nil {
+	if set := after.Manifests.WithDryRunsEnforced(); set != nil {
 		enforced = &traffic.Replayer{
-			Set: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
+			Manifests: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
 			PathOptions: after.PathOptions,
 		}
-		out.DryRun = &traffic.ReplayReport{Groups: []*traffic.RequestGroup{}}
+		out.DryRunReport = &traffic.ReplayReport{Groups: []*traffic.RequestGroup{}}
 	}
 	others := 0
 	called := map[istio.Object]bool{} // the zero Object is an unknown target
@@ -129,7 +129,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			others++
 			return nil
 		}
-		if len(after.Set.SkippedInputs) > 0 || before != nil && len(before.Set.SkippedInputs) > 0 {
+		if len(after.Manifests.SkippedInputs) > 0 || before != nil && len(before.Manifests.SkippedInputs) > 0 {
 			o, _ := e.ServiceObject()
 			called[o] = true
 		}
@@ -143,17 +143,17 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		if err == nil && enforced != nil {
 			var b traffic.ReplayResult
 			if b, err = enforced.Decide(e); err == nil {
-				out.DryRun.Add(e, &a, b)
+				out.DryRunReport.Add(e, &a, b)
 			}
 		}
 		if policyErrs := (manifest.Errors)(nil); errors.As(err, &policyErrs) {
 			return err // the policies are invalid
 		}
 		if err != nil {
-			if len(out.NotDecided) < 100 {
-				out.NotDecided[err.Error()]++
+			if len(out.UndecidedCountByReason) < 100 {
+				out.UndecidedCountByReason[err.Error()]++
 			} else {
-				out.NotDecided["other reasons"]++
+				out.UndecidedCountByReason["other reasons"]++
 			}
 			return nil //nolint:nilerr // counted in NotDecided
 		}
@@ -167,18 +167,18 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.TargetName)
 	}
 	out.SortGroups()
-	if out.DryRun != nil {
-		out.DryRun.SortGroups()
+	if out.DryRunReport != nil {
+		out.DryRunReport.SortGroups()
 	}
 	targets := parseTargetFlag(r.TargetName, r.namespace)
 	if r.TargetName == "" && !called[istio.Object{}] {
 		targets = slices.Collect(maps.Keys(called))
 	}
-	out.SkippedInput = skippedInputFor(after.Set, targets...)
+	out.SkippedInput = skippedInputFor(after.Manifests, targets...)
 	if before != nil {
-		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Set, targets...)...)
+		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Manifests, targets...)...)
 	}
-	out.LogLineCount, out.UnparsedLines, out.Notes = stats.LineCount, stats.UnparsedLines, after.Notes
+	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines, after.AssumptionNotes
 	if others > 0 {
 		out.Notes = append(out.Notes,
 			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))
@@ -198,7 +198,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	if out.SkippedInput.affectsResult() {
 		return exitStatus(exitError)
 	}
-	if len(out.Groups)+len(out.NotDecided)+out.UnparsedLines > 0 {
+	if len(out.Groups)+len(out.UndecidedCountByReason)+out.UnparsedLineCount > 0 {
 		return exitStatus(exitDenied)
 	}
 	return nil
@@ -214,10 +214,10 @@ func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Re
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "replay")
 	}
-	flags := evalFlags{podsFlag: r.podsFlag}
-	p := &traffic.Replayer{Set: set, TargetOptions: r.TargetOptions}
+	flags := evalFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}
+	p := &traffic.Replayer{Manifests: set, TargetOptions: r.TargetOptions}
 	p.TargetOptions.Namespace = in.namespace
-	if p.DefaultPodMode, err = flags.podMode(); err != nil {
+	if p.DefaultPodMode, err = flags.podDataplaneMode(); err != nil {
 		return nil, err
 	}
 	if p.PathOptions, err = normalizationOptions(set, r.pathNormalization); err != nil {
@@ -228,7 +228,7 @@ func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Re
 
 // maxGroupsShown is the maximum number of request groups or rules that one list
 // in the text output shows.
-const maxGroupsShown = 50
+const maxRequestGroupsShown = 50
 
 func (r *replayResult) writeText(w io.Writer, compared bool) {
 	total := r.AllowedCount + r.DeniedCount + r.UnknownCount
@@ -245,7 +245,7 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 		fmt.Fprintln(w, "no decisions changed")
 	}
 	for i, g := range r.Groups {
-		if i == maxGroupsShown {
+		if i == maxRequestGroupsShown {
 			rest := r.UngroupedCount
 			for _, g := range r.Groups[i:] {
 				rest += g.Count
@@ -260,17 +260,17 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 		by := slices.SortedFunc(maps.Keys(r.AllowedCountByRule), func(a, b string) int {
 			return cmp.Or(cmp.Compare(r.AllowedCountByRule[b], r.AllowedCountByRule[a]), cmp.Compare(a, b))
 		})
-		for _, rule := range by[:min(len(by), maxGroupsShown)] {
+		for _, rule := range by[:min(len(by), maxRequestGroupsShown)] {
 			fmt.Fprintf(w, "%6d  %s\n", r.AllowedCountByRule[rule],
 				cmp.Or(rule, "default: no DENY policy matches, and there "+
 					"is no ALLOW policy"))
 		}
 	}
 	r.writeDryRun(w)
-	if len(r.NotDecided) > 0 {
+	if len(r.UndecidedCountByReason) > 0 {
 		fmt.Fprintln(w, "\nNot evaluated")
-		for _, cause := range slices.Sorted(maps.Keys(r.NotDecided)) {
-			fmt.Fprintf(w, "%6d  %s\n", r.NotDecided[cause], cause)
+		for _, cause := range slices.Sorted(maps.Keys(r.UndecidedCountByReason)) {
+			fmt.Fprintf(w, "%6d  %s\n", r.UndecidedCountByReason[cause], cause)
 		}
 	}
 }
@@ -278,7 +278,7 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 // writeDryRun lists the decisions that enforcing the dry-run policies would
 // change.
 func (r *replayResult) writeDryRun(w io.Writer) {
-	d := r.DryRun
+	d := r.DryRunReport
 	if d == nil {
 		return
 	}
@@ -291,10 +291,10 @@ func (r *replayResult) writeDryRun(w io.Writer) {
 		fmt.Fprintf(w, ", %d undecided", d.UnknownCount)
 	}
 	fmt.Fprintln(w)
-	for _, g := range d.Groups[:min(len(d.Groups), maxGroupsShown)] {
+	for _, g := range d.Groups[:min(len(d.Groups), maxRequestGroupsShown)] {
 		writeRequestGroup(w, g)
 	}
-	if len(d.Groups) > maxGroupsShown {
+	if len(d.Groups) > maxRequestGroupsShown {
 		fmt.Fprintln(w, "\nand more groups (use -o json to see them)")
 	}
 }

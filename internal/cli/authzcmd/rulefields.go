@@ -19,8 +19,8 @@ type ruleField struct {
 	// attribute is the display name of the request attribute that the field
 	// matches. It is "source principal" for all fields that match the client's
 	// identity.
-	attribute string
-	values    []string
+	requestAttribute string
+	values           []string
 }
 
 // ruleFields returns the non-empty fields of r.
@@ -116,10 +116,10 @@ func conditionAttributes(key string) []string {
 // fieldsForReason returns the paths, such as to[0].operation.methods, of the
 // fields in rule r that test the given request attribute. If some of those
 // fields have a value that occurs in expectedValue, it returns only those.
-func fieldsForReason(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
+func fieldPathsForAttribute(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {
-		if f.attribute != attribute {
+		if f.requestAttribute != attribute {
 			continue
 		}
 		all = append(all, f.path)

@@ -27,7 +27,7 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 	base := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + own + web + cart
 	outsider := annotatedDeploymentYAML("web", `sidecar.istio.io/inject: "false"`, "")
 	closed := func(annotation string) map[string]string {
-		return meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+		return filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
 			policyYAML("none", cartSelector), annotatedDeploymentYAML("cart", "", annotations+annotation))
 	}
 	onPort := func(port string) string {
@@ -35,33 +35,39 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 	}
 	podIP := strings.Replace(check, "Service", "Deployment", 1)
 	runCommandCases(t, []commandCase{
-		{"default", meshFiles(base), check, exitOK, "shop/own"},
-		{"STRICT", meshFiles(base, peerAuthnYAML("p", strict)), check, exitOK, "shop/own"},
+		{"default", filesFromManifests(base), check, exitOK, "shop/own"},
+		{"STRICT", filesFromManifests(base, peerAuthnYAML("p", strict)), check, exitOK, "shop/own"},
 		{
-			"DISABLE", meshFiles(base, peerAuthnYAML("p", disable)), check + " -o json", exitDenied,
+			"DISABLE", filesFromManifests(base, peerAuthnYAML("p", disable)), check + " -o json", exitDenied,
 			"PeerAuthentication shop/p",
 		},
-		{"DISABLE for the mesh", meshFiles(base, peerAuthnYAML("istio-system/p", disable)), check, exitDenied, "DENY"},
 		{
-			"the namespace overrides it", meshFiles(base, peerAuthnYAML("istio-system/p", disable),
-				peerAuthnYAML("p", strict)), check, exitOK, "ALLOW",
-		},
-		{
-			"UNSET inherits", meshFiles(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", cartSelector)), check,
+			"DISABLE for the mesh", filesFromManifests(base, peerAuthnYAML("istio-system/p", disable)), check,
 			exitDenied, "DENY",
 		},
 		{
-			"competing modes", meshFiles(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", strict)), check,
+			"the namespace overrides it", filesFromManifests(base, peerAuthnYAML("istio-system/p", disable),
+				peerAuthnYAML("p", strict)), check, exitOK, "ALLOW",
+		},
+		{
+			"UNSET inherits",
+			filesFromManifests(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", cartSelector)), check,
+			exitDenied, "DENY",
+		},
+		{
+			"competing modes", filesFromManifests(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", strict)), check,
 			exitError, "if the mTLS mode is DISABLE: DENY",
 		},
-		{"DISABLE for the target port", meshFiles(base, onPort("8080")), check, exitDenied, "DENY"},
-		{"DISABLE for another port", meshFiles(base, onPort("80")), check, exitOK, "ALLOW"},
+		{"DISABLE for the target port", filesFromManifests(base, onPort("8080")), check, exitDenied, "DENY"},
+		{"DISABLE for another port", filesFromManifests(base, onPort("80")), check, exitOK, "ALLOW"},
 		{
-			"ztunnel ignores DISABLE", meshFiles(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), own, web,
+			"ztunnel ignores DISABLE",
+			filesFromManifests(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), own, web,
 				cart, peerAuthnYAML("p", disable)), check, exitOK, "ALLOW",
 		},
 		{
-			"STRICT rejects an outsider", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+			"STRICT rejects an outsider",
+			filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
 				outsider, cart, peerAuthnYAML("p", strict)), check, exitDenied, "requires mutual TLS",
 		},
 		{"an excluded port", closed(`excludeInboundPorts: "22, 8080"`), check, exitOK, "ALLOW"},
@@ -69,21 +75,22 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 		{"a port that is not included", closed(`includeInboundPorts: "9090"`), check, exitOK, "ALLOW"},
 		{"an unknown port", closed(`excludeInboundPorts: "22"`), podIP, exitError, "if the port bypasses the sidecar"},
 		{
-			"excluded by the client", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), own,
+			"excluded by the client",
+			filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), own,
 				cart, annotatedDeploymentYAML("web", "", annotations+`excludeOutboundPorts: "80"`)), check,
 			exitDenied, "DENY",
 		},
-		{"a pod IP", meshFiles(base), podIP, exitDenied, "DENY"},
+		{"a pod IP", filesFromManifests(base), podIP, exitDenied, "DENY"},
 		{
-			"a pod IP of a headless Service", meshFiles(shopNamespaceYAML(sidecarInjectionLabel),
+			"a pod IP of a headless Service", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel),
 				serviceYAML("cart", "clusterIP: None, "), own, web, cart), podIP, exitOK, "ALLOW",
 		},
 		{
-			"diff sees DISABLE", beforeAfterFiles(base, peerAuthnYAML("p", disable)), "diff a.yaml b.yaml", exitDenied,
+			"diff sees DISABLE", diffInputFiles(base, peerAuthnYAML("p", disable)), "diff a.yaml b.yaml", exitDenied,
 			"ALLOWED -> DENIED",
 		},
 		{
-			"diff sees STRICT", beforeAfterFiles(shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+
+			"diff sees STRICT", diffInputFiles(shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+
 				policyYAML("d", cartSelector+denyAdminSpec)+outsider+cart, peerAuthnYAML("p", strict)),
 			"diff a.yaml b.yaml", exitDenied, "requires mutual TLS",
 		},

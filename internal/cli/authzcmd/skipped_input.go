@@ -21,7 +21,7 @@ type skippedFile struct {
 	AffectsResult bool `json:"affectsResult"`
 	// Changed is set by "waypoint authz diff" if the file differs between the
 	// old and the new input.
-	Changed bool `json:"changed,omitempty"`
+	ChangedInDiff bool `json:"changed,omitempty"`
 }
 
 // skippedInput lists the relevant input files that a subcommand could not
@@ -101,7 +101,7 @@ func (s skippedInput) writeIncompleteNotice(w io.Writer, prefix string) {
 
 // exitErr returns the error for exit code 2 if a skipped file could affect the
 // result, and nil otherwise.
-func (s skippedInput) exitErr() error {
+func (s skippedInput) errIfAffectsResult() error {
 	if s.affectsResult() {
 		return exitStatus(exitError)
 	}
@@ -109,7 +109,7 @@ func (s skippedInput) exitErr() error {
 }
 
 // warnSkipped explains on standard error why each file was skipped.
-func (in *inputFlags) warnSkipped(cmd *cobra.Command, skipped []manifest.SkippedInput) {
+func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.SkippedInput) {
 	for i := range skipped {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
@@ -127,10 +127,10 @@ func (in *inputFlags) warnSkipped(cmd *cobra.Command, skipped []manifest.Skipped
 // any denial.
 func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
-	explicit := denied && r.Policy != nil && r.Policy.Action == "DENY"
+	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
-		isFinal := denied && k.OnlyDenies() || explicit && k.OnlyAddsPolicies()
+		isFinal := denied && k.CanOnlyDenyMore() || explicit && k.OnlyAddsPolicies()
 		r.SkippedInput = append(r.SkippedInput, skippedFile{
 			SkippedInput: *k, AffectsResult: !isFinal && set.SkippedInputAffects(k, target.Object, target.Gateway),
 		})
@@ -138,11 +138,11 @@ func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest
 	if !r.SkippedInput.affectsResult() || r.Decision == decisionDepends {
 		return
 	}
-	r.PossibleDecisions = []possibleDecision{{
+	r.PossibleDecisions = []conditionalDecision{{
 		Condition: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
-		Policy: r.Policy, ClosestRule: r.ClosestRule, DecidedBy: r.DecidedBy,
+		DecidingPolicy: r.DecidingPolicy, ClosestAllowRule: r.ClosestAllowRule, DecidingProxy: r.DecidingProxy,
 	}}
 	r.Decision, r.Reason = decisionDepends, "the decision depends on input that could not be read"
-	r.HTTPStatus, r.ResponseCodeDetails, r.Policy, r.ClosestRule, r.CustomPolicy, r.DecidedBy = 0, "",
+	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",
 		nil, nil, nil, nil
 }

@@ -103,7 +103,7 @@ func TestJUnitReportsSkippedInput(t *testing.T) {
 
 func TestSkippedInputThatCannotChangeTheDecision(t *testing.T) {
 	withExtraFile := func(text string) map[string]string {
-		return mergeFiles(meshFiles(allowGetPolicy()), map[string]string{"x.yaml": text})
+		return mergeFiles(filesFromManifests(allowGetPolicy()), map[string]string{"x.yaml": text})
 	}
 	runCommandCases(t, []commandCase{
 		{
@@ -186,13 +186,16 @@ func TestMissingGateway(t *testing.T) {
 	forEdge := strings.Replace(waypointTargetRef, "waypoint", "edge", 1)
 	sameNamespace := policyYAML("same", "rules: [{from: [{source: {namespaces: [shop]}}]}]")
 	runCommandCases(t, []commandCase{
-		{"not in the input", meshFiles(allowGetPolicy()), "check . --for Gateway/shop/edge", exitError, "!ALLOW"},
 		{
-			"of an unknown class", meshFiles(sameNamespace, policyYAML("all", forEdge+", rules: [{}]"),
+			"not in the input", filesFromManifests(allowGetPolicy()), "check . --for Gateway/shop/edge",
+			exitError, "!ALLOW",
+		},
+		{
+			"of an unknown class", filesFromManifests(sameNamespace, policyYAML("all", forEdge+", rules: [{}]"),
 				policyYAML("d", "action: DENY, rules: [{}]")),
 			"check . --for Gateway/shop/edge", exitError, "if the Gateway is an ingress or egress gateway: DENY",
 		},
-		{"a patch is not a waypoint", meshFiles(patch, shopNamespaceYAML(ambientLabel), sameNamespace),
+		{"a patch is not a waypoint", filesFromManifests(patch, shopNamespaceYAML(ambientLabel), sameNamespace),
 			"check m.yaml --for Service/shop/cart --source cluster.local/ns/shop/sa/x", exitOK, "shop/same"},
 	})
 }

@@ -28,8 +28,8 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(1200) {
 		text, q := meshgen.RandomMesh(seed)
-		m := consistencyCase{t: t, seed: seed, dir: dir, meshYAML: text, request: q, portIsKnown: true}
-		m.meshFile = m.writeInput("mesh.yaml", text)
+		m := subcommandConsistencyCase{t: t, seed: seed, dir: dir, meshYAML: text, request: q, portIsKnown: true}
+		m.meshFile = m.writeInputFile("mesh.yaml", text)
 		check, code := runForCheckResult(t,
 			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
 		if code == exitError && check.Decision == "" {
@@ -38,19 +38,19 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			continue
 		}
 		m.wantDecision = check.Decision
-		if m.request.For == "" {
-			m.request.For = check.Target.Target
+		if m.request.TargetResource == "" {
+			m.request.TargetResource = check.Target.ResourceName
 		}
 		counts[m.wantDecision]++
-		m.verifyLibrary()
-		if m.verifyPolicyFile(check) {
+		m.verifyProxypathEvaluatorAgrees()
+		if m.verifyPolicyfilePackageAgrees(check) {
 			counts["program"]++
 		}
-		m.verifyTestCommand()
-		if m.verifyReplay() {
+		m.verifyTestCommandAgrees()
+		if m.verifyReplayCommandAgrees() {
 			counts["replay"]++
 		}
-		if m.verifyDiff() {
+		if m.verifyDiffCommandAgrees() {
 			counts["diff"]++
 		}
 		if t.Failed() {
@@ -64,7 +64,7 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	}
 }
 
-type consistencyCase struct {
+type subcommandConsistencyCase struct {
 	t                                     *testing.T
 	seed                                  uint64
 	dir, meshYAML, meshFile, wantDecision string
@@ -74,7 +74,7 @@ type consistencyCase struct {
 	portIsKnown bool
 }
 
-func (m *consistencyCase) writeInput(name, text string) string {
+func (m *subcommandConsistencyCase) writeInputFile(name, text string) string {
 	file := filepath.Join(m.dir, name)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		m.t.Fatal(err)
@@ -82,23 +82,25 @@ func (m *consistencyCase) writeInput(name, text string) string {
 	return file
 }
 
-func (m *consistencyCase) reportMismatch(format string, args ...any) {
+func (m *subcommandConsistencyCase) reportMismatch(format string, args ...any) {
 	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.wantDecision,
-		fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.For, m.meshYAML)
+		fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.TargetResource, m.meshYAML)
 }
 
-func (m *consistencyCase) verifyLibrary() {
+func (m *subcommandConsistencyCase) verifyProxypathEvaluatorAgrees() {
 	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
-		Name: strings.TrimPrefix(m.request.For, "Service/shop/")}); s != nil {
+		Name: strings.TrimPrefix(m.request.TargetResource, "Service/shop/")}); s != nil {
 		m.portIsKnown = m.request.Port == 0 && len(s.Ports) == 1 ||
 			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.request.Port })
 	}
-	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}
-	answer, err := judge.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: m.request.For}},
+	judge := proxypath.Evaluator{Manifests: set, PathOptions: pathnorm.Base}
+	answer, err := judge.Evaluate(proxypath.Options{
+		TargetOptions: manifest.TargetOptions{TargetName: m.request.TargetResource},
+	},
 		&m.request.Query)
 	if err != nil {
 		m.reportMismatch("the library %v", err)
@@ -113,10 +115,11 @@ func (m *consistencyCase) verifyLibrary() {
 // enforce policies itself, makes the same decision as "authz check". The
 // comparison is possible only if the Service's pods have sidecars and no
 // waypoint. The result reports whether it was possible.
-func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
-	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
-	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" ||
-		check.DecidedBy.Client != m.request.Identity() || len(check.PossibleDecisions) > 0 || m.request.Claims != nil ||
+func (m *subcommandConsistencyCase) verifyPolicyfilePackageAgrees(check *checkResult) bool {
+	name, ok := strings.CutPrefix(m.request.TargetResource, "Service/shop/")
+	if !ok || check.DecidingProxy == nil || check.DecidingProxy.Kind != "sidecar" ||
+		check.DecidingProxy.ClientIdentity != m.request.Identity() || len(check.PossibleDecisions) > 0 ||
+		m.request.Claims != nil ||
 		strings.Contains(m.meshYAML, "VirtualService") {
 		return false
 	}
@@ -134,7 +137,7 @@ func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 		m.t.Fatal(err)
 	}
 	options := policyfile.Options{
-		For: m.request.For, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
+		For: m.request.TargetResource, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
 	}
 	for _, w := range set.Workloads("shop") {
 		if w.Labels["app"] == name {
@@ -152,7 +155,7 @@ func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 			m.t.Fatal(err)
 		}
 		allowed = chain.Decide(r).Allowed
-	case !strings.Contains(err.Error(), "is for "+m.request.For):
+	case !strings.Contains(err.Error(), "is for "+m.request.TargetResource):
 		// policyfile deliberately returns an error if no policy applies to the
 		// program.
 		m.reportMismatch("and policyfile %v", err)
@@ -163,7 +166,7 @@ func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 	return true
 }
 
-func (m *consistencyCase) verifyTestCommand() {
+func (m *subcommandConsistencyCase) verifyTestCommandAgrees() {
 	from := map[string]any{"source": m.request.ClientIdentity}
 	if m.request.SourceIP.IsValid() {
 		from["sourceIp"] = m.request.SourceIP.String()
@@ -177,12 +180,12 @@ func (m *consistencyCase) verifyTestCommand() {
 	}
 	for _, expect := range []string{"allow", "deny"} {
 		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
-			"name": "it", "for": m.request.For, "from": from, "to": to, "expect": expect,
+			"name": "it", "for": m.request.TargetResource, "from": from, "to": to, "expect": expect,
 		}}})
 		if err != nil {
 			m.t.Fatal(err)
 		}
-		out, code := runForStdout(m.t, "test", "-f", m.meshFile, m.writeInput("cases.yaml", string(cases)))
+		out, code := runForStdout(m.t, "test", "-f", m.meshFile, m.writeInputFile("cases.yaml", string(cases)))
 		if passed := code == exitOK; passed != (strings.EqualFold(expect, m.wantDecision)) || code == exitError {
 			m.reportMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
 		}
@@ -193,8 +196,8 @@ func (m *consistencyCase) verifyTestCommand() {
 // write for the request, and reports whether the case could be replayed. A log
 // line lacks tokens and other details, so the decision may be unknown. It must
 // never be the opposite of the decision of "authz check".
-func (m *consistencyCase) verifyReplay() bool {
-	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
+func (m *subcommandConsistencyCase) verifyReplayCommandAgrees() bool {
+	name, ok := strings.CutPrefix(m.request.TargetResource, "Service/shop/")
 	if !ok || m.request.Claims != nil {
 		return false
 	}
@@ -214,7 +217,8 @@ func (m *consistencyCase) verifyReplay() bool {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	out, code := runForStdout(m.t, "replay", "-o", "json", "-f", m.meshFile, m.writeInput("access.log", string(log)))
+	out, code := runForStdout(m.t, "replay", "-o", "json", "-f", m.meshFile,
+		m.writeInputFile("access.log", string(log)))
 	var got struct{ Allowed, Denied, Unknown int }
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
 		m.reportMismatch("and replay ends with %d: %s", code, out)
@@ -234,18 +238,19 @@ func (m *consistencyCase) verifyReplay() bool {
 // and reports whether the case could be compared. If "authz check" decides
 // differently for the two meshes, the diff must list a change. "authz check"
 // must also confirm every listed change.
-func (m *consistencyCase) verifyDiff() bool {
+func (m *subcommandConsistencyCase) verifyDiffCommandAgrees() bool {
 	cut := strings.LastIndex(m.meshYAML, "---\n")
 	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {
 		return false
 	}
-	before := m.writeInput("before.yaml", m.meshYAML[:cut])
+	before := m.writeInputFile("before.yaml", m.meshYAML[:cut])
 	previous, _ := runForCheckResult(m.t,
 		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.request)...))
 	if previous.Decision == "" {
 		return false // without the policy, the target is unknown
 	}
-	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.request.For, before, m.meshFile)
+	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.request.TargetResource,
+		before, m.meshFile)
 	var got struct {
 		Differences []struct {
 			Changes []struct {
@@ -264,7 +269,9 @@ func (m *consistencyCase) verifyDiff() bool {
 			changes++
 			for file, want := range map[string]string{before: c.Before.Verdict, m.meshFile: c.After.Verdict} {
 				r, _ := runForCheckResult(m.t,
-					append([]string{"authz", "check", "-o", "json", "-f", file, "--for", m.request.For}, c.Flags...))
+					append([]string{
+						"authz", "check", "-o", "json", "-f", file, "--for", m.request.TargetResource,
+					}, c.Flags...))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
 					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
 					m.reportMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)

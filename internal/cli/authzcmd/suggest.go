@@ -48,7 +48,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			if output != "text" && output != "json" {
 				return fmt.Errorf("invalid --output %q: must be text or json", output)
 			}
-			s := &traffic.PolicyGenerator{MinRequests: minCount}
+			s := &traffic.PolicyGenerator{MinOccurrencesToAllow: minCount}
 			if target != "" {
 				var err error
 				if s.DefaultService, err = manifest.ParseObject(target); err != nil {
@@ -73,7 +73,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			policies := s.Policies()
 			writeLogWarnings(cmd.ErrOrStderr(), stats)
-			if s.IdentifiedByAddress {
+			if s.ClientIdentifiedByIP {
 				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.IdentityByAddressNote)
 			}
 			for i := range policies {
@@ -92,10 +92,11 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped
 				}
-				return cmp.Or(writeJSON(cmd, out), skipped.exitErr())
+				return cmp.Or(writeJSON(cmd, out), skipped.errIfAffectsResult())
 			}
 			skipped.writeIncompleteNotice(cmd.OutOrStdout(), "# ")
-			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason), skipped.exitErr())
+			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason),
+				skipped.errIfAffectsResult())
 		},
 	}
 	l.register(c)

@@ -16,9 +16,9 @@ import (
 // paths.
 type trafficGenerator struct{ *rand.Rand }
 
-type loggedCall struct{ client, service, method, path string }
+type loggedRequest struct{ client, service, method, path string }
 
-func (c loggedCall) logLine() string {
+func (c loggedRequest) logLine() string {
 	return fmt.Sprintf(
 		`{"method":%q,"path":%q,"authority":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|%s.shop.svc.cluster.local","principal":"spiffe://%s"}`+"\n",
 		c.method, c.path, c.service, c.service, c.client)
@@ -26,14 +26,14 @@ func (c loggedCall) logLine() string {
 
 func pickRandom[T any](w trafficGenerator, all ...T) T { return all[w.IntN(len(all))] }
 
-func (w trafficGenerator) randomCall(patterns []loggedCall) loggedCall {
+func (w trafficGenerator) randomCall(patterns []loggedRequest) loggedRequest {
 	c := patterns[w.IntN(len(patterns))]
 	c.path = strings.ReplaceAll(c.path, "#", fmt.Sprint(w.IntN(100_000)))
 	return c
 }
 
-func (w trafficGenerator) randomPattern() loggedCall {
-	return loggedCall{
+func (w trafficGenerator) randomRequestPattern() loggedRequest {
+	return loggedRequest{
 		pickRandom(w, "cluster.local/ns/web/sa/front", "cluster.local/ns/jobs/sa/batch",
 			"cluster.local/ns/shop/sa/cart"), pickRandom(w, "cart", "orders"),
 		pickRandom(w, "GET", "GET", "POST", "DELETE"), pickRandom(w, "/", "/cart/#", "/cart/#/items/#", "/cart/export",
@@ -47,15 +47,15 @@ func (w trafficGenerator) randomPattern() loggedCall {
 func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 	for seed := range uint64(12) {
 		w := trafficGenerator{rand.New(rand.NewPCG(seed, 1))}
-		patterns := make([]loggedCall, 1+w.IntN(8))
+		patterns := make([]loggedRequest, 1+w.IntN(8))
 		for i := range patterns {
-			patterns[i] = w.randomPattern()
+			patterns[i] = w.randomRequestPattern()
 		}
 		var log strings.Builder
 		for range 400 {
 			log.WriteString(w.randomCall(patterns).logLine())
 		}
-		odd := loggedCall{"cluster.local/ns/web/sa/stranger", patterns[0].service, "PATCH", "/admin"}
+		odd := loggedRequest{"cluster.local/ns/web/sa/stranger", patterns[0].service, "PATCH", "/admin"}
 		log.WriteString(odd.logLine())
 
 		dir := t.TempDir()
@@ -85,7 +85,7 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 		for range 12 {
 			c, want := w.randomCall(patterns), 0
 			if w.IntN(2) == 0 {
-				if c = w.randomCall([]loggedCall{w.randomPattern()}); !matchesPattern(patterns, c) {
+				if c = w.randomCall([]loggedRequest{w.randomRequestPattern()}); !matchesPattern(patterns, c) {
 					want = 1
 				}
 			}
@@ -106,7 +106,7 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 }
 
 // matchesPattern reports whether c matches one of the request patterns.
-func matchesPattern(patterns []loggedCall, c loggedCall) bool {
+func matchesPattern(patterns []loggedRequest, c loggedRequest) bool {
 	for _, h := range patterns {
 		want, got := strings.Split(h.path, "/"), strings.Split(c.path, "/")
 		same := len(want) == len(got) && h.client == c.client && h.service == c.service && h.method == c.method

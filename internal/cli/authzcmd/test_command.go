@@ -20,10 +20,10 @@ import (
 type testRun struct {
 	inputFlags
 	targetFlags
-	pathNormalization, podsFlag string
-	junitFile                   string
-	minCoverage                 float64
-	manifests                   *manifest.Set
+	pathNormalization, podDataplaneModeFlag string
+	junitFile                               string
+	minCoverage                             float64
+	manifests                               *manifest.Set
 }
 
 func testCommand() *cobra.Command {
@@ -69,14 +69,14 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	r.inputFlags.register(c)
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
+	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
 	c.Flags().StringVar(&r.junitFile, "junit", "", "write the results to this file as JUnit XML")
 	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if coverage is below this percentage; each "+
 		"pairing of a 'from' and a 'to' entry in a rule counts once")
 	return c
 }
 
-const podsFlagHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
+const podDataplaneModeFlagHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
 
 const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES " +
 	"(default: from " +
@@ -101,12 +101,12 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	r.Namespace = r.namespace
-	pods, err := (&evalFlags{podsFlag: r.podsFlag}).podMode()
+	pods, err := (&evalFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}).podDataplaneMode()
 	if err != nil {
 		return err
 	}
 	against := policytest.Environment{
-		Set: r.manifests, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods,
+		Manifests: r.manifests, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods,
 	}
 	result, err := against.Run(cases)
 	if err != nil {

@@ -29,15 +29,16 @@ func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
 	var out []istio.Skipped
 	seen := map[istio.Skipped]bool{}
 	for i := range all {
-		for j, a := range all[i].proxies {
-			if a.checkAtProxy.evalCtx.compiledRules == nil {
+		for j, a := range all[i].proxyDecisions {
+			if a.requestAsSeenByProxy.authzContext.compiledRules == nil {
 				continue
 			}
-			for _, k := range a.checkAtProxy.evalCtx.compiledRules.Skipped {
-				if (i > 0 || j > 0) && isForOtherTarget(k.Why) || appliesAtOtherProxy(all, a.checkAtProxy.evalCtx, &k) {
+			for _, k := range a.requestAsSeenByProxy.authzContext.compiledRules.Skipped {
+				if (i > 0 || j > 0) && isForOtherTarget(k.Why) ||
+					appliesAtOtherProxy(all, a.requestAsSeenByProxy.authzContext, &k) {
 					continue
 				}
-				if a.checkAtProxy.evalCtx.target.Object.Kind != "Gateway" &&
+				if a.requestAsSeenByProxy.authzContext.target.Object.Kind != "Gateway" &&
 					(strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
 					k.Why = otherTargetsReason
 				}
@@ -54,15 +55,15 @@ func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
 // appliesAtOtherProxy reports whether the policy k, which the proxy described
 // by s skips entirely, is enforced by another proxy on any path that the
 // request may take.
-func appliesAtOtherProxy(all []proxyPathDecision, s *evalContext, k *istio.Skipped) bool {
+func appliesAtOtherProxy(all []proxyPathDecision, s *proxyAuthzContext, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
 		return false
 	}
 	return slices.ContainsFunc(all, func(o proxyPathDecision) bool {
-		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool {
-			return a.checkAtProxy.evalCtx != s && a.checkAtProxy.evalCtx.target != nil &&
-				a.checkAtProxy.evalCtx.target.IsTargetedBy(p.Namespace, p.Spec)
+		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
+			return a.requestAsSeenByProxy.authzContext != s && a.requestAsSeenByProxy.authzContext.target != nil &&
+				a.requestAsSeenByProxy.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
 		})
 	})
 }
@@ -72,7 +73,7 @@ func appliesAtOtherProxy(all []proxyPathDecision, s *evalContext, k *istio.Skipp
 func unappliedPolicyNotes(all []proxyPathDecision) []string {
 	var out []string
 	others, count := 0, map[string]int{}
-	s := all[0].proxies[0].checkAtProxy.evalCtx
+	s := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
 	for _, k := range unappliedPolicies(all) {
 		if isForOtherTarget(k.Why) {
 			others++
@@ -90,13 +91,13 @@ func unappliedPolicyNotes(all []proxyPathDecision) []string {
 		}
 	}
 	noneApplies := !slices.ContainsFunc(all, func(o proxyPathDecision) bool {
-		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool {
-			return len(a.checkAtProxy.evalCtx.authzChain) > 0
+		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
+			return len(a.requestAsSeenByProxy.authzContext.authzChain) > 0
 		})
 	})
 	if others > 0 && noneApplies {
 		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)",
-			manifest.ObjectName(s.target.Object), s.otherTargetExamples(), others))
+			manifest.ObjectName(s.target.Object), s.otherTargetsHint(), others))
 	}
 	return out
 }

@@ -29,8 +29,8 @@ const certLifetime = time.Hour
 // A FileIssuer is a [CertIssuer] that signs certificates with a CA certificate
 // and key loaded from files. It is meant for test meshes.
 type FileIssuer struct {
-	ca   tls.Certificate
-	pool *x509.CertPool
+	ca           tls.Certificate
+	rootCertPool *x509.CertPool
 }
 
 // LoadFileIssuer returns a FileIssuer for the CA in the PEM files cert and key.
@@ -39,13 +39,13 @@ func LoadFileIssuer(cert, key string) (*FileIssuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &FileIssuer{ca: ca, pool: x509.NewCertPool()}
-	f.pool.AddCert(ca.Leaf)
+	f := &FileIssuer{ca: ca, rootCertPool: x509.NewCertPool()}
+	f.rootCertPool.AddCert(ca.Leaf)
 	return f, nil
 }
 
 // Pool returns a pool that contains the CA certificate.
-func (f *FileIssuer) Pool() *x509.CertPool { return f.pool }
+func (f *FileIssuer) Pool() *x509.CertPool { return f.rootCertPool }
 
 // Issue returns a new key and client certificate for identity. It accepts any
 // identity.
@@ -82,14 +82,14 @@ type IstiodIssuer struct {
 	// Token returns a token for the given service account with the audience
 	// istio-ca. An error is taken to mean that the caller is not permitted to
 	// use that account.
-	Token func(namespace, account string) (string, error)
-	Roots []byte // the mesh's root certificates, in PEM
+	CreateToken  func(namespace, account string) (string, error)
+	RootCertsPEM []byte // the mesh's root certificates, in PEM
 }
 
 // Pool returns a pool that contains the mesh's root certificates.
 func (i *IstiodIssuer) Pool() *x509.CertPool {
 	p := x509.NewCertPool()
-	p.AppendCertsFromPEM(i.Roots)
+	p.AppendCertsFromPEM(i.RootCertsPEM)
 	return p
 }
 
@@ -101,7 +101,7 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	if len(parts) != 5 {
 		return none, fmt.Errorf("%w: %s is not a service account identity", ErrIdentityUnavailable, identity)
 	}
-	token, err := i.Token(parts[2], parts[4])
+	token, err := i.CreateToken(parts[2], parts[4])
 	if err != nil {
 		return none, fmt.Errorf("%w: %w", ErrIdentityUnavailable, err)
 	}

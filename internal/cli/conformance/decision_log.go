@@ -90,10 +90,11 @@ const tapReportTimeout = 3 * time.Second
 // waitForReports waits for the waypoint's /tap stream to report which policy
 // decided each test request. It waits only for requests whose result could
 // change as a consequence, and at most for tapReportTimeout.
-func (d *DecisionLog) waitForReports(results []Result) {
+func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
-		if r := &results[i]; r.Outcome == NotTried && r.connReset || r.Outcome == Agrees && r.MatchingPolicy != "" {
+		if r := &results[i]; r.Outcome == OutcomeNotTried && r.connReset ||
+			r.Outcome == OutcomeAsExpected && r.MatchingPolicy != "" {
 			for d.lookup(&r.Request) == nil && time.Now().Before(end) {
 				time.Sleep(10 * time.Millisecond)
 			}
@@ -120,15 +121,16 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 	if d == nil {
 		return
 	}
-	d.waitForReports(results)
+	d.waitForTapReports(results)
 	for i := range results {
 		r := &results[i]
 		reported := d.lookup(&r.Request)
-		if reported != nil && r.Outcome == NotTried && r.connReset && reported.Verdict == "denied" {
+		if reported != nil && r.Outcome == OutcomeNotTried && r.connReset && reported.Verdict == "denied" {
 			r.recordDenial()
 		}
-		if r.Outcome == Agrees && reported != nil && r.MatchingPolicy != "" && reported.Policy != r.MatchingPolicy {
-			r.Outcome, r.Explanation = Differs,
+		if r.Outcome == OutcomeAsExpected && reported != nil && r.MatchingPolicy != "" &&
+			reported.Policy != r.MatchingPolicy {
+			r.Outcome, r.Explanation = OutcomeMismatch,
 				fmt.Sprintf("the decision is correct, but it should have been made by %s and "+
 					"the waypoint reports %s", r.MatchingPolicy, cmp.Or(reported.Policy, "no policy"))
 		}

@@ -14,7 +14,7 @@ func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  Outcome
-	}{{time.Millisecond, Differs}, {2 * time.Second, Differs}, {time.Minute, Agrees}} {
+	}{{time.Millisecond, OutcomeMismatch}, {2 * time.Second, OutcomeMismatch}, {time.Minute, OutcomeAsExpected}} {
 		synctest.Test(t, func(t *testing.T) {
 			d := &DecisionLog{requestsByKey: map[string]*tap.Request{}}
 			defer time.AfterFunc(c.after, func() {
@@ -23,8 +23,8 @@ func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 				d.requestsByKey[requestIDPrefix+"a"] = &tap.Request{Policy: "shop/other"}
 			}).Stop()
 			results := []Result{
-				{Request: Request{ID: "a", MatchingPolicy: "shop/read"}, Outcome: Agrees},
-				{Request: Request{ID: "b"}, Outcome: Agrees},
+				{Request: Request{ID: "a", MatchingPolicy: "shop/read"}, Outcome: OutcomeAsExpected},
+				{Request: Request{ID: "b"}, Outcome: OutcomeAsExpected},
 			}
 			began := time.Now()
 			d.UpdateResults(results)

@@ -24,7 +24,7 @@ import (
 
 // MarkerHeader is a header that every test request carries, so that logs and
 // applications can recognize these requests.
-const MarkerHeader = "x-waypoint-conformance"
+const TestRequestMarkerHeader = "x-waypoint-conformance"
 
 // requestTimeout is the time limit for one request. A waypoint decides in less
 // than a millisecond, but the application behind it may be slower.
@@ -50,7 +50,7 @@ var ErrIdentityUnavailable = errors.New("cannot obtain a client certificate")
 // A Client sends test requests to a waypoint over HBONE. It uses a separate
 // mTLS connection for each client identity, as ztunnel does.
 type Client struct {
-	Waypoint string // host:port of the waypoint's HBONE port
+	WaypointAddr string // host:port of the waypoint's HBONE port
 	// WaypointIdentity is the identity that the waypoint's certificate must
 	// have, in the form that [hboneclient.Connect] accepts. If empty, any mesh
 	// identity is accepted.
@@ -60,18 +60,18 @@ type Client struct {
 	// used.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
-	mu    sync.Mutex
-	conns map[string]*h2.Conn // keyed by client identity
+	mu             sync.Mutex
+	connByIdentity map[string]*h2.Conn // keyed by client identity
 }
 
 // Close closes all connections to the waypoint.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, conn := range c.conns {
+	for _, conn := range c.connByIdentity {
 		conn.Close(nil)
 	}
-	clear(c.conns)
+	clear(c.connByIdentity)
 }
 
 // connFor returns the HBONE connection for the given client identity, dialing
@@ -79,7 +79,7 @@ func (c *Client) Close() {
 func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if conn := c.conns[identity]; conn != nil && conn.CanOpen() {
+	if conn := c.connByIdentity[identity]; conn != nil && conn.CanOpen() {
 		return conn, nil
 	}
 	cert, err := c.Issuer.Issue(identity)
@@ -92,7 +92,7 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		}
 	}
-	raw, err := dial(ctx, c.Waypoint)
+	raw, err := dial(ctx, c.WaypointAddr)
 	if err != nil {
 		return nil, err
 	}
@@ -100,10 +100,10 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	if c.conns == nil {
-		c.conns = map[string]*h2.Conn{}
+	if c.connByIdentity == nil {
+		c.connByIdentity = map[string]*h2.Conn{}
 	}
-	c.conns[identity] = conn
+	c.connByIdentity[identity] = conn
 	return conn, nil
 }
 
@@ -147,9 +147,9 @@ func (c *Client) openTunnel(ctx context.Context, r *Request) (message.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	t, err := hbone.Connect(ctx, stream, r.Address.String(), nil, false)
+	t, err := hbone.Connect(ctx, stream, r.ServiceAddr.String(), nil, false)
 	if err != nil {
-		return nil, fmt.Errorf("failed to open a tunnel to %s: %w", r.Address, err)
+		return nil, fmt.Errorf("failed to open a tunnel to %s: %w", r.ServiceAddr, err)
 	}
 	return t, nil
 }
@@ -188,7 +188,7 @@ func formatRequest(r *Request) string {
 	q := &r.Query
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n%s: %s\r\nX-Request-Id: %s%s\r\n", q.Method, q.Path, q.Host,
-		MarkerHeader, r.ID, requestIDPrefix, r.ID)
+		TestRequestMarkerHeader, r.ID, requestIDPrefix, r.ID)
 	for _, h := range q.Headers {
 		fmt.Fprintf(&b, "%s: %s\r\n", h.Name, h.Value)
 	}

@@ -14,8 +14,8 @@ import (
 // for one Service.
 type summaryRow struct {
 	service, policy                           string
-	total, agreedCount                        int
-	differedCount, failedCount, notTriedCount int
+	total, asExpectedCount                    int
+	mismatchCount, failedCount, notTriedCount int
 }
 
 func summarizeByPolicyRule(results []Result) []*summaryRow {
@@ -30,13 +30,13 @@ func summarizeByPolicyRule(results []Result) []*summaryRow {
 		o := all[at]
 		o.total++
 		switch r.Outcome {
-		case Agrees:
-			o.agreedCount++
-		case Differs:
-			o.differedCount++
-		case Failed:
+		case OutcomeAsExpected:
+			o.asExpectedCount++
+		case OutcomeMismatch:
+			o.mismatchCount++
+		case OutcomeFailed:
 			o.failedCount++
-		case NotTried:
+		case OutcomeNotTried:
 			o.notTriedCount++
 		}
 	}
@@ -62,21 +62,23 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
 	for _, r := range summarizeByPolicyRule(results) {
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total, r.agreedCount,
-			r.differedCount, r.failedCount, r.notTriedCount)
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total,
+			r.asExpectedCount,
+			r.mismatchCount, r.failedCount, r.notTriedCount)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	for i := range results {
-		if r := &results[i]; r.Outcome == Differs || r.Outcome == Failed {
+		if r := &results[i]; r.Outcome == OutcomeMismatch || r.Outcome == OutcomeFailed {
 			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service,
-				r.Description, decisionName(r.ExpectAllowed), r.Reason, r.Explanation, r.ID)
+				r.Description, decisionName(r.ExpectAllowed), r.ExpectedDecisionReason, r.Explanation, r.ID)
 		}
 	}
-	writeOmissions(w, planWithUntriedOmitted(p, results))
+	writeOmittedRequests(w, planWithSkippedAsOmissions(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
-		len(results), CountOutcome(results, Agrees), CountOutcome(results, Differs), CountOutcome(results, Failed))
+		len(results), CountOutcome(results, OutcomeAsExpected), CountOutcome(results, OutcomeMismatch),
+		CountOutcome(results, OutcomeFailed))
 	return err
 }
 
@@ -87,33 +89,34 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	fmt.Fprintln(t, "ID\tSERVICE\tREQUEST\tEXPECTED\tBECAUSE")
 	for i := range p.Requests {
 		r := &p.Requests[i]
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", r.ID, r.Service, r.Description, decisionName(r.ExpectAllowed), r.Reason)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", r.ID, r.Service, r.Description, decisionName(r.ExpectAllowed),
+			r.ExpectedDecisionReason)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	writeOmissions(w, p)
+	writeOmittedRequests(w, p)
 	_, err := fmt.Fprintf(w, "\n%d requests would be sent\n", len(p.Requests))
 	return err
 }
 
 // planWithUntriedOmitted returns a plan that lists all requests that were not
 // tested: the omissions of p, and the results with the outcome [NotTried].
-func planWithUntriedOmitted(p *Plan, results []Result) *Plan {
-	all := &Plan{Omissions: slices.Clone(p.Omissions)}
+func planWithSkippedAsOmissions(p *Plan, results []Result) *Plan {
+	all := &Plan{OmittedRequests: slices.Clone(p.OmittedRequests)}
 	for i := range results {
-		if r := &results[i]; r.Outcome == NotTried {
-			all.addOmission(r.Service, r.Explanation, 1)
+		if r := &results[i]; r.Outcome == OutcomeNotTried {
+			all.addOmittedRequests(r.Service, r.Explanation, 1)
 		}
 	}
 	return all
 }
 
-func writeOmissions(w io.Writer, p *Plan) {
-	if len(p.Omissions) > 0 {
+func writeOmittedRequests(w io.Writer, p *Plan) {
+	if len(p.OmittedRequests) > 0 {
 		fmt.Fprintln(w, "\nNot sent:")
 	}
-	for _, l := range p.Omissions {
+	for _, l := range p.OmittedRequests {
 		if l.RequestCount == 0 {
 			fmt.Fprintf(w, "  %s: %s\n", l.Service, l.Reason)
 		} else {
@@ -156,8 +159,8 @@ type (
 func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.Gateway, Tests: len(results),
-		Failures: CountOutcome(results, Differs), Errors: CountOutcome(results, Failed),
-		Skipped: CountOutcome(results, NotTried),
+		Failures: CountOutcome(results, OutcomeMismatch), Errors: CountOutcome(results, OutcomeFailed),
+		Skipped: CountOutcome(results, OutcomeNotTried),
 	}
 	for i := range results {
 		r := &results[i]
@@ -166,14 +169,15 @@ func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 			Name:  fmt.Sprintf("%s: %s [%s]", decisionName(r.ExpectAllowed), r.Description, r.ID),
 		}
 		msg := &junitMessage{
-			fmt.Sprintf("expected %s, because %s; %s", decisionName(r.ExpectAllowed), r.Reason, r.Explanation),
+			fmt.Sprintf("expected %s, because %s; %s", decisionName(r.ExpectAllowed),
+				r.ExpectedDecisionReason, r.Explanation),
 		}
 		switch r.Outcome {
-		case Differs:
+		case OutcomeMismatch:
 			c.Failure = msg
-		case Failed:
+		case OutcomeFailed:
 			c.Error = msg
-		case NotTried:
+		case OutcomeNotTried:
 			c.Skipped = msg
 		}
 		s.Cases = append(s.Cases, c)

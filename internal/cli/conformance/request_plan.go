@@ -37,7 +37,7 @@ type Options struct {
 	// lists the paths that may be requested from the other Services. In both
 	// lists, a trailing * matches a prefix. SendAll permits all requests.
 	ProbeServices, Paths []string
-	SendAll              bool
+	SendAllRequests      bool
 
 	// ServiceAccounts lists the service accounts that exist, as
 	// <namespace>/<name>. If nil, any client identity is assumed to be
@@ -69,7 +69,7 @@ const maxGeneratedRequests = 20_000
 type Request struct {
 	ID            string         `json:"id"` // stable as long as the request is the same
 	Service       string         `json:"service"`
-	Address       netip.AddrPort `json:"address"` // the Service address that the client dials
+	ServiceAddr   netip.AddrPort `json:"address"` // the Service address that the client dials
 	Query         query.Query    `json:"-"`
 	Description   string         `json:"request"` // Query in human-readable form
 	ExpectAllowed bool           `json:"allowed"`
@@ -81,7 +81,7 @@ type Request struct {
 	// <namespace>/<name>. It is empty if none matches.
 	MatchingPolicy string `json:"decides,omitempty"`
 	// Reason explains the expected decision in one sentence.
-	Reason string `json:"why"`
+	ExpectedDecisionReason string `json:"why"`
 }
 
 // An OmittedRequests describes requests to a Service that are not sent, and the
@@ -94,9 +94,9 @@ type OmittedRequests struct {
 
 // A Plan lists the requests to send to a waypoint and those that were omitted.
 type Plan struct {
-	Gateway   string            `json:"gateway"`
-	Requests  []Request         `json:"requests"`
-	Omissions []OmittedRequests `json:"leftOut,omitempty"`
+	Gateway         string            `json:"gateway"`
+	Requests        []Request         `json:"requests"`
+	OmittedRequests []OmittedRequests `json:"leftOut,omitempty"`
 }
 
 // NewPlan generates the test requests for the policies in set. The same input
@@ -131,7 +131,7 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 	}
 	if o.OnlyRequestID != "" {
 		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.OnlyRequestID })
-		if p.Omissions = nil; len(p.Requests) == 0 {
+		if p.OmittedRequests = nil; len(p.Requests) == 0 {
 			return nil, fmt.Errorf("no request has the ID %s; IDs change when the policies or the --path, --probe or "+
 				"--send-all flags change", o.OnlyRequestID)
 		}
@@ -145,7 +145,7 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 // waypoint. If the configuration does not determine the Service's waypoint, the
 // given one is assumed.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
-	o := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipNameCheck: true}
+	o := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true}
 	plan, err := proxypath.Find(set, o)
 	if err != nil {
 		o.Waypoint = gateway
@@ -170,48 +170,49 @@ func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, 
 	return nil, nil //nolint:nilnil // a nil target is a valid result
 }
 
-func (p *Plan) addOmission(service, reason string, requests int) {
-	for i := range p.Omissions {
-		if l := &p.Omissions[i]; l.Service == service && l.Reason == reason {
+func (p *Plan) addOmittedRequests(service, reason string, requests int) {
+	for i := range p.OmittedRequests {
+		if l := &p.OmittedRequests[i]; l.Service == service && l.Reason == reason {
 			l.RequestCount += requests
 			return
 		}
 	}
-	p.Omissions = append(p.Omissions, OmittedRequests{service, reason, requests})
+	p.OmittedRequests = append(p.OmittedRequests, OmittedRequests{service, reason, requests})
 }
 
 // A servicePlanner generates the requests for one Service and computes the
 // decisions that the waypoint should make.
-type servicePlanner struct {
-	manifests    *manifest.Set
-	opts         *Options
-	service      istio.Object
-	serviceName  string // the Service, as Service/<namespace>/<name>
-	vip          netip.Addr
-	pathOptions  pathnorm.Options
-	policies     []istio.Policy
-	trustDomains []string
-	chain        authz.Chain // compiled for the current protocol
+type serviceRequestPlanner struct {
+	manifests                *manifest.Set
+	opts                     *Options
+	service                  istio.Object
+	serviceName              string // the Service, as Service/<namespace>/<name>
+	vip                      netip.Addr
+	pathNormalizationOptions pathnorm.Options
+	policies                 []istio.Policy
+	trustDomains             []string
+	authzChain               authz.Chain // compiled for the current protocol
 }
 
 func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
 	if _, waypoint := set.Port(target.Object, hbonePort); waypoint {
 		return nil // a waypoint's own Service
 	}
-	j := &servicePlanner{
+	j := &serviceRequestPlanner{
 		manifests: set, opts: o, service: target.Object, serviceName: name, vip: set.ServiceAddress(target.Object),
 		trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
 	}
 	if !j.vip.IsValid() {
-		p.addOmission(name, "its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
+		p.addOmittedRequests(name,
+			"its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
 		return nil
 	}
 	var err error
-	if j.pathOptions, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
+	if j.pathNormalizationOptions, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
 		return err
 	}
 	if len(j.policies) == 0 {
-		p.addOmission(name, "no policy applies to it", 0)
+		p.addOmittedRequests(name, "no policy applies to it", 0)
 		return nil
 	}
 	var http, tcp []uint16
@@ -236,7 +237,7 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 	candidates = append(candidates, connections...)
 	chosen := selectRequests(candidates, o.MaxRequestsPerService)
 	if more := len(candidates) - len(chosen); more > 0 && o.OnlyRequestID == "" {
-		p.addOmission(name, "they exceed --limit and repeat rules that other requests test", more)
+		p.addOmittedRequests(name, "they exceed --limit and repeat rules that other requests test", more)
 	}
 	for _, d := range chosen {
 		p.Requests = append(p.Requests, d.Request)
@@ -248,21 +249,21 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 // Service. They are TCP connections if policyTarget.TCP is set, and HTTP
 // requests otherwise. Requests that cannot be sent are recorded in p.Omissions.
 func (p *Plan) generateRequests(
-	j *servicePlanner, policyTarget istio.Target, ports []uint16,
+	j *serviceRequestPlanner, policyTarget istio.Target, ports []uint16,
 ) ([]candidateRequest, error) {
 	if len(ports) == 0 {
 		return nil, nil
 	}
 	rules, err := istio.Compile(j.policies, policyTarget)
 	if err != nil {
-		return nil, j.manifests.LocateErrors(err)
+		return nil, j.manifests.AddSourceLocationsToErrors(err)
 	}
-	if j.chain, err = rules.Chain(); err != nil {
+	if j.authzChain, err = rules.Chain(); err != nil {
 		return nil, err
 	}
 	found, err := witness.Generate(j.policies, witness.Options{
-		Target: policyTarget, PathOptions: j.pathOptions, Ports: ports, Limit: maxGeneratedRequests,
-		Defaults: query.Query{
+		Target: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports, MaxRequests: maxGeneratedRequests,
+		DefaultRequest: query.Query{
 			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
 			Path: j.defaultPath(),
 			Host: j.service.Name + "." + j.service.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
@@ -281,11 +282,11 @@ func (p *Plan) generateRequests(
 			d, reason = j.computeExpectedDecision(q)
 		}
 		if reason == "" {
-			d, reason = j.useExistingAccount(d)
+			d, reason = j.useExistingServiceAccount(d)
 		}
 		switch {
 		case reason != "":
-			p.addOmission(j.serviceName, reason, 1)
+			p.addOmittedRequests(j.serviceName, reason, 1)
 		case !seen[d.ID]:
 			seen[d.ID] = true
 			candidates = append(candidates, d)
@@ -296,7 +297,7 @@ func (p *Plan) generateRequests(
 
 // defaultPath returns the URL path for test requests when no policy constrains
 // the path. It prefers a path to which the user has permitted requests.
-func (j *servicePlanner) defaultPath() string {
+func (j *serviceRequestPlanner) defaultPath() string {
 	if len(j.opts.Paths) == 0 {
 		return "/"
 	}
@@ -305,7 +306,7 @@ func (j *servicePlanner) defaultPath() string {
 
 // omitReason returns the reason why the test request q cannot be tested or must
 // not be sent. It returns "" if the request can be sent.
-func (j *servicePlanner) omitReason(q *query.Query) string {
+func (j *serviceRequestPlanner) omitReason(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "/")
 	switch {
 	case q.Claims != nil:
@@ -320,9 +321,9 @@ func (j *servicePlanner) omitReason(q *query.Query) string {
 		return "they require a different destination IP"
 	case q.ServerName != "" || q.Metadata != nil:
 		return "they require SNI or metadata from other filters"
-	case q.TCP && !j.isPermitted(q):
+	case q.TCP && !j.isPermittedToSend(q):
 		return "the connection would reach an application; permit it with --probe or --send-all"
-	case !j.isPermitted(q):
+	case !j.isPermittedToSend(q):
 		return "they could have side effects in an application; permit them with --path, --probe or --send-all"
 	}
 	return ""
@@ -330,8 +331,8 @@ func (j *servicePlanner) omitReason(q *query.Query) string {
 
 // isPermitted reports whether the user's [Options] permit sending the test
 // request q to the application, whether or not the policies allow it.
-func (j *servicePlanner) isPermitted(q *query.Query) bool {
-	if j.opts.SendAll || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
+func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
+	if j.opts.SendAllRequests || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
 		return p == j.serviceName || all && strings.HasPrefix(j.serviceName, prefix)
 	}) {
@@ -357,22 +358,22 @@ type candidateRequest struct {
 	decisionKey string
 }
 
-func (j *servicePlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
-	r, err := q.ToAuthzRequest(j.pathOptions)
+func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
+	r, err := q.ToAuthzRequest(j.pathNormalizationOptions)
 	if err != nil {
 		return d, "the path is rejected before policies are evaluated"
 	}
-	x := j.chain.ExplainTop(r, 1)
+	x := j.authzChain.ExplainTop(r, 1)
 	if x.Verdict.Custom != nil {
 		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
-		Service: j.serviceName, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q),
+		Service: j.serviceName, ServiceAddr: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q),
 		ExpectAllowed: x.Verdict.Allowed,
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
-	d.Reason, d.Policy, d.decisionKey = describeDecision(&x)
+	d.ExpectedDecisionReason, d.Policy, d.decisionKey = describeDecision(&x)
 	if q.TCP {
 		d.decisionKey = "TCP " + d.decisionKey
 	}
@@ -386,7 +387,9 @@ func (j *servicePlanner) computeExpectedDecision(q query.Query) (d candidateRequ
 // in the cluster. It replaces a generated client identity only with one that is
 // allowed or denied for the same reason. If there is no such account, it
 // returns a reason to omit the request.
-func (j *servicePlanner) useExistingAccount(d candidateRequest) (policyTarget candidateRequest, skipReason string) {
+func (j *serviceRequestPlanner) useExistingServiceAccount(
+	d candidateRequest,
+) (policyTarget candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
 	if j.opts.ServiceAccounts == nil || slices.Contains(j.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {
 		return d, ""

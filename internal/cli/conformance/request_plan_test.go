@@ -58,10 +58,10 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	p := mustPlan(t, Options{})
 	for _, reason := range []string{"could have side effects", "the connection would reach an application"} {
 		if len(p.Requests) != 0 ||
-			!slices.ContainsFunc(p.Omissions, func(l OmittedRequests) bool {
+			!slices.ContainsFunc(p.OmittedRequests, func(l OmittedRequests) bool {
 				return strings.Contains(l.Reason, reason)
 			}) {
-			t.Errorf("%d requests; left out: %v", len(p.Requests), p.Omissions)
+			t.Errorf("%d requests; left out: %v", len(p.Requests), p.OmittedRequests)
 		}
 	}
 	for _, r := range mustPlan(t, Options{Paths: []string{"/healthz"}}).Requests {
@@ -92,8 +92,8 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 }
 
 func TestOnlyIDSelectsOneRequest(t *testing.T) {
-	all := mustPlan(t, Options{SendAll: true})
-	one := mustPlan(t, Options{SendAll: true, OnlyRequestID: all.Requests[3].ID})
+	all := mustPlan(t, Options{SendAllRequests: true})
+	one := mustPlan(t, Options{SendAllRequests: true, OnlyRequestID: all.Requests[3].ID})
 	if len(one.Requests) != 1 || one.Requests[0].Description != all.Requests[3].Description {
 		t.Errorf("%v", one.Requests)
 	}
@@ -131,7 +131,9 @@ spec: {gatewayClassName: istio-waypoint}
 	for gateway, want := range map[string]string{
 		"shop/waypoint": "Service/shop/cart Service/shop/probe", "shop/own": "Service/shop/s-own",
 	} {
-		p, err := NewPlan(set, Options{Gateway: gateway, SourceIP: netip.MustParseAddr("127.0.0.1"), SendAll: true})
+		p, err := NewPlan(set, Options{
+			Gateway: gateway, SourceIP: netip.MustParseAddr("127.0.0.1"), SendAllRequests: true,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +153,7 @@ spec: {gatewayClassName: istio-waypoint}
 func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	accounts := []string{"default/default", "shop/default", "web/default"}
 	allowed := 0
-	for _, r := range mustPlan(t, Options{SendAll: true, ServiceAccounts: accounts}).Requests {
+	for _, r := range mustPlan(t, Options{SendAllRequests: true, ServiceAccounts: accounts}).Requests {
 		client := strings.Split(r.Query.ClientIdentity, "/")
 		if !slices.Contains(accounts, client[2]+"/"+client[4]) {
 			t.Errorf("%s is asked for", r.Query.ClientIdentity)

@@ -12,13 +12,13 @@ type Outcome string
 
 // These are the possible outcomes of a test request.
 const (
-	Agrees  Outcome = "agrees"  // the decision matches the policies
-	Differs Outcome = "differs" // the decision differs from the policies
+	OutcomeAsExpected Outcome = "agrees"  // the decision matches the policies
+	OutcomeMismatch   Outcome = "differs" // the decision differs from the policies
 	// NotTried means that the decision could not be tested, for example because
 	// no client certificate was available or because the request was rejected
 	// before policies were evaluated.
-	NotTried Outcome = "not tried"
-	Failed   Outcome = "failed" // no response was received
+	OutcomeNotTried Outcome = "not tried"
+	OutcomeFailed   Outcome = "failed" // no response was received
 )
 
 // A Result is the outcome of sending one Request.
@@ -33,7 +33,7 @@ type Result struct {
 
 // DefaultPerSecond is the default number of requests per second. It is low
 // enough not to affect a waypoint.
-const DefaultPerSecond = 20
+const DefaultRequestsPerSecond = 20
 
 // Run sends the requests of p through c, at perSecond requests per second, and
 // returns their results. If perSecond is not positive, Run uses
@@ -41,7 +41,7 @@ const DefaultPerSecond = 20
 // error.
 func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, error) {
 	if perSecond <= 0 {
-		perSecond = DefaultPerSecond
+		perSecond = DefaultRequestsPerSecond
 	}
 	pace := time.NewTicker(time.Duration(float64(time.Second) / perSecond))
 	defer pace.Stop()
@@ -65,7 +65,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 		}
 		switch {
 		case missing[id] != nil:
-			r.Outcome, r.Explanation = NotTried, missing[id].Error()
+			r.Outcome, r.Explanation = OutcomeNotTried, missing[id].Error()
 		case r.Query.TCP:
 			// Watch connections concurrently, because it takes a while to see
 			// that one stays open.
@@ -79,7 +79,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 		}
 	}
 	connections.Wait()
-	c.classifyResets(ctx, all)
+	c.classifyConnectionResets(ctx, all)
 	return all, nil
 }
 
@@ -87,7 +87,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 // Otherwise it calls the function setOutcome, which must set the outcome.
 func (r *Result) recordOutcome(err error, setOutcome func()) {
 	if err != nil {
-		r.Outcome, r.Explanation = Failed, err.Error()
+		r.Outcome, r.Explanation = OutcomeFailed, err.Error()
 		return
 	}
 	setOutcome()
@@ -97,13 +97,13 @@ func (r *Result) recordResponse(a *waypointResponse) {
 	r.HTTPStatus = a.status
 	switch {
 	case a.isRejectedBeforePolicy():
-		r.Outcome, r.Explanation = NotTried,
+		r.Outcome, r.Explanation = OutcomeNotTried,
 			fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
 	case a.isPolicyDenial() == !r.ExpectAllowed:
-		r.Outcome = Agrees
+		r.Outcome = OutcomeAsExpected
 	case r.ExpectAllowed:
-		r.Outcome, r.Explanation = Differs, "the request was denied by a policy"
+		r.Outcome, r.Explanation = OutcomeMismatch, "the request was denied by a policy"
 	default:
-		r.Outcome, r.Explanation = Differs, fmt.Sprintf("the request was allowed (status %d)", a.status)
+		r.Outcome, r.Explanation = OutcomeMismatch, fmt.Sprintf("the request was allowed (status %d)", a.status)
 	}
 }

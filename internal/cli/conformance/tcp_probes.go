@@ -26,7 +26,7 @@ import (
 // minOpenDuration is how long a tunnel must stay open to count as allowed. A
 // waypoint resets a denied tunnel within milliseconds, but the network path to
 // a cluster can add several hundred.
-const minOpenDuration = time.Second
+const minAllowedTunnelLifetime = time.Second
 
 // maxConcurrentConns is the number of TCP connections that are watched at the
 // same time, so that the waits overlap. It is well below the 100 tunnels that a
@@ -76,19 +76,19 @@ func (c *Client) probeConnection(ctx context.Context, r *Request, payload string
 			return connWasReset, nil
 		}
 		return connWasClosed, err
-	case <-time.After(minOpenDuration):
+	case <-time.After(minAllowedTunnelLifetime):
 	}
 	_ = t.CloseWrite() // the application sees EOF, not a reset
 	select {
 	case <-end: //nolint:errcheck // already allowed, however it ends
-	case <-time.After(minOpenDuration):
+	case <-time.After(minAllowedTunnelLifetime):
 	}
 	return connStayedOpen, nil
 }
 
 func isRemoteReset(err error) bool {
 	var r *message.ResetError
-	return errors.As(err, &r) && r.Remote
+	return errors.As(err, &r) && r.ResetByPeer
 }
 
 // recordConnOutcome sets the outcome of a TCP test from whether its connection
@@ -99,34 +99,34 @@ func (r *Result) recordConnOutcome(f connOutcome) {
 	case f == connWasReset:
 		r.connReset = true
 	case r.ExpectAllowed:
-		r.Outcome = Agrees
+		r.Outcome = OutcomeAsExpected
 	default:
-		r.Outcome, r.Explanation = Differs, "the connection was allowed"
+		r.Outcome, r.Explanation = OutcomeMismatch, "the connection was allowed"
 	}
 }
 
 // recordDenial sets the outcome of r for a connection whose reset is known to
 // be a denial.
 func (r *Result) recordDenial() {
-	if r.Outcome, r.Explanation = Agrees, ""; r.ExpectAllowed {
-		r.Outcome, r.Explanation = Differs, "the connection was denied"
+	if r.Outcome, r.Explanation = OutcomeAsExpected, ""; r.ExpectAllowed {
+		r.Outcome, r.Explanation = OutcomeMismatch, "the connection was denied"
 	}
 }
 
 // classifyResets sets the outcome of each test connection that was reset. A
 // reset counts as a denial if the port is known to have an endpoint. Otherwise
 // the outcome is [NotTried].
-func (c *Client) classifyResets(ctx context.Context, all []Result) {
+func (c *Client) classifyConnectionResets(ctx context.Context, all []Result) {
 	hasEndpoint := map[netip.AddrPort]bool{} // keyed by Service address and port
 	for i := range all {
-		if r := &all[i]; r.Query.TCP && (r.Outcome == Agrees || r.Outcome == Differs) {
-			hasEndpoint[r.Address] = true
+		if r := &all[i]; r.Query.TCP && (r.Outcome == OutcomeAsExpected || r.Outcome == OutcomeMismatch) {
+			hasEndpoint[r.ServiceAddr] = true
 		}
 	}
 	var unknown []*Request
 	for i := range all {
-		if _, known := hasEndpoint[all[i].Address]; all[i].connReset && !known {
-			hasEndpoint[all[i].Address] = false
+		if _, known := hasEndpoint[all[i].ServiceAddr]; all[i].connReset && !known {
+			hasEndpoint[all[i].ServiceAddr] = false
 			unknown = append(unknown, &all[i].Request)
 		}
 	}
@@ -140,15 +140,15 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 	}
 	connections.Wait()
 	for i, r := range unknown {
-		hasEndpoint[r.Address] = staysOpen[i]
+		hasEndpoint[r.ServiceAddr] = staysOpen[i]
 	}
 	for i := range all {
 		switch r := &all[i]; {
 		case !r.connReset:
-		case hasEndpoint[r.Address]:
+		case hasEndpoint[r.ServiceAddr]:
 			r.recordDenial()
 		default:
-			r.Outcome, r.Explanation = NotTried,
+			r.Outcome, r.Explanation = OutcomeNotTried,
 				"the waypoint resets every connection to this port, which also happens when "+
 					"the Service has no endpoints"
 		}

@@ -21,7 +21,7 @@ import (
 type Command []string
 
 // Default runs kubectl with no extra flags.
-var Default = Command{"kubectl"}
+var DefaultCommand = Command{"kubectl"}
 
 // CommandLine returns the kubectl invocation with args as a shell-quoted
 // string.

@@ -45,7 +45,7 @@ func TestInvocationsDoNotShareArguments(t *testing.T) {
 func TestGetDecodesJSON(t *testing.T) {
 	installFakeKubectl(t, `printf '{"items": ["%s"]}' "$*"`)
 	var list struct{ Items []string }
-	testutil.NoError(t, Default.Get(t.Context(), &list, "pods", "-A"))
+	testutil.NoError(t, DefaultCommand.Get(t.Context(), &list, "pods", "-A"))
 	if want := []string{"get -o json pods -A"}; !slices.Equal(list.Items, want) {
 		t.Errorf("items = %q, want %q", list.Items, want)
 	}
@@ -66,7 +66,7 @@ func TestRunErrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			installFakeKubectl(t, `printf '%s\n' '`+c.stderr+`' >&2; exit 3`)
-			_, err := Default.Run(t.Context(), "", "get", "a b")
+			_, err := DefaultCommand.Run(t.Context(), "", "get", "a b")
 			if err == nil || err.Error() != c.want || IsForbidden(err) != c.forbidden {
 				t.Errorf("error = %v, forbidden = %v; want %s, %v", err, IsForbidden(err), c.want, c.forbidden)
 			}
@@ -79,8 +79,8 @@ func TestRunErrors(t *testing.T) {
 
 func TestMissingKubectl(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	_, runErr := Default.Run(t.Context(), "", "version")
-	for _, err := range []error{runErr, Default.Stream(t.Context(), func(string) {}, "version")} {
+	_, runErr := DefaultCommand.Run(t.Context(), "", "version")
+	for _, err := range []error{runErr, DefaultCommand.Stream(t.Context(), func(string) {}, "version")} {
 		if !errors.Is(err, exec.ErrNotFound) || !strings.Contains(err.Error(), "install kubectl") {
 			t.Errorf("error = %v, want advice to install kubectl", err)
 		}
@@ -93,7 +93,7 @@ func TestStreamDeliversLines(t *testing.T) {
 	long := strings.Repeat("x", 70<<10)
 	installFakeKubectl(t, "echo first; echo "+long+"; printf last")
 	var lines []string
-	err := Default.Stream(t.Context(), func(line string) { lines = append(lines, line) }, "logs")
+	err := DefaultCommand.Stream(t.Context(), func(line string) { lines = append(lines, line) }, "logs")
 	if !slices.Equal(lines, []string{"first", long, "last"}) {
 		t.Errorf("lines = %.10q, want first, the long line and last", lines)
 	}
@@ -106,7 +106,7 @@ func TestCancelKillsStream(t *testing.T) {
 	installFakeKubectl(t, "echo started; exec sleep 60")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	err := Default.Stream(ctx, func(string) { cancel() }, "logs")
+	err := DefaultCommand.Stream(ctx, func(string) { cancel() }, "logs")
 	if err == nil || !strings.Contains(err.Error(), "killed") {
 		t.Errorf("error = %v, want a killed process", err)
 	}
@@ -117,7 +117,7 @@ func TestForward(t *testing.T) {
 echo "Some other output"
 echo "Forwarding from 127.0.0.1:40123 -> 15000"
 exec sleep 60`)
-	tunnel, err := Default.ForwardPort(t.Context(), "shop", "pod/a", 15000)
+	tunnel, err := DefaultCommand.ForwardPort(t.Context(), "shop", "pod/a", 15000)
 	testutil.NoError(t, err)
 	if want := "127.0.0.1:40123"; tunnel.Address != want {
 		t.Errorf("address = %q, want %q", tunnel.Address, want)
@@ -132,7 +132,7 @@ exec sleep 60`)
 
 func TestForwardReportsFailure(t *testing.T) {
 	installFakeKubectl(t, "echo 'pod is not running' >&2; exit 1")
-	_, err := Default.ForwardPort(t.Context(), "shop", "pod/a", 15000)
+	_, err := DefaultCommand.ForwardPort(t.Context(), "shop", "pod/a", 15000)
 	if err == nil || !strings.HasSuffix(err.Error(), ": pod is not running") {
 		t.Errorf("error = %v, want kubectl's message", err)
 	}

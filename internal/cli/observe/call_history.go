@@ -26,12 +26,12 @@ import (
 type HistoryOptions struct {
 	Namespaces []string
 	// The period ends at Now and has the length Since.
-	Now   time.Time
-	Since time.Duration
+	Now            time.Time
+	LookbackPeriod time.Duration
 	// Step is the query resolution and must be a whole number of seconds. It
 	// must exceed the scrape interval, because a step without a sample counts
 	// as a gap.
-	Step time.Duration
+	QueryStep time.Duration
 	// OnProgress, if not nil, is called with the percentage read so far after
 	// each slice of the period has been queried.
 	OnProgress func(percent int)
@@ -55,17 +55,17 @@ type CallHistory struct {
 
 	// Step i ends at firstStepEnd + i*step.
 	firstStepEnd time.Time
-	step         time.Duration
+	stepDuration time.Duration
 	stepCount    int
 
-	edges map[traffic.CallEdge]*edgeCounts
+	countsByCallEdge map[traffic.ClientDestinationPair]*callEdgeCounts
 	// scrapedSteps records the steps in which Prometheus has a sample from a
 	// proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
 	// anyZtunnel for all ztunnels.
-	scrapedSteps map[string]timeStepSet
+	scrapedStepsByProxy map[string]timeStepSet
 }
 
-const anyZtunnel = "ztunnel"
+const ztunnelProxyKey = "ztunnel"
 
 type timeStepSet []bool
 
@@ -75,35 +75,36 @@ func (s timeStepSet) addAll(other timeStepSet) {
 	}
 }
 
-type edgeCounts struct {
-	stepsWithCalls        timeStepSet
-	callCount             float64
-	anyAllowed, anyDenied bool // whether such an outcome was recorded
+type callEdgeCounts struct {
+	stepsWithCalls                  timeStepSet
+	callCount                       float64
+	hasAllowedCalls, hasDeniedCalls bool // whether such an outcome was recorded
 }
 
 // ReadCallHistory queries Prometheus for the HTTP requests and TCP connections
 // that workloads in o.Namespaces received.
 func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*CallHistory, error) {
 	switch {
-	case o.Step < time.Second || o.Step%time.Second != 0:
-		return nil, fmt.Errorf("invalid step %s: must be a whole number of seconds", o.Step)
-	case o.Since < o.Step:
+	case o.QueryStep < time.Second || o.QueryStep%time.Second != 0:
+		return nil, fmt.Errorf("invalid step %s: must be a whole number of seconds", o.QueryStep)
+	case o.LookbackPeriod < o.QueryStep:
 		return nil, fmt.Errorf("the period (%s) is shorter than one step (%s); use a smaller --step",
-			model.Duration(o.Since), model.Duration(o.Step))
-	case o.Since/o.Step > maxQuerySteps:
+			model.Duration(o.LookbackPeriod), model.Duration(o.QueryStep))
+	case o.LookbackPeriod/o.QueryStep > maxQuerySteps:
 		return nil, fmt.Errorf("the period has more than %d steps; use a larger --step", maxQuerySteps)
 	}
 	// Query frontends move timestamps to a multiple of the step, which could
 	// drop the newest samples. Aligned steps pass through them unchanged.
 	endOfStep := func(t time.Time) time.Time {
-		seconds := int64(o.Step.Seconds())
+		seconds := int64(o.QueryStep.Seconds())
 		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
 	}
 	h := &CallHistory{
-		firstStepEnd: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.CallEdge]*edgeCounts{},
-		scrapedSteps: map[string]timeStepSet{},
+		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)), stepDuration: o.QueryStep,
+		countsByCallEdge:    map[traffic.ClientDestinationPair]*callEdgeCounts{},
+		scrapedStepsByProxy: map[string]timeStepSet{},
 	}
-	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.Step) + 1
+	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.QueryStep) + 1
 	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
 	queries := h.buildRangeQueries()
 	for from, size := 0, stepsPerRangeQuery; from < h.stepCount; {
@@ -125,12 +126,12 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 }
 
 func (h *CallHistory) stepEnd(step int) time.Time {
-	return h.firstStepEnd.Add(time.Duration(step) * h.step)
+	return h.firstStepEnd.Add(time.Duration(step) * h.stepDuration)
 }
 
 // stepAt returns the index of the Prometheus query step that contains t.
 func (h *CallHistory) stepAt(t time.Time) int {
-	return min(max(int(math.Ceil(float64(t.Sub(h.firstStepEnd))/float64(h.step))), 0), h.stepCount-1)
+	return min(max(int(math.Ceil(float64(t.Sub(h.firstStepEnd))/float64(h.stepDuration))), 0), h.stepCount-1)
 }
 
 // A rangeQuery is a PromQL expression and the function that handles each series
@@ -145,7 +146,7 @@ func (h *CallHistory) buildRangeQueries() (queries []rangeQuery) {
 	for _, name := range h.Namespaces {
 		names = append(names, regexp.QuoteMeta(name))
 	}
-	namespaces, step := strconv.Quote(strings.Join(names, "|")), model.Duration(h.step).String()
+	namespaces, step := strconv.Quote(strings.Join(names, "|")), model.Duration(h.stepDuration).String()
 	const labels = "reporter, source_principal, source_workload, source_workload_namespace, destination_service, " +
 		"destination_port, " +
 		"destination_service_namespace, destination_workload, destination_workload_namespace, response_code, " +
@@ -187,7 +188,7 @@ func (h *CallHistory) readStepRange(ctx context.Context, p *Prometheus, queries 
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
 	for i, q := range queries {
-		result, more, err := p.queryRange(ctx, q.expr, h.stepEnd(from), h.stepEnd(to-1), h.step)
+		result, more, err := p.queryRange(ctx, q.expr, h.stepEnd(from), h.stepEnd(to-1), h.stepDuration)
 		if err != nil {
 			return err
 		}
@@ -214,7 +215,7 @@ func labelValue(s *model.SampleStream, name model.LabelName) string {
 }
 
 func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
-	e := traffic.CallEdge{
+	e := traffic.ClientDestinationPair{
 		Reporter: labelValue(s, "reporter"), Protocol: "tcp",
 		ClientIdentity: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
 		Namespace:      labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
@@ -231,16 +232,16 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
 		e.Port = uint16(port)
 	}
-	c := h.edges[e]
+	c := h.countsByCallEdge[e]
 	if c == nil {
-		c = &edgeCounts{stepsWithCalls: make(timeStepSet, h.stepCount)}
-		h.edges[e] = c
+		c = &callEdgeCounts{stepsWithCalls: make(timeStepSet, h.stepCount)}
+		h.countsByCallEdge[e] = c
 	}
 	// ztunnel can count a connection as opened before it applies its policies,
 	// so the outcome of a connection is known only once it is closed.
 	denied := labelValue(s, "response_code") == "403" || labelValue(s, "response_flags") == "DENY"
-	c.anyDenied = c.anyDenied || denied
-	c.anyAllowed = c.anyAllowed || !denied && metric != tcpOpenedMetric
+	c.hasDeniedCalls = c.hasDeniedCalls || denied
+	c.hasAllowedCalls = c.hasAllowedCalls || !denied && metric != tcpOpenedMetric
 	for _, sample := range s.Values {
 		c.stepsWithCalls[h.stepAt(sample.Timestamp.Time())] = true
 		if metric != tcpClosedMetric && sample.Value > 0 {
@@ -250,30 +251,30 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 }
 
 func (h *CallHistory) addProxySamples(s *model.SampleStream) {
-	name := anyZtunnel
-	if labelValue(s, "component") != anyZtunnel {
+	name := ztunnelProxyKey
+	if labelValue(s, "component") != ztunnelProxyKey {
 		// A Deployment's pods are named NAME-HASH-SUFFIX.
 		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
 		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" +
 			strings.Join(parts[:max(len(parts)-2, 1)], "-")
 	}
-	if h.scrapedSteps[name] == nil {
-		h.scrapedSteps[name] = make(timeStepSet, h.stepCount)
+	if h.scrapedStepsByProxy[name] == nil {
+		h.scrapedStepsByProxy[name] = make(timeStepSet, h.stepCount)
 	}
 	for _, sample := range s.Values {
-		h.scrapedSteps[name][h.stepAt(sample.Timestamp.Time())] = true
+		h.scrapedStepsByProxy[name][h.stepAt(sample.Timestamp.Time())] = true
 	}
 }
 
 func (h *CallHistory) computeCallsAndGaps() {
 	scraped := make(timeStepSet, h.stepCount)
-	for steps := range maps.Values(h.scrapedSteps) {
+	for steps := range maps.Values(h.scrapedStepsByProxy) {
 		scraped.addAll(steps)
 	}
-	for e, c := range h.edges {
+	for e, c := range h.countsByCallEdge {
 		scraped.addAll(c.stepsWithCalls)
 		h.Calls = append(h.Calls, traffic.ObservedCall{
-			CallEdge: e, Denied: c.anyDenied && !c.anyAllowed,
+			ClientDestinationPair: e, Denied: c.hasDeniedCalls && !c.hasAllowedCalls,
 			Count:     int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),
 			FirstSeen: h.stepEnd(slices.Index(c.stepsWithCalls, true)),
 		})
@@ -285,7 +286,7 @@ func (h *CallHistory) computeCallsAndGaps() {
 			cmp.Compare(a.SourceWorkload, b.SourceWorkload),
 			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
 	})
-	h.Gaps = h.scrapeGaps(scraped, 0)
+	h.PeriodsWithoutMetrics = h.scrapeGaps(scraped, 0)
 }
 
 // scrapeGaps returns the periods in which Prometheus has no sample. The set

@@ -53,9 +53,9 @@ type NotReadyReason struct {
 type ReadinessCheck struct {
 	// Policies are the policies to evaluate. They must not have dry-run
 	// annotations; see [RemoveDryRunAnnotations].
-	Policies *traffic.Replayer
+	PolicyReplayer *traffic.Replayer
 	// StableFor is how long the history must be free of gaps and new callers.
-	StableFor time.Duration
+	RequiredStablePeriod time.Duration
 	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
 	// treated as potential callers.
 	IgnoreCronJobs []string
@@ -90,11 +90,11 @@ func NamespacesToQuery(set *manifest.Set) []string {
 // the result of checking whether its policies are safe to enforce.
 type callDestination struct {
 	*ReadinessResult
-	object istio.Object
-	calls  []*traffic.ObservedCall
+	kubeObject istio.Object
+	calls      []*traffic.ObservedCall
 }
 
-func (s *callDestination) addReason(kind, format string, args ...any) {
+func (s *callDestination) addNotReadyReason(kind, format string, args ...any) {
 	reason := NotReadyReason{kind, fmt.Sprintf(format, args...)}
 	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
 		s.Reasons = append(s.Reasons, reason)
@@ -110,13 +110,14 @@ func (s *callDestination) addReason(kind, format string, args ...any) {
 // in h show that its policies are safe to enforce. It also returns the names of
 // the destinations that have no policy.
 func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprotected []string) {
-	set := c.Policies.Set
+	set := c.PolicyReplayer.Manifests
 	subjects := map[string]*callDestination{}
 	get := func(o istio.Object) *callDestination {
 		name := manifest.ObjectName(o)
 		if subjects[name] == nil {
 			subjects[name] = &callDestination{
-				ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}}, object: o,
+				ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}},
+				kubeObject:      o,
 			}
 		}
 		return subjects[name]
@@ -145,23 +146,23 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 	}
 	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
 		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
-			cronRunsWithin(job.Schedule, c.StableFor, h.End)
+			cronRunsWithin(job.Schedule, c.RequiredStablePeriod, h.End)
 	})
 	for _, name := range slices.Sorted(maps.Keys(subjects)) {
 		s := subjects[name]
-		enforcers, err := c.enforcingProxies(s.object)
+		enforcers, err := c.enforcingProxies(s.kubeObject)
 		if err != nil {
-			s.addReason("undecided",
+			s.addNotReadyReason("undecided",
 				"it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
 		} else if len(enforcers) == 0 {
 			unprotected = append(unprotected, name)
 			continue
 		} else {
-			c.checkCalls(s, h, c.checkGaps(s, h, enforcers))
+			c.checkCalls(s, h, c.checkScrapeGaps(s, h, enforcers))
 			c.checkCronJobs(s, slow)
 		}
 		for _, warning := range h.Warnings {
-			s.addReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
+			s.addNotReadyReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
 		}
 		results = append(results, *s.ReadinessResult)
 	}
@@ -171,11 +172,11 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 // enforcingProxies returns the proxies on the paths to o that enforce at least
 // one policy.
 func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
-	set := c.Policies.Set
+	set := c.PolicyReplayer.Manifests
 	plan, err := proxypath.Find(set, proxypath.Options{
-		TargetOptions:  manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
-		DefaultPodMode: c.Policies.DefaultPodMode,
-		SkipNameCheck:  true,
+		TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
+		DefaultPodMode:      c.PolicyReplayer.DefaultPodMode,
+		SkipTargetNameCheck: true,
 	})
 	if err != nil {
 		return nil, err
@@ -197,12 +198,14 @@ func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.P
 // checkGaps adds a [NotReadyReason] to the destination s if Prometheus is
 // missing samples from the proxies that enforce its policies. It returns the
 // index of the first time step by which all of those proxies had been scraped.
-func (c *ReadinessCheck) checkGaps(s *callDestination, h *CallHistory, enforcers []proxypath.Proxy) (firstScraped int) {
+func (c *ReadinessCheck) checkScrapeGaps(
+	s *callDestination, h *CallHistory, enforcers []proxypath.Proxy,
+) (firstScraped int) {
 	scraped := map[string]timeStepSet{}
 	for _, p := range enforcers {
-		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, anyZtunnel
+		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, ztunnelProxyKey
 		if p.Enforcer != istio.ByZtunnel {
-			proxy = p.Object.Namespace + "/" + p.Object.Name
+			proxy = p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
 		}
 		if p.Enforcer == istio.ByWaypoint {
 			name, reporter = "the waypoint", traffic.ReporterWaypoint
@@ -210,22 +213,22 @@ func (c *ReadinessCheck) checkGaps(s *callDestination, h *CallHistory, enforcers
 		if scraped[name] == nil {
 			scraped[name] = make(timeStepSet, h.stepCount)
 		}
-		scraped[name].addAll(h.scrapedSteps[proxy])
+		scraped[name].addAll(h.scrapedStepsByProxy[proxy])
 		for _, call := range s.calls {
 			if call.Reporter == reporter {
-				scraped[name].addAll(h.edges[call.CallEdge].stepsWithCalls)
+				scraped[name].addAll(h.countsByCallEdge[call.ClientDestinationPair].stepsWithCalls)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(scraped)) {
 		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
-		switch gaps := h.scrapeGaps(scraped[name], h.stepAt(h.End.Add(-c.StableFor))); {
+		switch gaps := h.scrapeGaps(scraped[name], h.stepAt(h.End.Add(-c.RequiredStablePeriod))); {
 		case !slices.Contains(scraped[name], true):
-			s.addReason("gap", "Prometheus has no metrics from %s", name)
+			s.addNotReadyReason("gap", "Prometheus has no metrics from %s", name)
 		case len(gaps) == 1:
-			s.addReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
+			s.addNotReadyReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.addReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
+			s.addNotReadyReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
 				len(gaps), gaps[len(gaps)-1])
 		}
 	}
@@ -233,7 +236,7 @@ func (c *ReadinessCheck) checkGaps(s *callDestination, h *CallHistory, enforcers
 }
 
 func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScraped int) {
-	set := c.Policies.Set
+	set := c.PolicyReplayer.Manifests
 	firstSeen := map[string]time.Time{}
 	received := false
 	for _, call := range s.calls {
@@ -251,20 +254,20 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 		if target, _ := e.Target(set); target.Kind == "Workload" {
 			from += " to the pods' own addresses"
 		}
-		switch decision, err := c.Policies.Decide(e); {
+		switch decision, err := c.PolicyReplayer.Decide(e); {
 		case err != nil:
-			s.addReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
+			s.addNotReadyReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
 		case decision.Decision == traffic.Denied:
-			s.addReason("denied", "calls from %s would be denied", from)
+			s.addNotReadyReason("denied", "calls from %s would be denied", from)
 		case decision.Decision == traffic.Unknown:
-			s.addReason("undecided",
+			s.addNotReadyReason("undecided",
 				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
 					"log instead", from, decision.Explain())
-		case decision.Provider != "":
-			s.addReason("undecided", "the decision for calls from %s depends on extension provider %q", from,
-				decision.Provider)
+		case decision.ExtAuthzProvider != "":
+			s.addNotReadyReason("undecided", "the decision for calls from %s depends on extension provider %q", from,
+				decision.ExtAuthzProvider)
 		default:
-			if svc := set.Service(s.object); svc != nil && svc.Waypoint != nil &&
+			if svc := set.Service(s.kubeObject); svc != nil && svc.Waypoint != nil &&
 				e.HasClientIdentity(set.WaypointPrincipal(*svc.Waypoint)) {
 				continue // The waypoint reports the real clients.
 			}
@@ -274,15 +277,16 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 		}
 	}
 	if !received {
-		s.addReason("no-traffic", "no traffic was observed")
+		s.addNotReadyReason("no-traffic", "no traffic was observed")
 	}
 	s.AllowedCallerCount = len(firstSeen)
 	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
 		// A caller that appears in the first step with data may have been
 		// calling for much longer.
-		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.stepEnd(firstScraped)) {
-			s.addReason("new-caller", "%s first called within the last %s, so more callers may appear", client,
-				model.Duration(c.StableFor))
+		if first := firstSeen[client]; first.After(h.End.Add(-c.RequiredStablePeriod)) &&
+			first.After(h.stepEnd(firstScraped)) {
+			s.addNotReadyReason("new-caller", "%s first called within the last %s, so more callers may appear", client,
+				model.Duration(c.RequiredStablePeriod))
 		}
 	}
 }
@@ -291,18 +295,20 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 // that the policies might not allow. These jobs run so rarely that the history
 // may not include their calls.
 func (c *ReadinessCheck) checkCronJobs(s *callDestination, jobs []manifest.CronJob) {
-	policies := *c.Policies
+	policies := *c.PolicyReplayer
 	policies.TargetOptions.TargetName = s.Target
 	for _, job := range jobs {
 		call := traffic.ObservedCall{
-			CallEdge: traffic.CallEdge{ClientIdentity: policies.Set.Principal(job.Namespace, job.ServiceAccount)},
-			Count:    1,
+			ClientDestinationPair: traffic.ClientDestinationPair{
+				ClientIdentity: policies.Manifests.Principal(job.Namespace, job.ServiceAccount),
+			},
+			Count: 1,
 		}
 		if decision, err := policies.Decide(call.ToLogEntry()); err != nil || decision.Decision != traffic.Allowed {
-			s.addReason("cronjob",
+			s.addNotReadyReason("cronjob",
 				"CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this "+
 					"Service, pass --ignore-cronjob %[1]s/%[2]s",
-				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
+				job.Namespace, job.Name, job.Schedule, model.Duration(c.RequiredStablePeriod))
 		}
 	}
 }

@@ -33,8 +33,8 @@ func dumpJSON(active, warming []string) string {
 }
 
 const (
-	failsClosedField = `, "connection_pool_per_downstream_connection": true`
-	reportedField    = `, "ignore_health_on_host_removal": true`
+	failClosedClusterFieldJSON = `, "connection_pool_per_downstream_connection": true`
+	reportedClusterFieldJSON   = `, "ignore_health_on_host_removal": true`
 )
 
 func checkDump(t *testing.T, text string) *Result {
@@ -46,7 +46,7 @@ func checkDump(t *testing.T, text string) *Result {
 	return r
 }
 
-func wantCounts(t *testing.T, r *Result, want [3]int) {
+func checkServiceCounts(t *testing.T, r *Result, want [3]int) {
 	t.Helper()
 	if same, differ, failClosed := r.ServiceCounts(); [3]int{same, differ, failClosed} != want {
 		t.Errorf("counts = %v, want %v:\n%s", [3]int{same, differ, failClosed}, want, r.Text())
@@ -57,13 +57,13 @@ func wantCounts(t *testing.T, r *Result, want [3]int) {
 // service and its DestinationRule, and that the most severe one comes first.
 func TestCheckClassifiesServices(t *testing.T) {
 	r := checkDump(t, dumpJSON([]string{
-		clusterJSON("orders", reportedField+failsClosedField), clusterJSON("cart", ""),
-		clusterJSON("reviews", reportedField),
+		clusterJSON("orders", reportedClusterFieldJSON+failClosedClusterFieldJSON), clusterJSON("cart", ""),
+		clusterJSON("reviews", reportedClusterFieldJSON),
 	}, nil))
 	var got []string
 	for _, s := range r.Services {
 		for _, f := range s.Findings {
-			got = append(got, fmt.Sprintln(s.Host, f.FailsClosed, f.Setting, f.ConfiguredBy))
+			got = append(got, fmt.Sprintln(s.Host, f.FailsClosed, f.Setting, f.SourceKubeObjects))
 		}
 	}
 	const cluster = "envoy.config.cluster.v3.Cluster."
@@ -75,30 +75,30 @@ func TestCheckClassifiesServices(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("findings:\n%swant:\n%s", strings.Join(got, ""), strings.Join(want, ""))
 	}
-	wantCounts(t, r, [3]int{1, 1, 1})
+	checkServiceCounts(t, r, [3]int{1, 1, 1})
 }
 
 func TestWarmingClusterReplacesActive(t *testing.T) {
-	dump := dumpJSON([]string{clusterJSON("cart", "")}, []string{clusterJSON("cart", failsClosedField)})
-	wantCounts(t, checkDump(t, dump), [3]int{0, 0, 1})
+	dump := dumpJSON([]string{clusterJSON("cart", "")}, []string{clusterJSON("cart", failClosedClusterFieldJSON)})
+	checkServiceCounts(t, checkDump(t, dump), [3]int{0, 0, 1})
 }
 
 func TestUnknownFieldIsReported(t *testing.T) {
 	r := checkDump(t, dumpJSON([]string{clusterJSON("cart", `, "future_field": 1`), clusterJSON("orders", "")}, nil))
-	wantCounts(t, r, [3]int{0, 2, 0})
+	checkServiceCounts(t, r, [3]int{0, 2, 0})
 	if text := r.Text(); !strings.HasPrefix(text, "all services\n") || !strings.Contains(text, "future_field") {
 		t.Errorf("the field is not reported for all services:\n%s", text)
 	}
 }
 
 func TestReadAcceptsSavedFormats(t *testing.T) {
-	dump := dumpJSON([]string{clusterJSON("cart", failsClosedField)}, nil)
+	dump := dumpJSON([]string{clusterJSON("cart", failClosedClusterFieldJSON)}, nil)
 	for name, text := range map[string]string{
 		"YAML":         string(testutil.Must(yaml.JSONToYAML([]byte(dump)))),
 		"BOM and CRLF": "\ufeff" + strings.ReplaceAll(dump, "\n", "\r\n"),
 		"UTF-16":       "\xff\xfe" + strings.Join(strings.Split(dump, ""), "\x00") + "\x00",
 	} {
-		t.Run(name, func(t *testing.T) { wantCounts(t, checkDump(t, text), [3]int{0, 0, 1}) })
+		t.Run(name, func(t *testing.T) { checkServiceCounts(t, checkDump(t, text), [3]int{0, 0, 1}) })
 	}
 }
 
@@ -116,7 +116,7 @@ func TestReadRejectsOtherInput(t *testing.T) {
 }
 
 func TestSharedFindingAppliesToEveryService(t *testing.T) {
-	wantCounts(t, &Result{Services: []Service{
+	checkServiceCounts(t, &Result{Services: []Service{
 		{Findings: []Finding{{FailsClosed: true}}}, {Host: "cart"}, {Host: "orders", Findings: []Finding{{}}},
 	}}, [3]int{0, 0, 2})
 }

@@ -27,10 +27,10 @@ type Result struct {
 // A HarmlessDifference describes a harmless difference from Envoy, and how many
 // parts of the configuration it applies to.
 type HarmlessDifference struct {
-	Text              string `json:"text"`
-	AffectedPartCount int    `json:"parts"`
+	Text                string `json:"text"`
+	AffectedConfigCount int    `json:"parts"`
 	// ExamplePart names one of the affected parts of the configuration.
-	ExamplePart string `json:"part"`
+	ExampleConfigName string `json:"part"`
 }
 
 // A Service is one service of the waypoint. A service without findings would be
@@ -51,7 +51,7 @@ type Finding struct {
 	Effect  string `json:"why"`
 	// ConfiguredBy names the Kubernetes objects that configure the setting, or
 	// only their kind if their names are unknown.
-	ConfiguredBy []string `json:"asked,omitempty"`
+	SourceKubeObjects []string `json:"asked,omitempty"`
 }
 
 // Check compiles the configuration in d as a gowaypoint binary with the given
@@ -74,19 +74,20 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	add := func(name string, f Finding) {
 		h := serviceHost(name)
 		if !slices.ContainsFunc(services[h], func(g Finding) bool {
-			return g.Setting == f.Setting && g.Effect == f.Effect && slices.Equal(g.ConfiguredBy, f.ConfiguredBy)
+			return g.Setting == f.Setting && g.Effect == f.Effect &&
+				slices.Equal(g.SourceKubeObjects, f.SourceKubeObjects)
 		}) {
 			services[h] = append(services[h], f)
 		}
 	}
 	failsClosed := map[resourceOrChainID]bool{}
 	for _, f := range findings {
-		if f.Class > xdsfields.Inert {
+		if f.Class > xdsfields.IgnoredWithoutEffect {
 			p := resourceOrChainID{f.TypeURL, f.Name, f.FilterChainName}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
 			add(cmp.Or(f.FilterChainName, f.Name), Finding{
 				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason,
-				ConfiguredBy: configuringObjects(f.Path, d.sourceObjects[p]),
+				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, d.sourceKubeObjects[p]),
 			})
 		}
 	}
@@ -98,7 +99,7 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 		// Not already reported for one of its fields.
 		if p := (resourceOrChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
 			add(cmp.Or(chain, r.Name), Finding{
-				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p],
+				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, SourceKubeObjects: d.sourceKubeObjects[p],
 			})
 		}
 	}
@@ -106,7 +107,7 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	for _, n := range report.Notes {
 		if i := slices.IndexFunc(r.HarmlessDifferences,
 			func(m HarmlessDifference) bool { return m.Text == n.Text }); i >= 0 {
-			r.HarmlessDifferences[i].AffectedPartCount++
+			r.HarmlessDifferences[i].AffectedConfigCount++
 			continue
 		}
 		r.HarmlessDifferences = append(r.HarmlessDifferences, HarmlessDifference{n.Text, 1, n.Resource})
@@ -133,9 +134,9 @@ func boolToInt(failsClosed bool) int {
 // chainNames returns the set of all filter chain names in d.
 func (d *ConfigDump) chainNames() config.ResourceSet {
 	out := config.ResourceSet{}
-	for p := range d.sourceObjects {
-		if p.chain != "" {
-			out[p.chain] = config.Resource{}
+	for p := range d.sourceKubeObjects {
+		if p.filterChainName != "" {
+			out[p.filterChainName] = config.Resource{}
 		}
 	}
 	return out
@@ -157,7 +158,7 @@ func serviceHost(name string) string {
 // objectKindsByMessage maps a prefix of an xDS message name to the kind of
 // Kubernetes object that configures the message's fields. The first matching
 // prefix applies.
-var objectKindsByMessage = []struct{ message, kind string }{
+var kubeKindsByXDSMessage = []struct{ message, kind string }{
 	{"envoy.extensions.filters.http.wasm.", "WasmPlugin"},
 	{"envoy.extensions.filters.network.wasm.", "WasmPlugin"},
 	{"envoy.extensions.wasm.", "WasmPlugin"},
@@ -181,8 +182,8 @@ var objectKindsByMessage = []struct{ message, kind string }{
 // configuringObjects returns the Kubernetes objects that configure the xDS
 // field at path. It selects them from candidates by their kind. If no candidate
 // has the relevant kind, it returns a description of that kind instead.
-func configuringObjects(path string, candidates []string) []string {
-	for _, k := range objectKindsByMessage {
+func kubeObjectsConfiguringField(path string, candidates []string) []string {
+	for _, k := range kubeKindsByXDSMessage {
 		if !strings.HasPrefix(path, k.message) {
 			continue
 		}

@@ -35,7 +35,7 @@ type ConfigDump struct {
 	Resources config.Resources
 	// sourceObjects lists the user's Kubernetes objects that istiod names in
 	// each resource or filter chain.
-	sourceObjects map[resourceOrChainID][]string
+	sourceKubeObjects map[resourceOrChainID][]string
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
 	unknownFieldErrors []string
@@ -43,7 +43,7 @@ type ConfigDump struct {
 
 // A resourceOrChainID identifies an xDS resource, or one filter chain of a
 // listener.
-type resourceOrChainID struct{ typeURL, name, chain string }
+type resourceOrChainID struct{ typeURL, name, filterChainName string }
 
 // A dumpSection is one element of a config_dump's "configs" list. It has the
 // fields of all section types that this package reads.
@@ -64,7 +64,7 @@ type dumpSection struct {
 	Routes []struct {
 		Config json.RawMessage `json:"route_config"`
 	} `json:"dynamic_route_configs"`
-	Extensions []struct {
+	ECDSFilters []struct {
 		Filter json.RawMessage `json:"ecds_filter"`
 	} `json:"ecds_filters"`
 }
@@ -105,7 +105,7 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	if err := json.Unmarshal(data, &all); err != nil {
 		return nil, fmt.Errorf("is not an Envoy config_dump: %w", err)
 	}
-	d := &ConfigDump{Node: &corev3.Node{}, sourceObjects: map[resourceOrChainID][]string{}}
+	d := &ConfigDump{Node: &corev3.Node{}, sourceKubeObjects: map[resourceOrChainID][]string{}}
 	for i := range all.Configs {
 		if err := d.readSection(&all.Configs[i]); err != nil {
 			return nil, err
@@ -144,7 +144,7 @@ func (d *ConfigDump) readSection(s *dumpSection) error {
 			errs = append(errs, d.addResource(config.TypeRoute, r.Config))
 		}
 	case "EcdsConfigDump":
-		for _, e := range s.Extensions {
+		for _, e := range s.ECDSFilters {
 			errs = append(errs, d.addResource(config.TypeExtension, e.Filter))
 		}
 	}
@@ -166,7 +166,7 @@ func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 		return err
 	}
 	name := resourceName(m)
-	d.Resources.ByType(typeURL, true)[name] = config.Resource{Raw: wire}
+	d.Resources.ByType(typeURL, true)[name] = config.Resource{Serialized: wire}
 	d.recordSourceObjects(typeURL, name, raw)
 	return nil
 }
@@ -183,7 +183,7 @@ func resourceName(m proto.Message) string {
 
 // leadingTypeField matches the "@type" key that precedes a resource's fields in
 // a config_dump.
-var leadingTypeField = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
+var leadingTypeFieldPattern = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
 // decodeMessage decodes JSON from a config_dump into the given protobuf
 // message. An extension of an unknown type is decoded without its fields, and
@@ -194,7 +194,7 @@ func (d *ConfigDump) decodeMessage(raw json.RawMessage, into proto.Message) erro
 	if len(raw) == 0 {
 		return nil
 	}
-	raw = leadingTypeField.ReplaceAll(raw, []byte("{"))
+	raw = leadingTypeFieldPattern.ReplaceAll(raw, []byte("{"))
 	if protojson.Unmarshal(raw, into) == nil {
 		return nil
 	}
@@ -271,7 +271,7 @@ func (d *ConfigDump) recordSourceObjects(typeURL, name string, raw json.RawMessa
 		Chains []json.RawMessage `json:"filter_chains"`
 	}
 	if typeURL != config.TypeListener || json.Unmarshal(raw, &l) != nil {
-		d.sourceObjects[resourceOrChainID{typeURL, name, ""}] = findSourceObjects(raw)
+		d.sourceKubeObjects[resourceOrChainID{typeURL, name, ""}] = findSourceKubeObjects(raw)
 		return
 	}
 	for _, c := range l.Chains {
@@ -279,7 +279,7 @@ func (d *ConfigDump) recordSourceObjects(typeURL, name string, raw json.RawMessa
 			Name string `json:"name"`
 		}
 		if json.Unmarshal(c, &named) == nil {
-			d.sourceObjects[resourceOrChainID{typeURL, name, named.Name}] = findSourceObjects(c)
+			d.sourceKubeObjects[resourceOrChainID{typeURL, name, named.Name}] = findSourceKubeObjects(c)
 		}
 	}
 }
@@ -290,7 +290,7 @@ func (d *ConfigDump) recordSourceObjects(typeURL, name string, raw json.RawMessa
 var sourceObjectPattern = regexp.MustCompile(
 	`"/apis/[^/"]+/[^/"]+/namespaces/([^/"]+)/([^/"]+)/([^/"]+)"|"(?:istio-ext-authz-)?ns\[([^\]"]+)\]-policy\[([^\]"]+)\]-rule`)
 
-func findSourceObjects(raw []byte) (out []string) {
+func findSourceKubeObjects(raw []byte) (out []string) {
 	for _, m := range sourceObjectPattern.FindAllSubmatch(raw, -1) {
 		o := fmt.Sprintf("AuthorizationPolicy %s/%s", m[4], m[5])
 		if len(m[2]) > 0 {

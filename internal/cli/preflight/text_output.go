@@ -54,9 +54,9 @@ func (r *Result) Text() string {
 		fmt.Fprintf(&b, "%s\n%s\n", strings.Join(hosts, ", "), text)
 	}
 	for _, m := range r.HarmlessDifferences {
-		fmt.Fprintf(&b, "note: %s (%s", stripControlChars(m.Text), stripControlChars(m.ExamplePart))
-		if m.AffectedPartCount > 1 {
-			fmt.Fprintf(&b, ", and %d more", m.AffectedPartCount-1)
+		fmt.Fprintf(&b, "note: %s (%s", stripControlChars(m.Text), stripControlChars(m.ExampleConfigName))
+		if m.AffectedConfigCount > 1 {
+			fmt.Fprintf(&b, ", and %d more", m.AffectedConfigCount-1)
 		}
 		b.WriteString(")\n")
 	}
@@ -78,8 +78,8 @@ func formatFindings(list []Finding) string {
 			effect, action = "fails closed", "remove the setting, or keep this waypoint on Envoy"
 		}
 		fmt.Fprintf(&b, "  %s: %s: %s\n", effect, stripControlChars(f.Setting), stripControlChars(f.Effect))
-		if len(f.ConfiguredBy) > 0 {
-			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(f.ConfiguredBy, ", ")))
+		if len(f.SourceKubeObjects) > 0 {
+			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(f.SourceKubeObjects, ", ")))
 		}
 		fmt.Fprintf(&b, "    action: %s\n", action)
 	}

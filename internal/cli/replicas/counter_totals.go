@@ -19,13 +19,13 @@ type counterTotals struct {
 	// baselineTaken is set after the first sample of the initial replicas. The
 	// route counts in that sample date from another client's session and serve
 	// only as a baseline.
-	baselineTaken        bool
-	routes               map[metrics.RouteKey]*routeTotals
-	policies             map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
-	failures             map[failureKey]diagnosis.FailureCount
-	causes               map[failures.Cause]string
-	callers              map[metrics.CallerKey]metrics.CallerCounts
-	applicationResponses map[failureKey]diagnosis.FailureCount
+	hasInitialSample          bool
+	totalsByRoute             map[metrics.RouteKey]*routeTotals
+	policyDecisionCounts      map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
+	failureCounts             map[failureKey]diagnosis.FailureCount
+	descriptionByFailureCause map[failures.Cause]string
+	countsByCaller            map[metrics.CallerKey]metrics.CallerCounts
+	applicationResponseCounts map[failureKey]diagnosis.FailureCount
 }
 
 type routeTotals struct {
@@ -34,8 +34,8 @@ type routeTotals struct {
 }
 
 type failureKey struct {
-	cause                       failures.Cause
-	cluster, service, route, id string
+	cause                                   failures.Cause
+	cluster, service, route, failureGroupID string
 }
 
 func newFailureKey(f *diagnosis.FailureCount) failureKey {
@@ -44,11 +44,12 @@ func newFailureKey(f *diagnosis.FailureCount) failureKey {
 
 func newCounterTotals() *counterTotals {
 	return &counterTotals{
-		startTime: time.Now(), routes: map[metrics.RouteKey]*routeTotals{},
-		policies: map[admin.PolicyDecisionCount]uint64{},
-		failures: map[failureKey]diagnosis.FailureCount{}, causes: map[failures.Cause]string{},
-		callers:              map[metrics.CallerKey]metrics.CallerCounts{},
-		applicationResponses: map[failureKey]diagnosis.FailureCount{},
+		startTime: time.Now(), totalsByRoute: map[metrics.RouteKey]*routeTotals{},
+		policyDecisionCounts:      map[admin.PolicyDecisionCount]uint64{},
+		failureCounts:             map[failureKey]diagnosis.FailureCount{},
+		descriptionByFailureCause: map[failures.Cause]string{},
+		countsByCaller:            map[metrics.CallerKey]metrics.CallerCounts{},
+		applicationResponseCounts: map[failureKey]diagnosis.FailureCount{},
 	}
 }
 
@@ -63,25 +64,25 @@ func counterIncrease(before, now uint64) uint64 {
 
 // addIncrease adds to the totals the amount by which one replica's counters
 // grew between an earlier and a later /top response.
-func (t *counterTotals) addIncrease(before, now *admin.TopSnapshot) {
-	if t.baselineTaken {
+func (t *counterTotals) addSnapshotDelta(before, now *admin.TopSnapshot) {
+	if t.hasInitialSample {
 		t.addRoutes(before, now)
 		t.addCallers(before, now)
 	}
 	decisions := map[admin.PolicyDecisionCount]uint64{}
-	for _, p := range before.Policies {
+	for _, p := range before.PolicyDecisionCounts {
 		n := p.Decisions
 		p.Decisions = 0
 		decisions[p] = n
 	}
-	for _, p := range now.Policies {
+	for _, p := range now.PolicyDecisionCounts {
 		n := p.Decisions
 		p.Decisions = 0
-		t.policies[p] += counterIncrease(decisions[p], n)
+		t.policyDecisionCounts[p] += counterIncrease(decisions[p], n)
 	}
-	addFailures(t.failures, before.Failures, now.Failures)
-	addFailures(t.applicationResponses, before.ApplicationResponses, now.ApplicationResponses)
-	maps.Copy(t.causes, now.CauseDescriptions)
+	addFailures(t.failureCounts, before.FailureCounts, now.FailureCounts)
+	addFailures(t.applicationResponseCounts, before.App404And429Counts, now.App404And429Counts)
+	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
 }
 
 // addFailures adds to the map totals the number of request failures that
@@ -108,16 +109,16 @@ func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
 	previous := map[metrics.CallerKey]metrics.CallerCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
-		for _, c := range before.Callers {
+		for _, c := range before.CallerCounts {
 			previous[c.CallerKey] = c
 		}
 	}
-	for _, c := range now.Callers {
-		old, total := previous[c.CallerKey], t.callers[c.CallerKey]
+	for _, c := range now.CallerCounts {
+		old, total := previous[c.CallerKey], t.countsByCaller[c.CallerKey]
 		c.Requests = total.Requests + counterIncrease(old.Requests, c.Requests)
 		c.Errors = total.Errors + counterIncrease(old.Errors, c.Errors)
 		c.Denied = total.Denied + counterIncrease(old.Denied, c.Denied)
-		t.callers[c.CallerKey] = c
+		t.countsByCaller[c.CallerKey] = c
 	}
 }
 
@@ -125,15 +126,15 @@ func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
 	previous := map[metrics.RouteKey]metrics.RouteCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
-		for _, r := range before.Routes {
+		for _, r := range before.RouteCounts {
 			previous[r.RouteKey] = r
 		}
 	}
-	for _, r := range now.Routes {
-		old, total := previous[r.RouteKey], t.routes[r.RouteKey]
+	for _, r := range now.RouteCounts {
+		old, total := previous[r.RouteKey], t.totalsByRoute[r.RouteKey]
 		if total == nil {
 			total = &routeTotals{durationHistogram: map[uint64]uint64{}}
-			t.routes[r.RouteKey] = total
+			t.totalsByRoute[r.RouteKey] = total
 		}
 		total.requests += counterIncrease(old.Requests, r.Requests)
 		total.errors += counterIncrease(old.Errors, r.Errors)
@@ -151,34 +152,35 @@ func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
 // snapshot returns a copy of the totals in a stable order.
 func (t *counterTotals) snapshot() *admin.TopSnapshot {
 	out := &admin.TopSnapshot{
-		CountingSince: t.startTime, Routes: []metrics.RouteCounts{}, Policies: []admin.PolicyDecisionCount{},
-		Failures:          slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failures)),
-		CauseDescriptions: maps.Clone(t.causes),
+		CountingSince: t.startTime, RouteCounts: []metrics.RouteCounts{},
+		PolicyDecisionCounts:     []admin.PolicyDecisionCount{},
+		FailureCounts:            slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failureCounts)),
+		FailureCauseDescriptions: maps.Clone(t.descriptionByFailureCause),
 	}
-	for key, total := range t.routes {
+	for key, total := range t.totalsByRoute {
 		r := metrics.RouteCounts{RouteKey: key, Requests: total.requests, Errors: total.errors, Denied: total.denied}
 		for _, bound := range slices.Sorted(maps.Keys(total.durationHistogram)) {
 			r.Durations = append(r.Durations,
 				metrics.DurationCount{Micros: bound, Count: total.durationHistogram[bound]})
 		}
-		out.Routes = append(out.Routes, r)
+		out.RouteCounts = append(out.RouteCounts, r)
 	}
-	for p, n := range t.policies {
+	for p, n := range t.policyDecisionCounts {
 		p.Decisions = n
-		out.Policies = append(out.Policies, p)
+		out.PolicyDecisionCounts = append(out.PolicyDecisionCounts, p)
 	}
-	slices.SortFunc(out.Routes, func(a, b metrics.RouteCounts) int {
+	slices.SortFunc(out.RouteCounts, func(a, b metrics.RouteCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route),
 			cmp.Compare(a.Backend, b.Backend))
 	})
-	slices.SortFunc(out.Policies, func(a, b admin.PolicyDecisionCount) int {
+	slices.SortFunc(out.PolicyDecisionCounts, func(a, b admin.PolicyDecisionCount) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
 			cmp.Compare(a.Result, b.Result), cmp.Compare(a.Enforcement, b.Enforcement))
 	})
 	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastSeen.Compare(a.LastSeen) }
-	slices.SortFunc(out.Failures, latestFirst)
-	out.ApplicationResponses = slices.SortedFunc(maps.Values(t.applicationResponses), latestFirst)
-	out.Callers = slices.SortedFunc(maps.Values(t.callers), func(a, b metrics.CallerCounts) int {
+	slices.SortFunc(out.FailureCounts, latestFirst)
+	out.App404And429Counts = slices.SortedFunc(maps.Values(t.applicationResponseCounts), latestFirst)
+	out.CallerCounts = slices.SortedFunc(maps.Values(t.countsByCaller), func(a, b metrics.CallerCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
 	})
 	return out

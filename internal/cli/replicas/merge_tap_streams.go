@@ -45,14 +45,14 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLi
 				}
 			}
 			coverage := s.replicaCoverage(results)
-			changed = s.changed
+			changed = s.replicaChanged
 			s.mu.Unlock()
 			switch {
 			case reported == nil && len(results) < len(active): // Some streams are still opening.
-			case reported == nil && coverage.CoveredCount == 0:
+			case reported == nil && coverage.IncludedPodCount == 0:
 				return errors.New("cannot tap any replica: " + coverage.String())
-			case reported == nil || reported.CoveredCount != coverage.CoveredCount ||
-				reported.TotalCount != coverage.TotalCount:
+			case reported == nil || reported.IncludedPodCount != coverage.IncludedPodCount ||
+				reported.TotalPodCount != coverage.TotalPodCount:
 				reported = coverage
 				report(coverage)
 			}
@@ -92,7 +92,7 @@ func (s *Set) streamTap(ctx context.Context, r *replica, filter url.Values, even
 		err := errors.New("the connection was lost")
 		if tunnel != nil {
 			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapLine) error {
-				line.Pod = r.name
+				line.Pod = r.podName
 				return send(tapEvent{sourceReplica: r, line: line})
 			})
 		}

@@ -14,7 +14,7 @@ import (
 
 // Top samples every replica and returns the merged /top response. Its counters
 // never decrease: they keep the requests of replicas that have since exited.
-func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
+func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopSnapshot {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
@@ -22,12 +22,12 @@ func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := s.totals.snapshot()
-	t.Node, t.TakenAt, t.Replicas = s.Name(), at, s.replicaCoverage(results)
-	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.Replicas.CoveredCount > 0
+	t := s.counterTotals.snapshot()
+	t.NodeID, t.TakenAt, t.ReplicaCoverage = s.WaypointName(), at, s.replicaCoverage(results)
+	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.ReplicaCoverage.IncludedPodCount > 0
 	for _, r := range s.sortedReplicas() {
-		if err, tried := results[r]; tried && err == nil && r.lastSample != nil && !r.terminating {
-			mergeHealth(t, r.name, r.lastSample)
+		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
+			mergeHealth(t, r.podName, r.lastTopSnapshot)
 		}
 	}
 	if t.ServerState == "" {
@@ -51,7 +51,7 @@ func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
 	}
 	for _, p := range one.Problems {
 		if !slices.ContainsFunc(t.Problems, func(q problems.Problem) bool {
-			return p.Kind == q.Kind && p.Reason == q.Reason && p.Affects == q.Affects
+			return p.Kind == q.Kind && p.Reason == q.Reason && p.AffectedScope == q.AffectedScope
 		}) {
 			t.Problems = append(t.Problems, p)
 		}
@@ -71,13 +71,13 @@ func (s *Set) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.Por
 	defer s.mu.Unlock()
 	if err != nil {
 		if r.portForward != nil && ctx.Err() == nil {
-			r.lastSample = nil // discard the baseline; see keepConnected
+			r.lastTopSnapshot = nil // discard the baseline; see keepConnected
 		}
 		return err
 	}
-	if r.lastSample != nil {
-		s.totals.addIncrease(r.lastSample, now)
+	if r.lastTopSnapshot != nil {
+		s.counterTotals.addSnapshotDelta(r.lastTopSnapshot, now)
 	}
-	r.lastSample = now
+	r.lastTopSnapshot = now
 	return nil
 }

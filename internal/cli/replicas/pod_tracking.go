@@ -12,18 +12,18 @@ import (
 
 const (
 	// relistInterval is how often pods are listed if they cannot be watched.
-	relistInterval = 2 * time.Second
+	podRelistInterval = 2 * time.Second
 	// watchDuration limits how long one watch runs. The list that follows each
 	// watch removes any pod that was deleted between the previous list and the
 	// start of the watch.
-	watchDuration = time.Minute
+	podWatchDuration = time.Minute
 )
 
 // trackPods keeps the set in sync with the cluster until ctx is canceled,
 // starting from the given pods.
 func (s *Set) trackPods(ctx context.Context, pods []Pod) {
 	for mayWatch := true; ctx.Err() == nil; {
-		next := time.Now().Add(relistInterval)
+		next := time.Now().Add(podRelistInterval)
 		if mayWatch {
 			mayWatch = !kubectl.IsForbidden(s.watchPods(ctx, pods))
 		}
@@ -39,7 +39,7 @@ func (s *Set) trackPods(ctx context.Context, pods []Pod) {
 			if err == nil {
 				break
 			}
-			if !sleep(ctx, relistInterval) {
+			if !sleep(ctx, podRelistInterval) {
 				return
 			}
 		}
@@ -50,7 +50,7 @@ func (s *Set) trackPods(ctx context.Context, pods []Pod) {
 // watchPods applies pod events to the set as they arrive. Polling would be too
 // slow, because a new pod receives traffic about a second after it starts.
 func (s *Set) watchPods(ctx context.Context, pods []Pod) error {
-	limited, cancel := context.WithTimeout(ctx, watchDuration)
+	limited, cancel := context.WithTimeout(ctx, podWatchDuration)
 	defer cancel()
 	var pending []byte
 	return s.kubectl.Stream(limited, func(line string) {

@@ -34,17 +34,17 @@ type Set struct {
 	cancel             context.CancelFunc
 	workers            sync.WaitGroup
 
-	mu         sync.Mutex
-	replicas   map[string]*replica // by pod UID and restart count
-	podListErr error
-	totals     *counterTotals
-	changed    chan struct{} // closed and replaced when a replica changes
+	mu             sync.Mutex
+	replicas       map[string]*replica // by pod UID and restart count
+	podListErr     error
+	counterTotals  *counterTotals
+	replicaChanged chan struct{} // closed and replaced when a replica changes
 }
 
 // A replica is one running proxy process of the waypoint. A container restart
 // creates a new replica for the same pod.
 type replica struct {
-	name     string
+	podName  string
 	sampleMu sync.Mutex // keeps samples in order
 
 	// The remaining fields are guarded by Set.mu.
@@ -54,7 +54,7 @@ type replica struct {
 	terminating   bool
 	removed       bool // the pod is gone, or its container has restarted
 	// lastSample is the baseline for the next sample, or nil if there is none.
-	lastSample *admin.TopSnapshot
+	lastTopSnapshot *admin.TopSnapshot
 }
 
 // FollowGateway connects to the pods of a Gateway and tracks them until Close
@@ -68,7 +68,7 @@ func FollowGateway(ctx context.Context, k kubectl.Command, namespace, gateway st
 	ctx, cancel := context.WithCancel(ctx)
 	s := &Set{
 		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
-		replicas: map[string]*replica{}, totals: newCounterTotals(), changed: make(chan struct{}),
+		replicas: map[string]*replica{}, counterTotals: newCounterTotals(), replicaChanged: make(chan struct{}),
 	}
 	s.updateReplicas(ctx, pods)
 	s.workers.Go(func() { s.trackPods(ctx, pods) })
@@ -119,15 +119,15 @@ func DefaultGateway(waypoints []string) string {
 func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
 		s.mu.Lock()
-		pending, connected, changed := false, false, s.changed
+		pending, connected, changed := false, false, s.replicaChanged
 		var errs []error
 		for _, r := range s.sortedReplicas() {
 			pending = pending || r.portForward == nil && r.disconnectErr == nil
 			connected = connected || r.portForward != nil
-			errs = append(errs, fmt.Errorf("pod %s: %w", r.name, r.disconnectErr))
+			errs = append(errs, fmt.Errorf("pod %s: %w", r.podName, r.disconnectErr))
 		}
 		if !pending {
-			s.totals.baselineTaken = true
+			s.counterTotals.hasInitialSample = true
 		}
 		s.mu.Unlock()
 		if !pending && connected {
@@ -137,7 +137,7 @@ func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 			if i := slices.IndexFunc(errs, kubectl.IsForbidden); i >= 0 {
 				return errors.Unwrap(errs[i]) // the same error for every pod
 			}
-			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", s.Name(), errors.Join(errs...))
+			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", s.WaypointName(), errors.Join(errs...))
 		}
 		select {
 		case <-ctx.Done():
@@ -148,7 +148,7 @@ func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 }
 
 // Name returns the waypoint's name as GATEWAY.NAMESPACE.
-func (s *Set) Name() string { return s.gateway + "." + s.namespace }
+func (s *Set) WaypointName() string { return s.gateway + "." + s.namespace }
 
 // Close stops all kubectl processes and waits for them to exit.
 func (s *Set) Close() {
@@ -165,7 +165,7 @@ func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 	for i := range pods {
 		p := &pods[i]
 		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
-		r := cmp.Or(s.replicas[id], &replica{name: p.Name(), lastSample: &admin.TopSnapshot{}})
+		r := cmp.Or(s.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopSnapshot{}})
 		current[id], r.terminating = r, p.Terminating()
 		switch {
 		case r.stop != nil:
@@ -197,8 +197,8 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 		// Discard the baseline, or all requests during the outage would be
 		// counted in one interval. A pod that is only just starting keeps its
 		// zero baseline.
-		if r.portForward != nil || !s.totals.baselineTaken || delay == maxRetryDelay {
-			r.lastSample = nil
+		if r.portForward != nil || !s.counterTotals.hasInitialSample || delay == maxRetryDelay {
+			r.lastTopSnapshot = nil
 		}
 		r.portForward, r.disconnectErr = nil, err
 		s.notifyReplicaChange()
@@ -215,7 +215,7 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 // forwardAdminPort runs kubectl port-forward to the admin port of replica r,
 // and returns when the port forward fails.
 func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
-	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.name, AdminPort)
+	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.podName, AdminPort)
 	if err != nil {
 		return err
 	}
@@ -250,14 +250,16 @@ func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
 // notifyReplicaChange wakes the goroutines that wait on s.changed. The caller
 // must hold s.mu.
 func (s *Set) notifyReplicaChange() {
-	close(s.changed)
-	s.changed = make(chan struct{})
+	close(s.replicaChanged)
+	s.replicaChanged = make(chan struct{})
 }
 
 // sortedReplicas returns the replicas sorted by name. The caller must hold
 // s.mu.
 func (s *Set) sortedReplicas() []*replica {
-	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
+	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int {
+		return cmp.Compare(a.podName, b.podName)
+	})
 }
 
 // replicaCoverage reports which of the waypoint's replicas contributed to a
@@ -269,18 +271,18 @@ func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage
 		err, tried := results[r]
 		switch {
 		case tried && err == nil:
-			c.CoveredCount++
+			c.IncludedPodCount++
 		case r.terminating:
 			// The pod has exited, but the API does not show that yet.
 			continue
 		default:
 			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
-			c.Missing = append(c.Missing, admin.MissingReplica{Pod: r.name, Reason: reason.Error()})
+			c.MissingPods = append(c.MissingPods, admin.MissingReplica{Pod: r.podName, Reason: reason.Error()})
 		}
-		c.TotalCount++
+		c.TotalPodCount++
 	}
 	if s.podListErr != nil {
-		c.Error = "cannot check for new pods: " + s.podListErr.Error()
+		c.PodListError = "cannot check for new pods: " + s.podListErr.Error()
 	}
 	return c
 }
@@ -309,7 +311,7 @@ func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*
 // GetFromAll requests an admin endpoint from every replica and returns the
 // response bodies by pod name. It fails only if no replica responds
 // successfully.
-func (s *Set) GetFromAll(ctx context.Context, path string) (map[string][]byte, error) {
+func (s *Set) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
@@ -317,7 +319,7 @@ func (s *Set) GetFromAll(ctx context.Context, path string) (map[string][]byte, e
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
-			bodies[r.name] = body
+			bodies[r.podName] = body
 		}
 		return err
 	})

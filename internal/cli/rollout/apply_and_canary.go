@@ -13,17 +13,17 @@ import (
 // Options configures [Apply] and [Canary].
 type Options struct {
 	// Account is the service account whose pods will use the waypoint.
-	Account string
+	ServiceAccount string
 	// Waypoint is the name of the Gateway. The default is the [WaypointName] of
 	// Account.
-	Waypoint string
+	WaypointName string
 	// For is the traffic type that the waypoint handles, in Istio's terms:
 	// "service", "workload" (traffic sent to pod IPs) or "all".
-	For string
+	TrafficType string
 	// Percent is the percentage of the Services' connections that go through
 	// the waypoint. The remaining connections use the Services' current
 	// waypoint.
-	Percent int
+	TrafficPercent int
 	// Image is the waypoint's container image, whose name must contain a slash.
 	// If empty, the waypoint runs Istio's default Envoy image.
 	Image string
@@ -60,27 +60,29 @@ func WaypointName(account string) string {
 // resolveWaypoint sets o.Waypoint to its default if it is empty, validates the
 // name, and returns a reference to the waypoint.
 func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
-	if o.Waypoint == "" {
-		o.Waypoint = WaypointName(o.Account)
+	if o.WaypointName == "" {
+		o.WaypointName = WaypointName(o.ServiceAccount)
 	}
-	if len(o.Waypoint) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.Waypoint) || o.Waypoint == "none" {
+	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.WaypointName) ||
+		o.WaypointName == "none" {
 		return waypointRef{},
 			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
-				"letters, digits and dashes", o.Waypoint, maxGatewayNameLength)
+				"letters, digits and dashes", o.WaypointName, maxGatewayNameLength)
 	}
-	if g := f.findGateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
-		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint,
-			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
+	if g := f.findGateway(o.WaypointName); g != nil && g.Spec.GatewayClassName != waypointClass {
+		return waypointRef{},
+			fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.WaypointName,
+				g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	}
-	return waypointRef{f.namespaceName(), o.Waypoint}, nil
+	return waypointRef{f.namespaceName(), o.WaypointName}, nil
 }
 
 // Apply returns the steps that create a waypoint for the pods of a service
 // account and for the Services that select those pods. The notes describe side
 // effects and limitations to the user.
 func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
-	if o.For != "service" && o.For != "workload" && o.For != "all" {
-		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.For)
+	if o.TrafficType != "service" && o.TrafficType != "workload" && o.TrafficType != "all" {
+		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.TrafficType)
 	}
 	if o.Image != "" && !strings.Contains(o.Image, "/") {
 		return nil, nil,
@@ -94,24 +96,24 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
 			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
 	}
-	services, notes, err := f.servicesForAccount(o.Account)
+	services, notes, err := f.servicesForAccount(o.ServiceAccount)
 	if err != nil {
 		return nil, nil, err
 	}
 	switch {
-	case o.For == "workload":
+	case o.TrafficType == "workload":
 		services = nil
 	case len(services) == 0:
 		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
-			"traffic sent to their pod IPs", o.Account)
+			"traffic sent to their pod IPs", o.ServiceAccount)
 	}
 	var moved []*kubeObject
-	if o.Percent > 0 {
+	if o.TrafficPercent > 0 {
 		moved = slices.Clone(services)
 	}
 	var pods []*kubeObject
 	for i := range f.Pods {
-		if p := &f.Pods[i]; o.For != "service" && p.serviceAccount() == o.Account &&
+		if p := &f.Pods[i]; o.TrafficType != "service" && p.serviceAccount() == o.ServiceAccount &&
 			p.Metadata.Labels[gatewayNameLabel] == "" {
 			pods = append(pods, p)
 		}
@@ -125,18 +127,19 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, gatewayStep, f.awaitImageStep(newWaypoint, &o.Image), awaitProgrammedStep(newWaypoint))
-	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
+	steps = append(steps, gatewayStep, f.awaitPodsWithImageStep(newWaypoint, &o.Image),
+		awaitProgrammedStep(newWaypoint))
+	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {
 		return nil, nil, err
 	}
 	steps = append(steps, sent...)
-	if o.For == "service" {
+	if o.TrafficType == "service" {
 		notes = append(notes, "traffic sent directly to pod IPs bypasses the waypoint; --for all includes it, but "+
 			"restarts the pods")
 		return steps, notes, nil
 	}
-	labelled, more, err := f.podLabelSteps(pods, o.Waypoint)
+	labelled, more, err := f.podLabelSteps(pods, o.WaypointName)
 	return append(steps, labelled...), append(append(notes, more...), "the pods will restart because the label is "+
 		"added to their pod templates"), err
 }
@@ -144,7 +147,9 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 // shiftTraffic returns the steps that send the given percentage of the
 // Services' connections to newWaypoint. All precondition checks are first, so
 // that a failed check changes no label. The waits for istiod are last.
-func (f *NamespaceState) shiftTraffic(services []*kubeObject, newWaypoint waypointRef, percent int) ([]Step, error) {
+func (f *NamespaceState) trafficShiftSteps(
+	services []*kubeObject, newWaypoint waypointRef, percent int,
+) ([]Step, error) {
 	var checks, changes, waits []Step
 	var h waypointHandover
 	for _, s := range services {
@@ -158,10 +163,10 @@ func (f *NamespaceState) shiftTraffic(services []*kubeObject, newWaypoint waypoi
 		}
 		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
 			shiftsTrafficBack(s, newWaypoint, percent) {
-			first = slices.Insert(first, 0, f.awaitFallbackStep(rest))
+			first = slices.Insert(first, 0, f.awaitFallbackWaypointStep(rest))
 		}
 		for _, step := range first {
-			if step.change != nil {
+			if step.clusterChange != nil {
 				changes = append(changes, step)
 			} else if !slices.ContainsFunc(checks, func(c Step) bool { return slices.Equal(c.Args, step.Args) }) {
 				checks = append(checks, step)
@@ -208,11 +213,11 @@ func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObj
 // applyGatewayStep returns the step that creates the waypoint's Gateway or
 // updates the existing one.
 func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (Step, error) {
-	labels := jsonObject{waypointForLabel: o.For}
+	labels := jsonObject{waypointForLabel: o.TrafficType}
 	if revision := f.istiodRevision(o, services); revision != "" {
 		labels[revisionLabel] = revision
 	}
-	meta := jsonObject{"name": o.Waypoint, "namespace": f.namespaceName(), "labels": labels}
+	meta := jsonObject{"name": o.WaypointName, "namespace": f.namespaceName(), "labels": labels}
 	if o.Image != "" {
 		meta["annotations"] = jsonObject{proxyImageAnnotation: o.Image}
 	}
@@ -226,7 +231,7 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 	b, err := yaml.Marshal(manifest)
 	return Step{
 		Args: []string{"apply", "-f", "-"}, Stdin: string(b),
-		change: &objectChange{"Gateway", f.namespaceName(), o.Waypoint, manifest},
+		clusterChange: &objectChange{"Gateway", f.namespaceName(), o.WaypointName, manifest},
 	}, err
 }
 
@@ -259,12 +264,12 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 	if err != nil {
 		return nil, nil, err
 	}
-	services, notes, err := f.servicesForAccount(o.Account)
+	services, notes, err := f.servicesForAccount(o.ServiceAccount)
 	// Include Services that use the waypoint but currently have no pods.
 	for i := range f.Services {
 		s := &f.Services[i]
-		own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
-		canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+		own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
+		canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 		if (own == newWaypoint || canary == newWaypoint) && !slices.Contains(services, s) {
 			services, err = append(services, s), nil
 		}
@@ -272,11 +277,11 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case o.Percent > 0 && f.findGateway(o.Waypoint) == nil:
+	case o.TrafficPercent > 0 && f.findGateway(o.WaypointName) == nil:
 		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s (create it with \"waypoint apply\")%s",
-			o.Waypoint, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
+			o.WaypointName, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
 	}
-	if o.Percent > 0 {
+	if o.TrafficPercent > 0 {
 		var more []string
 		if steps, more, err = f.retargetPolicies(newWaypoint, services); err != nil {
 			return nil, nil, err
@@ -287,9 +292,9 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...),
-			append(steps, f.awaitImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
+			append(steps, f.awaitPodsWithImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
 	}
-	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
+	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	return append(steps, sent...), notes, err
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-const shopObjects = `
+const shopObjectsJSON = `
 {"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient"NAMESPACE}}}
 {"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-6f-x","namespace":"shop","labels":{"app":"cart","all":"yes"},"ownerReferences":[{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"cart-6f","controller":true}]},"spec":{"serviceAccountName":"cart","containers":[{"name":"a"}]}}
 {"kind":"Pod","apiVersion":"v1","metadata":{"name":"web-0","namespace":"shop","labels":{"app":"web","all":"yes"},"ownerReferences":[{"apiVersion":"apps/v1","kind":"StatefulSet","name":"web","controller":true}]},"spec":{"serviceAccountName":"web","containers":[{"name":"a"}]}}
@@ -45,13 +45,13 @@ func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObjec
 // shopState returns a namespace with one Service for the cart pods, one for the
 // web pods and one for both, plus any additional objects that are passed as
 // JSON. If waypoint is not empty, the namespace is labeled to use it.
-func shopState(t *testing.T, waypoint string, more ...string) *NamespaceState {
+func shopNamespaceState(t *testing.T, waypoint string, more ...string) *NamespaceState {
 	t.Helper()
 	label := ""
 	if waypoint != "" {
 		label = `,"istio.io/use-waypoint":"` + waypoint + `"`
 	}
-	return parseState(t, strings.Replace(shopObjects, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
+	return parseState(t, strings.Replace(shopObjectsJSON, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
 }
 
 func parseState(t *testing.T, objects string) *NamespaceState {
@@ -77,7 +77,7 @@ func stateAfter(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 	t.Helper()
 	now := f.snapshot()
 	for i := range steps {
-		if c := steps[i].change; c != nil {
+		if c := steps[i].clusterChange; c != nil {
 			now.applyChange(c)
 		}
 	}
@@ -97,8 +97,8 @@ func stateAfter(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 func mutatingCommands(steps []Step) string {
 	var out []string
 	for i := range steps {
-		if steps[i].change != nil {
-			line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.Default), " <<")
+		if steps[i].clusterChange != nil {
+			line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.DefaultCommand), " <<")
 			out = append(out, strings.TrimPrefix(line, "kubectl "))
 		}
 	}
@@ -108,11 +108,11 @@ func mutatingCommands(steps []Step) string {
 // cartRouting describes the waypoints of the cart Service: its primary
 // waypoint, followed by the canary percentage and canary waypoint if there is
 // one.
-func (f *NamespaceState) cartRouting() string {
+func (f *NamespaceState) describeCartWaypoints() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
 			text := f.waypointOf(s).name
-			if canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel); canary.name != "" {
+			if canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel); canary.name != "" {
 				text += " " + s.Metadata.Annotations[canaryWeightAnnotation] + "% " + canary.name
 			}
 			return text
@@ -138,12 +138,12 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 			"canary 100: refused | apply 100: cart-waypoint | apply 100: cart-waypoint | delete: START | " +
 				"delete: refused",
 		} {
-			f := shopState(t, start)
+			f := shopNamespaceState(t, start)
 			for _, one := range strings.Split(story, " | ") {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
-				o := Options{Account: "cart", For: "service", Image: "a/b"}
-				_, _ = fmt.Sscan(share, &o.Percent) // delete has no percentage
+				o := Options{ServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
+				_, _ = fmt.Sscan(share, &o.TrafficPercent) // delete has no percentage
 				var steps []Step
 				var err error
 				switch verb {
@@ -168,13 +168,14 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 					}
 					continue
 				}
-				lost, err := f.UnenforcedAfter(steps)
+				lost, err := f.PoliciesUnenforcedAfter(steps)
 				next := stateAfter(t, f, steps)
-				if got := next.cartRouting(); err != nil || got != want {
+				if got := next.describeCartWaypoints(); err != nil || got != want {
 					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
 						mutatingCommands(steps))
 				}
-				if leaves := f.cartRouting() != "" && next.cartRouting() == ""; (len(lost) > 0) != leaves {
+				if leaves := f.describeCartWaypoints() != "" &&
+					next.describeCartWaypoints() == ""; (len(lost) > 0) != leaves {
 					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
 				}
 				f = next
@@ -193,13 +194,13 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 func TestUnenforcedAfter(t *testing.T) {
 	loses := func(f *NamespaceState, steps []Step) string {
 		t.Helper()
-		lost, err := f.UnenforcedAfter(steps)
+		lost, err := f.PoliciesUnenforcedAfter(steps)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return fmt.Sprint(lost)
 	}
-	f := shopState(t, "waypoint")
+	f := shopNamespaceState(t, "waypoint")
 	steps, _, err := f.planDelete("waypoint")
 	if got := loses(f, steps); err != nil ||
 		!strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
@@ -209,12 +210,12 @@ func TestUnenforcedAfter(t *testing.T) {
 		"label namespace shop --overwrite istio.io/use-waypoint-") {
 		t.Errorf("the namespace's label stays:\n%s", got)
 	}
-	steps, _, err = Apply(f, Options{Account: "cart", For: "service", Percent: 100})
+	steps, _, err = Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfter(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("%v %s", err, got)
 	}
-	steps, _, err = Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
+	steps, _, err = Apply(f, Options{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
 		t.Errorf("the waypoint no longer takes what is sent to Services, which loses %s, %v", got, err)
 	}
@@ -224,18 +225,18 @@ func TestUnenforcedAfter(t *testing.T) {
 // refer to a waypoint of the same name in another namespace, and removes labels
 // in other namespaces that refer to the deleted waypoint.
 func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
-	f := shopState(t, "waypoint",
+	f := shopNamespaceState(t, "waypoint",
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"far","namespace":"shop","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"infra"}},"spec":{}}`,
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.crossNamespaceUsers = []kubeObject{}
+	f.crossNamespaceWaypointUsers = []kubeObject{}
 	var other kubeObject
 	if err := json.Unmarshal(
 		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
-	f.crossNamespaceUsers = append(f.crossNamespaceUsers, other)
+	f.crossNamespaceWaypointUsers = append(f.crossNamespaceWaypointUsers, other)
 	steps, _, err := f.planDelete("own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
@@ -251,14 +252,16 @@ delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want
 }
 
 func TestApply(t *testing.T) {
-	o := Options{Account: "cart", Image: "registry.example/waypoint:1", For: "service", Percent: 100}
-	steps, notes, err := Apply(shopState(t, ""), o)
+	o := Options{
+		ServiceAccount: "cart", Image: "registry.example/waypoint:1", TrafficType: "service", TrafficPercent: 100,
+	}
+	steps, notes, err := Apply(shopNamespaceState(t, ""), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
 	for i := range steps {
-		line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.Default), " <<")
+		line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.DefaultCommand), " <<")
 		got = append(got, line)
 	}
 	if want := `kubectl apply -f -
@@ -277,7 +280,8 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 			"account web") {
 		t.Errorf("%s\n%q", steps[0].Stdin, notes)
 	}
-	if _, _, err := Apply(shopState(t, ""), Options{Account: "card", For: "service"}); err == nil ||
+	if _, _, err := Apply(shopNamespaceState(t, ""),
+		Options{ServiceAccount: "card", TrafficType: "service"}); err == nil ||
 		!strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
@@ -287,12 +291,12 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 // the istiod revision, because a revisioned istiod handles only Gateways that
 // name it.
 func TestGatewayGetsRevisionLabel(t *testing.T) {
-	f := shopState(t, "waypoint")
+	f := shopNamespaceState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
 	for want, o := range map[string]Options{
 		"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"},
 	} {
-		o.Account, o.For = "cart", "service"
+		o.ServiceAccount, o.TrafficType = "cart", "service"
 		steps, _, err := Apply(f, o)
 		if err != nil || !slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Stdin, want) }) {
 			t.Errorf("no %s: %v %+v", want, err, steps)
@@ -317,7 +321,8 @@ func TestWaypointName(t *testing.T) {
 		t.Error(got)
 	}
 	for _, name := range []string{long, "7up", "a.b", "none"} {
-		if _, _, err := Apply(shopState(t, ""), Options{Account: "cart", For: "service", Waypoint: name}); err == nil {
+		if _, _, err := Apply(shopNamespaceState(t, ""),
+			Options{ServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
 			t.Errorf("%s is taken", name)
 		}
 	}
@@ -358,7 +363,7 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 		f := parseState(t,
 			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
 		f.getObject = fakeObjectGetter(all)
-		steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
+		steps, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s\nwant %s", owner, got, want)
 		}

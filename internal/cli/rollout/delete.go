@@ -35,8 +35,8 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 		// consequences.
 		rest := f.fallbackWaypoint(s, deleted)
 		if shiftsTrafficBack(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
-			!slices.ContainsFunc(checks, func(c Step) bool { return c.readiness.waypoint == rest }) {
-			checks = append(checks, f.awaitFallbackStep(rest))
+			!slices.ContainsFunc(checks, func(c Step) bool { return c.awaitedReadiness.waypoint == rest }) {
+			checks = append(checks, f.awaitFallbackWaypointStep(rest))
 		}
 		handedOver, err := h.addService(f, s, deleted, 0)
 		if err != nil {
@@ -46,13 +46,15 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	}
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
-	for _, list := range [][]kubeObject{services, f.meshEntries, f.crossNamespaceUsers, {f.Namespace}} {
+	for _, list := range [][]kubeObject{
+		services, f.serviceAndWorkloadEntries, f.crossNamespaceWaypointUsers, {f.Namespace},
+	} {
 		for i := range list {
 			o := &list[i]
-			relabelled, rest := f.unbindSteps(o, deleted)
+			relabelled, rest := f.detachFromWaypointSteps(o, deleted)
 			steps = append(steps, relabelled...)
 			if len(relabelled) > 0 && (o.Kind == "Service" || o.Kind == "ServiceEntry") {
-				waits = append(waits, awaitBindingStep(o, deleted, true))
+				waits = append(waits, awaitWaypointBindingStep(o, deleted, true))
 			}
 			if rest != (waypointRef{}) && len(relabelled) > 0 {
 				steps = slices.Insert(steps, 0, awaitProgrammedStep(rest))
@@ -61,14 +63,14 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	}
 	if f.namespaceWaypoint() == deleted {
 		for i := range f.Services {
-			if _, named := labeledWaypoint(&f.Services[i], useWaypointLabel, waypointNamespaceLabel); !named {
-				waits = append(waits, awaitBindingStep(&f.Services[i], deleted, true))
+			if _, named := waypointFromLabels(&f.Services[i], useWaypointLabel, waypointNamespaceLabel); !named {
+				waits = append(waits, awaitWaypointBindingStep(&f.Services[i], deleted, true))
 			}
 		}
 	}
 	var pods []*kubeObject
 	for i := range f.Pods {
-		if own, _ := labeledWaypoint(&f.Pods[i], useWaypointLabel, waypointNamespaceLabel); own == deleted {
+		if own, _ := waypointFromLabels(&f.Pods[i], useWaypointLabel, waypointNamespaceLabel); own == deleted {
 			pods = append(pods, &f.Pods[i])
 		}
 	}
@@ -89,19 +91,19 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	default:
 		steps = append(steps, Step{
-			Args:   []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},
-			change: &objectChange{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
+			Args:          []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},
+			clusterChange: &objectChange{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
 		})
 	}
-	for _, p := range f.extensions {
+	for _, p := range f.gatewayExtensions {
 		if refs := p.targetRefs(); len(refs) == 1 && p.targetsGateway(waypoint) {
 			notes = append(notes, fmt.Sprintf("%s %s targets only Gateway %s and will have no effect once the "+
 				"Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
 		}
 	}
-	if len(f.crossNamespaceErrors) > 0 && g != nil {
+	if len(f.otherNamespaceReadErrors) > 0 && g != nil {
 		notes = append(notes, "cannot check other namespaces for mesh-wide policies or for labels that refer to this "+
-			"waypoint: "+f.crossNamespaceErrors[0])
+			"waypoint: "+f.otherNamespaceReadErrors[0])
 	}
 	return steps, notes, nil
 }
@@ -110,9 +112,9 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 // the waypoint that is being deleted. They remove the labels and annotations
 // that refer to that waypoint. If they restore the waypoint that o used
 // earlier, the second result identifies it.
-func (f *NamespaceState) unbindSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
+func (f *NamespaceState) detachFromWaypointSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
-	if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
+	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
 		labels[useWaypointLabel] = previousWaypointLabel(o)
 		if _, exists := o.Metadata.Labels[waypointNamespaceLabel]; exists {
 			labels[waypointNamespaceLabel] = nil // it referred to the deleted waypoint
@@ -124,7 +126,7 @@ func (f *NamespaceState) unbindSteps(o *kubeObject, deleted waypointRef) (steps 
 			}
 		}
 	}
-	if canary, _ := labeledWaypoint(o, canaryLabel, canaryNamespaceLabel); canary == deleted {
+	if canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel); canary == deleted {
 		labels[canaryLabel] = nil
 		for name, where := range map[string]jsonObject{canaryNamespaceLabel: labels} {
 			if _, exists := o.Metadata.Labels[name]; exists {

@@ -23,34 +23,34 @@ type Step struct {
 	RepeatUntil *OutputCondition
 	// change describes the step's effect on the cluster. It is nil for a step
 	// that only waits.
-	change *objectChange
+	clusterChange *objectChange
 	// readiness, if set, replaces the kubectl invocation when the step is run,
 	// so that the command can report progress and the reason why a pod fails.
-	readiness *readinessCondition
+	awaitedReadiness *readinessCondition
 	// delay, if set, makes the step a pause instead of a kubectl invocation.
-	delay time.Duration
+	pauseDuration time.Duration
 }
 
 func pauseStep(d time.Duration) Step {
-	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, delay: d}
+	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
 }
 
 // An OutputCondition is met when a command's output contains Substring or, if
 // Absent is true, when it does not.
 type OutputCondition struct {
-	Substring string
-	Absent    bool
+	Substring    string
+	MustBeAbsent bool
 }
 
 func (u *OutputCondition) isMet(output string) bool {
-	return strings.Contains(output, u.Substring) != u.Absent
+	return strings.Contains(output, u.Substring) != u.MustBeAbsent
 }
 
 // An objectChange is a JSON merge patch for an object, which is created if it
 // does not exist. A nil patch deletes the object.
 type objectChange struct {
 	kind, namespace, name string
-	patch                 jsonObject
+	mergePatch            jsonObject
 }
 
 type jsonObject = map[string]any
@@ -59,13 +59,13 @@ type jsonObject = map[string]any
 func (s *Step) ShellCommand(k kubectl.Command) string {
 	line := k.CommandLine(s.Args...)
 	switch {
-	case s.delay > 0:
+	case s.pauseDuration > 0:
 		return strings.Join(s.Args, " ")
-	case s.readiness != nil:
-		for _, args := range slices.Backward(s.readiness.preliminaryKubectlCalls()) {
+	case s.awaitedReadiness != nil:
+		for _, args := range slices.Backward(s.awaitedReadiness.kubectlArgsBeforeRolloutStatus()) {
 			line = k.CommandLine(args...) + "\n" + line
 		}
-	case s.RepeatUntil != nil && s.RepeatUntil.Absent:
+	case s.RepeatUntil != nil && s.RepeatUntil.MustBeAbsent:
 		return "while " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
 	case s.RepeatUntil != nil:
 		return "until " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
@@ -86,20 +86,20 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 	for i := range steps {
 		var err error
 		switch s := &steps[i]; {
-		case s.readiness != nil:
+		case s.awaitedReadiness != nil:
 			read := func(ctx context.Context) (*waypointWorkload, error) {
-				return readWaypointWorkload(ctx, k, s.readiness.waypoint)
+				return readWaypointWorkload(ctx, k, s.awaitedReadiness.waypoint)
 			}
 			// All readiness waits precede the first change to a Service or a
 			// pod.
-			if err = s.readiness.pollUntilMet(ctx, read, log); err != nil {
+			if err = s.awaitedReadiness.pollUntilMet(ctx, read, log); err != nil {
 				err = fmt.Errorf("%w\nNo label was changed, so no traffic was moved", err)
 			}
-		case s.delay > 0:
+		case s.pauseDuration > 0:
 			select {
 			case <-ctx.Done():
 				err = ctx.Err()
-			case <-time.After(s.delay):
+			case <-time.After(s.pauseDuration):
 			}
 		case s.RepeatUntil != nil:
 			err = s.pollUntilMet(ctx, k)
@@ -164,7 +164,7 @@ func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) St
 		}
 	}
 	return Step{
-		Args: args, change: &objectChange{
+		Args: args, clusterChange: &objectChange{
 			o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}},
 		},
 	}
@@ -178,7 +178,7 @@ func patchStep(o *kubeObject, patch jsonObject) Step {
 			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
 			"-p", string(b),
 		},
-		change: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
+		clusterChange: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
 	}
 }
 
@@ -208,7 +208,7 @@ func awaitProgrammedStep(p waypointRef) Step {
 // awaitBindingStep returns a step that waits until istiod reports that the
 // Service o is bound to the given waypoint. If unbound is true, the step waits
 // until the Service is no longer bound to it.
-func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
+func awaitWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 	return Step{
 		Args: []string{
 			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",
@@ -216,6 +216,6 @@ func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 		},
 		// istiod's message is "Successfully attached to waypoint shop/cart",
 		// possibly followed by ". " and more text.
-		RepeatUntil: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
+		RepeatUntil: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", MustBeAbsent: unbound},
 	}
 }

@@ -22,22 +22,22 @@ type NamespaceState struct {
 
 	// meshEntries are the ServiceEntries and WorkloadEntries, which can use a
 	// waypoint as Services do.
-	meshEntries []kubeObject
-	gateways    []kubeObject
+	serviceAndWorkloadEntries []kubeObject
+	gateways                  []kubeObject
 	// policies are the AuthorizationPolicies and RequestAuthentications of this
 	// namespace and of Istio's root namespace.
-	policies   []kubeObject
-	extensions []kubeObject // objects of extensionKinds
+	policies          []kubeObject
+	gatewayExtensions []kubeObject // objects of extensionKinds
 	// crossNamespaceUsers are the objects in other namespaces whose labels name
 	// a waypoint of this namespace.
-	crossNamespaceUsers []kubeObject
+	crossNamespaceWaypointUsers []kubeObject
 
 	networkPolicies []kubeObject
 	// extensionErrors are the errors from reading resources that could deny
 	// requests at a waypoint.
-	extensionErrors []string
+	extensionReadErrors []string
 	// crossNamespaceErrors are the errors from reading other namespaces.
-	crossNamespaceErrors []string
+	otherNamespaceReadErrors []string
 
 	// getObject reads one object from the namespace. It is used to follow the
 	// owner references of pods.
@@ -46,7 +46,7 @@ type NamespaceState struct {
 
 // requiredKinds are the resource kinds that must be readable for any command to
 // work.
-const requiredKinds = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
+const requiredResourceKinds = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
 // rootNamespace is Istio's default root namespace, which holds the mesh-wide
 // policies. MeshConfig can name a different one.
@@ -63,14 +63,14 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 		return nil, err
 	}
 	var all objectList
-	if err := k.Get(ctx, &all, requiredKinds, "-n", namespace); err != nil {
+	if err := k.Get(ctx, &all, requiredResourceKinds, "-n", namespace); err != nil {
 		return nil, err
 	}
 	f.addObjects(all.Items)
 	var root objectList
 	if err := k.Get(ctx, &root, "authorizationpolicies.security.istio.io,requestauthentications.security.istio.io",
 		"-n", rootNamespace); err != nil {
-		f.crossNamespaceErrors = append(f.crossNamespaceErrors, err.Error())
+		f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, err.Error())
 	} else if namespace != rootNamespace {
 		f.addObjects(root.Items)
 	}
@@ -82,14 +82,14 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 // of its kind, such as Pods or Services.
 func (f *NamespaceState) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
-		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.meshEntries,
-		"WorkloadEntry":       &f.meshEntries,
+		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.serviceAndWorkloadEntries,
+		"WorkloadEntry":       &f.serviceAndWorkloadEntries,
 		"AuthorizationPolicy": &f.policies, "RequestAuthentication": &f.policies, "NetworkPolicy": &f.networkPolicies,
 	}
 	for _, o := range objects {
 		list := lists[o.Kind]
 		if list == nil {
-			list = &f.extensions
+			list = &f.gatewayExtensions
 		}
 		*list = append(*list, o)
 	}
@@ -102,12 +102,12 @@ func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.
 		var all objectList
 		if err := k.Get(ctx, &all, "namespaces,services,serviceentries.networking.istio.io", "-A", "-l",
 			label+"="+waypoint); err != nil {
-			f.crossNamespaceErrors = append(f.crossNamespaceErrors, err.Error())
+			f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, err.Error())
 			return
 		}
 		for _, o := range all.Items {
 			if o.namespace() != f.namespaceName() {
-				f.crossNamespaceUsers = append(f.crossNamespaceUsers, o)
+				f.crossNamespaceWaypointUsers = append(f.crossNamespaceWaypointUsers, o)
 			}
 		}
 	}
@@ -135,7 +135,7 @@ func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 // the waypoint's name and namespace. The second result reports whether the
 // first label is present. If its value is "none", the returned waypoint is the
 // zero value.
-func labeledWaypoint(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
+func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
 	name, named := o.Metadata.Labels[label]
 	if name == "" || name == "none" {
 		return waypointRef{}, named
@@ -146,7 +146,7 @@ func labeledWaypoint(o *kubeObject, label, namespaceLabel string) (p waypointRef
 // waypointOf returns the waypoint of a Service or pod: the one that its own
 // label names, or else that of the namespace.
 func (f *NamespaceState) waypointOf(o *kubeObject) waypointRef {
-	if p, named := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); named {
+	if p, named := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); named {
 		return p
 	}
 	return f.namespaceWaypoint()
@@ -155,7 +155,7 @@ func (f *NamespaceState) waypointOf(o *kubeObject) waypointRef {
 // namespaceWaypoint returns the waypoint that the namespace's label names.
 // Objects without a waypoint label inherit it.
 func (f *NamespaceState) namespaceWaypoint() waypointRef {
-	p, _ := labeledWaypoint(&f.Namespace, useWaypointLabel, waypointNamespaceLabel)
+	p, _ := waypointFromLabels(&f.Namespace, useWaypointLabel, waypointNamespaceLabel)
 	return p
 }
 

@@ -15,7 +15,7 @@ import (
 // The fake cluster has no TrafficExtension CRD and forbids reading Telemetries.
 var fakeKubectlOutput = map[string]string{
 	"namespace":                             `{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}`,
-	requiredKinds:                           `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
+	requiredResourceKinds:                   `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
 	"envoyfilters.networking.istio.io":      `{"items":[{"kind":"EnvoyFilter","metadata":{"name":"lua"}}]}`,
 	"trafficextensions.extensions.istio.io": `error: the server doesn't have a resource type "trafficextensions"`,
 	"telemetries.telemetry.istio.io":        `Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden`,
@@ -69,21 +69,22 @@ func TestReadNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.extensions) != 1 || len(f.networkPolicies) != 1 ||
+	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.gatewayExtensions) != 1 ||
+		len(f.networkPolicies) != 1 ||
 		len(f.Pods) != 1 || f.findGateway("old") == nil {
 		t.Errorf("%+v", f)
 	}
-	if len(f.extensionErrors) != 1 ||
-		!strings.Contains(f.extensionErrors[0], "telemetries.telemetry.istio.io is forbidden") {
-		t.Errorf("%q", f.extensionErrors)
+	if len(f.extensionReadErrors) != 1 ||
+		!strings.Contains(f.extensionReadErrors[0], "telemetries.telemetry.istio.io is forbidden") {
+		t.Errorf("%q", f.extensionReadErrors)
 	}
 }
 
 // TestRunStopsAtFirstFailedStep verifies that no step runs after a failed one,
 // whichever step fails.
 func TestRunStopsAtFirstFailedStep(t *testing.T) {
-	f := shopState(t, "waypoint")
-	steps, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 10, Image: "a/b"})
+	f := shopNamespaceState(t, "waypoint")
+	steps, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
 	if err != nil || len(steps) < 5 {
 		t.Fatalf("%d steps: %v", len(steps), err)
 	}
@@ -93,7 +94,7 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 		for j := range marked {
 			marked[j].Args = append([]string{marked[j].Args[0], fmt.Sprintf("step-%d", j)}, marked[j].Args[1:]...)
 			// The fake kubectl records every step as a call.
-			marked[j].readiness, marked[j].delay = nil, 0
+			marked[j].awaitedReadiness, marked[j].pauseDuration = nil, 0
 			if marked[j].RepeatUntil != nil {
 				marked[j].RepeatUntil = &OutputCondition{Substring: "done"}
 			}

@@ -20,7 +20,7 @@ var extensionKinds = []string{
 
 // meshEntryKinds are the resource kinds, other than Services and pods, that can
 // use a waypoint.
-var meshEntryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
+var serviceAndWorkloadEntryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
 
 // networkPolicyKind is the resource kind of NetworkPolicies. They select pods
 // by label, so one can apply to the pods of a single waypoint.
@@ -32,7 +32,7 @@ const networkPolicyKind = "networkpolicies.networking.k8s.io"
 // may not be installed or readable. An error matters only if a Service leaves a
 // waypoint, so it is saved for retargetPolicies.
 func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
-	kinds := slices.Concat(extensionKinds, meshEntryKinds, []string{networkPolicyKind})
+	kinds := slices.Concat(extensionKinds, serviceAndWorkloadEntryKinds, []string{networkPolicyKind})
 	var all objectList
 	if k.Get(ctx, &all, strings.Join(kinds, ","), "-n", namespace) == nil {
 		f.addObjects(all.Items)
@@ -49,7 +49,7 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 		case err == nil:
 			f.addObjects(found[i].Items)
 		case !isUnknownKind(err):
-			f.extensionErrors = append(f.extensionErrors, err.Error())
+			f.extensionReadErrors = append(f.extensionReadErrors, err.Error())
 		}
 	}
 }
@@ -81,15 +81,15 @@ func (f *NamespaceState) retargetPolicies(
 	if len(oldWaypoints) == 0 {
 		return nil, nil, nil
 	}
-	if f.extensionErrors != nil {
+	if f.extensionReadErrors != nil {
 		return nil, nil, fmt.Errorf("cannot read all resources that may target waypoint %s, so waypoint %s might "+
 			"allow requests that are denied today; rerun the command with permission to read them:\n%s",
-			strings.Join(oldWaypoints, ", "), newWaypoint.name, strings.Join(f.extensionErrors, "\n"))
+			strings.Join(oldWaypoints, ", "), newWaypoint.name, strings.Join(f.extensionReadErrors, "\n"))
 	}
 	if err := f.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
 		return nil, nil, err
 	}
-	for _, p := range slices.Concat(f.policies, f.extensions) {
+	for _, p := range slices.Concat(f.policies, f.gatewayExtensions) {
 		if p.namespace() != newWaypoint.namespace || p.targetsGateway(newWaypoint.name) ||
 			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue

@@ -27,18 +27,18 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 		`patch requestauthentication.security.istio.io login -n shop --type merge -p '{"spec":{"targetRef":null,` +
 		both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
-	f := shopState(t, "waypoint", gatewayTargetingObjects...)
-	o := Options{Account: "cart", For: "service", Percent: 100}
+	f := shopNamespaceState(t, "waypoint", gatewayTargetingObjects...)
+	o := Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, notes, err := Apply(f, o)
 	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("%v\n%s\n%q", err, got, notes)
 	}
-	if lost, err := f.UnenforcedAfter(steps); err != nil || len(lost) > 0 {
+	if lost, err := f.PoliciesUnenforcedAfter(steps); err != nil || len(lost) > 0 {
 		t.Errorf("%v %v", lost, err)
 	}
 	// At 0% no traffic moves, so no policy needs to be retargeted.
-	o.Percent = 0
+	o.TrafficPercent = 0
 	if steps, _, err = Apply(f, o); err != nil || mutatingCommands(steps) != "apply -f -" {
 		t.Errorf("%v\n%s", err, mutatingCommands(steps))
 	}
@@ -52,22 +52,22 @@ func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 		"waypoint in namespace infra": func(f *NamespaceState) {
 			f.Namespace.Metadata.Labels[waypointNamespaceLabel] = "infra"
 		},
-		"cannot read all resources": func(f *NamespaceState) { f.extensionErrors = []string{"forbidden"} },
+		"cannot read all resources": func(f *NamespaceState) { f.extensionReadErrors = []string{"forbidden"} },
 		"Istio's maximum of 16 targetRefs": func(f *NamespaceState) {
-			f.extensions = parseState(t,
+			f.gatewayExtensions = parseState(t,
 				`{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+
-					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensions
+					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).gatewayExtensions
 		},
 		"NetworkPolicy web restricts access": func(f *NamespaceState) {
 			f.networkPolicies = parseState(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
 {"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}}}`).networkPolicies
 		},
 	} {
-		f := shopState(t, "waypoint",
+		f := shopNamespaceState(t, "waypoint",
 			`{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 		change(f)
 		for _, percent := range []int{10, 100} {
-			o := Options{Account: "cart", For: "service", Percent: percent}
+			o := Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
 			if steps, _, err := Apply(f, o); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("apply: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
@@ -76,22 +76,22 @@ func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 			}
 		}
 	}
-	f := shopState(t, "")
-	f.extensionErrors = []string{"forbidden"}
-	if _, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 100}); err != nil {
+	f := shopNamespaceState(t, "")
+	f.extensionReadErrors = []string{"forbidden"}
+	if _, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Errorf("who leaves no waypoint loses nothing: %v", err)
 	}
-	f = shopState(t, "waypoint",
+	f = shopNamespaceState(t, "waypoint",
 		`{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
-	if _, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 100}); err != nil {
+	if _, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestDeleteRestoresPodWaypoint(t *testing.T) {
-	f := shopState(t, "")
+	f := shopNamespaceState(t, "")
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
-	steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
+	steps, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("%v\n%s", err, got)

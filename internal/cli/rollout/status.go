@@ -68,7 +68,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	}
 	r.checkWaypointPods(f.findGateway(waypoint), w)
 	f.readCrossNamespaceUsers(ctx, k, waypoint)
-	services := r.checkTraffic(f)
+	services := r.checkTrafficUsesWaypoint(f)
 	r.checkProxies(readProxyStatuses(ctx, k, namespace, w.pods))
 	r.checkPolicies(f, services)
 	return r, ctx.Err()
@@ -124,8 +124,8 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 	} else {
 		r.addPassedCheck("replicas", message)
 	}
-	if d != nil && d.creationError() != "" {
-		r.addCheck("replicas", Failed, "pods cannot be created: "+d.creationError(), describe)
+	if d != nil && d.podCreationError() != "" {
+		r.addCheck("replicas", Failed, "pods cannot be created: "+d.podCreationError(), describe)
 	}
 	var images []string
 	for i := range w.pods {
@@ -180,7 +180,7 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 // checkPolicies adds a check to the report that lists the policies and
 // extensions that target the waypoint or one of its Services.
 func (r *StatusReport) checkPolicies(f *NamespaceState, services []string) {
-	for _, p := range slices.Concat(f.policies, f.extensions) {
+	for _, p := range slices.Concat(f.policies, f.gatewayExtensions) {
 		for _, ref := range p.targetRefs() {
 			target := strings.ToLower(ref.Kind) + " " + ref.Name
 			switch {

@@ -140,7 +140,7 @@ func (r *StatusReport) checkProxies(proxies []*proxyStatus) {
 			return
 		case p.err != nil && !p.ready: // It may not have opened the port yet.
 		case p.err != nil:
-			r.addCheck("proxy", Failed, "cannot query pod "+p.pod+": "+p.err.Error(), r.logHint(p))
+			r.addCheck("proxy", Failed, "cannot query pod "+p.pod+": "+p.err.Error(), r.kubectlLogsHint(p))
 		default:
 			r.checkProxy(p)
 			requests, reached = requests+p.requestCount, reached+1
@@ -156,7 +156,7 @@ func (r *StatusReport) checkProxies(proxies []*proxyStatus) {
 	}
 }
 
-func (r *StatusReport) logHint(p *proxyStatus) string {
+func (r *StatusReport) kubectlLogsHint(p *proxyStatus) string {
 	return fmt.Sprintf("Check its log: kubectl logs -n %s %s", r.Namespace, p.pod)
 }
 
@@ -172,7 +172,7 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 			"Check it with: istioctl proxy-status")
 	case p.topSnapshot.NotReadyReason != "":
 		r.addCheck("proxy", failure,
-			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.topSnapshot.NotReadyReason, r.logHint(p))
+			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.topSnapshot.NotReadyReason, r.kubectlLogsHint(p))
 	default:
 		r.addPassedCheck("proxy", pod+" runs gowaypoint "+p.version)
 	}
@@ -198,12 +198,12 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 			strings.TrimSuffix(pod+" is not connected to istiod: "+p.topSnapshot.ControlPlane.Error, ": "),
 			"Check that istiod is running and that the pod can reach it on port 15012.")
 	}
-	r.checkProblems(p)
+	r.checkProxyReportedProblems(p)
 }
 
 // checkProblems adds a check for each problem that the replica p reports about
 // itself.
-func (r *StatusReport) checkProblems(p *proxyStatus) {
+func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
 	if !slices.ContainsFunc(p.topSnapshot.Problems, func(problem problems.Problem) bool {
 		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale
 	}) {
@@ -227,9 +227,9 @@ func (r *StatusReport) checkProblems(p *proxyStatus) {
 			result = Warning
 		default:
 		}
-		if problem.Affects != "" {
-			text += " (" + problem.Affects + ")"
+		if problem.AffectedScope != "" {
+			text += " (" + problem.AffectedScope + ")"
 		}
-		r.addCheck(name, result, "pod "+p.pod+": "+text, cmp.Or(problem.Hint, r.logHint(p)))
+		r.addCheck(name, result, "pod "+p.pod+": "+text, cmp.Or(problem.Hint, r.kubectlLogsHint(p)))
 	}
 }

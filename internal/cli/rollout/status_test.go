@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-const healthyShop = `
+const healthyShopNamespaceJSON = `
 {"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint"}}}
 {"kind":"Gateway","metadata":{"name":"waypoint","namespace":"shop","labels":{}},"spec":{"gatewayClassName":"istio-waypoint"}}
 {"kind":"Service","metadata":{"name":"waypoint","namespace":"shop","labels":{"gateway.istio.io/managed":"istio.io-mesh-controller"}}}
@@ -52,7 +52,7 @@ func TestStatusOfTraffic(t *testing.T) {
 		},
 	} {
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
-		r.checkTraffic(parseState(t, strings.Replace(healthyShop, c.from, c.to, 1)))
+		r.checkTrafficUsesWaypoint(parseState(t, strings.Replace(healthyShopNamespaceJSON, c.from, c.to, 1)))
 		if got := unpassedChecks(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
 			t.Errorf("%s: got %q and OK %v, want %q\n%+v", c.name, got, r.OK, c.want, r.Checks)
 		}
@@ -68,7 +68,8 @@ func TestStatusOfImages(t *testing.T) {
 		{"healthy", "a/new", newTestWorkload(t, "a/new", "a/new", readyStatus), ""},
 		{"ignored annotation", "new", newTestWorkload(t, "a/old", "a/old", readyStatus), "image=failed"},
 		{
-			"failed upgrade", "a/new", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			"failed upgrade", "a/new",
+			newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", imagePullBackOffStatus),
 			"pod=failed image=failed",
 		},
 		{"no Deployment", "a/new", &waypointWorkload{}, "replicas=failed"},

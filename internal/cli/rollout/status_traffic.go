@@ -18,13 +18,13 @@ const (
 
 // checkTraffic checks that traffic is directed to the waypoint, and returns the
 // names of the Services that use it.
-func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
+func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceState) (names []string) {
 	here := waypointRef{r.Namespace, r.Gateway}
 	handles := cmp.Or(f.findGateway(r.Gateway).Metadata.Labels[waypointForLabel], "service")
 	before := len(r.Checks)
 	var services, pods []*kubeObject
-	for _, o := range slices.Concat(f.Services, f.meshEntries) {
-		_, labeled := labeledWaypoint(&o, useWaypointLabel, waypointNamespaceLabel)
+	for _, o := range slices.Concat(f.Services, f.serviceAndWorkloadEntries) {
+		_, labeled := waypointFromLabels(&o, useWaypointLabel, waypointNamespaceLabel)
 		switch {
 		case o.Kind == "WorkloadEntry":
 			if f.waypointOf(&o) == here && (handles == "workload" || handles == "all") {
@@ -37,9 +37,10 @@ func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
 	}
-	for i := range f.crossNamespaceUsers {
-		o := &f.crossNamespaceUsers[i]
-		if primaryWaypoint, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); o.Kind != "Namespace" {
+	for i := range f.crossNamespaceWaypointUsers {
+		o := &f.crossNamespaceWaypointUsers[i]
+		if primaryWaypoint, _ := waypointFromLabels(o, useWaypointLabel,
+			waypointNamespaceLabel); o.Kind != "Namespace" {
 			r.checkWaypointBinding(o, primaryWaypoint)
 		} else if primaryWaypoint == here {
 			r.addPassedCheck("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
@@ -92,7 +93,7 @@ func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypo
 	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
 	rejected := c != nil && c.Status == "True" && !strings.Contains(c.Message+".", "waypoint "+here.String()+".")
 	if primaryWaypoint != here {
-		if canary, _ := labeledWaypoint(o, canaryLabel, canaryNamespaceLabel); canary != here {
+		if canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel); canary != here {
 			return false
 		}
 		claim = fmt.Sprintf("%s sends %s%% of its connections to the waypoint", name,

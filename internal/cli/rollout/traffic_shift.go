@@ -15,8 +15,8 @@ import (
 func (f *NamespaceState) serviceTrafficSteps(
 	s *kubeObject, newWaypoint waypointRef, percent int,
 ) (steps, after []Step, err error) {
-	own, named := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
-	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+	own, named := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	if shared && canary != newWaypoint && percent > 0 {
 		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
 			"0%% --name %s\"", describeObject(s), canary, canary.name)
@@ -63,7 +63,7 @@ func (f *NamespaceState) serviceTrafficSteps(
 		}
 		steps = append(steps, labelStep(s, labels))
 	}
-	after = f.awaitShiftSteps(s, newWaypoint, rest, percent)
+	after = f.awaitTrafficShiftSteps(s, newWaypoint, rest, percent)
 	if shared && canary == newWaypoint && percent%100 == 0 {
 		after = append(after, annotateStep(s, jsonObject{canaryWeightAnnotation: nil}))
 	}
@@ -75,18 +75,18 @@ func (f *NamespaceState) serviceTrafficSteps(
 
 // awaitShiftSteps returns the steps that wait until istiod reports that Service
 // s is bound to the intended waypoints.
-func (f *NamespaceState) awaitShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []Step {
+func (f *NamespaceState) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []Step {
 	switch {
 	case percent == 100:
-		return []Step{awaitBindingStep(s, newWaypoint, false)}
+		return []Step{awaitWaypointBindingStep(s, newWaypoint, false)}
 	case rest == (waypointRef{}):
-		return []Step{awaitBindingStep(s, newWaypoint, true)}
+		return []Step{awaitWaypointBindingStep(s, newWaypoint, true)}
 	case percent == 0:
-		return []Step{awaitBindingStep(s, rest, false)}
+		return []Step{awaitWaypointBindingStep(s, rest, false)}
 	}
-	canaryAccepted := awaitBindingStep(s, rest, false)
-	canaryAccepted.RepeatUntil = &OutputCondition{Substring: canaryRejectedMessage, Absent: true}
-	return []Step{awaitBindingStep(s, rest, false), canaryAccepted}
+	canaryAccepted := awaitWaypointBindingStep(s, rest, false)
+	canaryAccepted.RepeatUntil = &OutputCondition{Substring: canaryRejectedMessage, MustBeAbsent: true}
+	return []Step{awaitWaypointBindingStep(s, rest, false), canaryAccepted}
 }
 
 // canaryRejectedMessage appears in a Service's status if istiod rejects its

@@ -12,19 +12,19 @@ import (
 
 // UnenforcedAfter returns the policies that are enforced now but would no
 // longer be enforced after steps have run.
-func (f *NamespaceState) UnenforcedAfter(steps []Step) ([]proxypath.EnforcementLoss, error) {
+func (f *NamespaceState) PoliciesUnenforcedAfter(steps []Step) ([]proxypath.EnforcementLoss, error) {
 	now := f.snapshot()
 	before, err := now.toManifestSet()
 	if err != nil {
 		return nil, err
 	}
 	for i := range steps {
-		if c := steps[i].change; c != nil {
+		if c := steps[i].clusterChange; c != nil {
 			now.applyChange(c)
 		}
 	}
 	var out []proxypath.EnforcementLoss
-	for _, after := range now.canaryVariants() {
+	for _, after := range now.canaryClusterStates() {
 		set, err := after.toManifestSet()
 		if err != nil {
 			return nil, err
@@ -51,7 +51,8 @@ func objectKey(kind, namespace, name string) string { return kind + " " + namesp
 func (f *NamespaceState) snapshot() objectSet {
 	s := objectSet{}
 	for _, list := range [][]kubeObject{
-		{f.Namespace}, f.Pods, f.Services, f.meshEntries, f.gateways, f.policies, f.crossNamespaceUsers,
+		{f.Namespace}, f.Pods, f.Services, f.serviceAndWorkloadEntries, f.gateways, f.policies,
+		f.crossNamespaceWaypointUsers,
 	} {
 		for i := range list {
 			o := &list[i]
@@ -67,13 +68,13 @@ func (f *NamespaceState) snapshot() objectSet {
 func (s objectSet) applyChange(c *objectChange) {
 	key := objectKey(c.kind, c.namespace, c.name)
 	switch {
-	case c.patch == nil:
+	case c.mergePatch == nil:
 		delete(s, key)
 		return
-	case s[key] == nil && c.patch["kind"] == nil:
+	case s[key] == nil && c.mergePatch["kind"] == nil:
 		return // a pod owner, which the set does not hold
 	}
-	s[key] = mergePatch(s[key], c.patch)
+	s[key] = mergePatch(s[key], c.mergePatch)
 }
 
 // mergePatch returns the result of applying a JSON merge patch (RFC 7396) to an
@@ -101,7 +102,7 @@ func mergePatch(to, patch jsonObject) jsonObject {
 // canaryVariants returns the cluster states in which policy enforcement must be
 // checked. The first is s itself. If any Service has a canary waypoint, the
 // second is a copy in which each canary is the Service's primary waypoint.
-func (s objectSet) canaryVariants() []objectSet {
+func (s objectSet) canaryClusterStates() []objectSet {
 	shared := maps.Clone(s)
 	second := false
 	for key, o := range s {

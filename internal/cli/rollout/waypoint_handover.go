@@ -22,8 +22,8 @@ const propagationDelay = 2 * time.Second
 // receives no traffic. Istio versions before 1.32 ignore the canary, so these
 // steps have no effect there.
 type waypointHandover struct {
-	prepareSteps []Step // configure the waypoint that gains traffic
-	shiftSteps   []Step // move the traffic while both waypoints are configured
+	configureWaypointSteps []Step // configure the waypoint that gains traffic
+	trafficShiftSteps      []Step // move the traffic while both waypoints are configured
 }
 
 // addService plans the steps that send the given percentage of the connections
@@ -32,8 +32,8 @@ type waypointHandover struct {
 func (h *waypointHandover) addService(
 	f *NamespaceState, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
-	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
-	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	rest := f.fallbackWaypoint(s, newWaypoint)
 	_, inheritsCanary := f.Namespace.Metadata.Labels[canaryLabel]
 	resumed := own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
@@ -47,15 +47,15 @@ func (h *waypointHandover) addService(
 		return nil, err
 	}
 	record := func(phase *[]Step, step Step) {
-		*phase, state = append(*phase, step), mergePatch(state, step.change.patch)
+		*phase, state = append(*phase, step), mergePatch(state, step.clusterChange.mergePatch)
 	}
 	prepare := func(waypoint waypointRef) {
 		labels := jsonObject{canaryLabel: waypoint.name}
 		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
 			labels[canaryNamespaceLabel] = nil
 		}
-		record(&h.prepareSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&h.prepareSteps, labelStep(s, labels))
+		record(&h.configureWaypointSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&h.configureWaypointSteps, labelStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
@@ -63,7 +63,7 @@ func (h *waypointHandover) addService(
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&h.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
+		record(&h.trafficShiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: previousWaypointLabel(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
@@ -73,7 +73,7 @@ func (h *waypointHandover) addService(
 			prepare(newWaypoint)
 		}
 		if percent%100 == 0 {
-			record(&h.shiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&h.trafficShiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)
@@ -87,7 +87,7 @@ func (h *waypointHandover) addService(
 // steps returns the steps that configure the waypoint that gains traffic, and
 // then the steps that move the traffic. Each group is followed by a pause.
 func (h *waypointHandover) steps() (steps []Step) {
-	for _, phase := range [][]Step{h.prepareSteps, h.shiftSteps} {
+	for _, phase := range [][]Step{h.configureWaypointSteps, h.trafficShiftSteps} {
 		if len(phase) > 0 {
 			steps = slices.Concat(steps, phase, []Step{pauseStep(propagationDelay)})
 		}
@@ -99,8 +99,8 @@ func (h *waypointHandover) steps() (steps []Step) {
 // connections of Service s to newWaypoint moves some connections back to the
 // Service's other waypoint.
 func shiftsTrafficBack(s *kubeObject, newWaypoint waypointRef, percent int) bool {
-	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
-	canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	// Istio ignores an invalid weight, too.
 	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation])
 	return own == newWaypoint && percent < 100 || canary == newWaypoint && percent < current

@@ -60,7 +60,7 @@ func (d *deployment) usesImage(image string) bool {
 }
 
 // creationError returns why pods cannot be created, such as an exceeded quota.
-func (d *deployment) creationError() string {
+func (d *deployment) podCreationError() string {
 	for _, c := range d.Status.Conditions {
 		if c.Type == "ReplicaFailure" && c.Status == "True" {
 			return c.Reason + ": " + c.Message
@@ -117,53 +117,53 @@ func (w *waypointWorkload) readyPodCount() (n int) {
 type readinessCondition struct {
 	waypoint waypointRef
 	// image is the image that all pods must run; nil accepts any.
-	image *string
+	requiredImage *string
 	// isFallback is true for a waypoint that traffic returns to. One ready pod
 	// is then enough, so that an unfinished rollout of that waypoint does not
 	// block a rollback.
-	isFallback bool
-	timeout    time.Duration
+	isFallbackWaypoint bool
+	timeout            time.Duration
 }
 
 // awaitImageStep returns a step that waits until all pods of the waypoint p are
 // ready and run image. A nil image accepts any image.
-func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
+func (f *NamespaceState) awaitPodsWithImageStep(p waypointRef, image *string) Step {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return Step{
 		Args: []string{
 			"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String(),
 		},
-		readiness: &readinessCondition{waypoint: p, image: image, timeout: timeout},
+		awaitedReadiness: &readinessCondition{waypoint: p, requiredImage: image, timeout: timeout},
 	}
 }
 
 // awaitFallbackStep returns a rollout step that waits until the waypoint p, to
 // which traffic is about to return, has at least one ready pod.
-func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
+func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return Step{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
 			"--timeout=" + timeout.String(),
 		},
-		readiness: &readinessCondition{waypoint: p, isFallback: true, timeout: timeout},
+		awaitedReadiness: &readinessCondition{waypoint: p, isFallbackWaypoint: true, timeout: timeout},
 	}
 }
 
 // preliminaryKubectlCalls returns the arguments of the kubectl commands that a
 // printed script must run before "kubectl rollout status". Without those
 // commands, the status could describe the previous container image.
-func (r *readinessCondition) preliminaryKubectlCalls() (calls [][]string) {
+func (r *readinessCondition) kubectlArgsBeforeRolloutStatus() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
 			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
 			"--timeout=" + r.timeout.String(),
 		})
 	}
-	if r.image != nil {
+	if r.requiredImage != nil {
 		wait("create")
-		if *r.image != "" {
-			wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=` + *r.image)
+		if *r.requiredImage != "" {
+			wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=` + *r.requiredImage)
 		}
 	}
 	return calls
@@ -181,14 +181,14 @@ type readinessState struct {
 func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.isFallback || d == nil && r.image == nil):
+	case ready > 0 && (r.isFallbackWaypoint || d == nil && r.requiredImage == nil):
 		return readinessState{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return readinessState{
 			message: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
 		}
 	case d == nil:
-	case r.image != nil && !d.usesImage(*r.image):
+	case r.requiredImage != nil && !d.usesImage(*r.requiredImage):
 		return readinessState{
 			message: "its Deployment still has image " + d.Spec.Template.Image(),
 			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
@@ -199,8 +199,8 @@ func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 		return readinessState{
 			conditionMet: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
 		}
-	case d.creationError() != "":
-		return readinessState{message: "its pods cannot be created: " + d.creationError(), failing: true}
+	case d.podCreationError() != "":
+		return readinessState{message: "its pods cannot be created: " + d.podCreationError(), failing: true}
 	}
 	state := readinessState{message: "the rollout is in progress"}
 	for i := range w.pods {
@@ -229,7 +229,7 @@ func (r *readinessCondition) pollUntilMet(
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
 		w, err := readWorkload(ctx)
-		if r.isFallback && kubectl.IsForbidden(err) { // It may be in another team's namespace.
+		if r.isFallbackWaypoint && kubectl.IsForbidden(err) { // It may be in another team's namespace.
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {

@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	readyStatus    = `{"conditions":[{"type":"Ready","status":"True"}],"containerStatuses":[{"state":{"running":{}}}]}`
-	creatingStatus = `{"containerStatuses":[{"state":{"waiting":{"reason":"ContainerCreating"}}}]}`
-	noImageStatus  = `{"containerStatuses":[{"state":{"waiting":{"reason":"ImagePullBackOff","message":"not found"}}}]}`
-	crashingStatus = `{"containerStatuses":[{"name":"istio-proxy","state":{"waiting":{"reason":"CrashLoopBackOff"}},
+	readyStatus            = `{"conditions":[{"type":"Ready","status":"True"}],"containerStatuses":[{"state":{"running":{}}}]}`
+	creatingStatus         = `{"containerStatuses":[{"state":{"waiting":{"reason":"ContainerCreating"}}}]}`
+	imagePullBackOffStatus = `{"containerStatuses":[{"state":{"waiting":{"reason":"ImagePullBackOff","message":"not found"}}}]}`
+	crashingStatus         = `{"containerStatuses":[{"name":"istio-proxy","state":{"waiting":{"reason":"CrashLoopBackOff"}},
 		"lastState":{"terminated":{"reason":"OOMKilled","exitCode":137}}}]}`
-	noNodeStatus = `{"conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable"}]}`
+	unscheduledPodStatus = `{"conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable"}]}`
 )
 
 // newTestWorkload returns a one-replica Deployment with the given image, and
@@ -66,30 +66,34 @@ func TestAwaitReadiness(t *testing.T) {
 			"still has image a/old",
 		},
 		{"slow", newTestWorkload(t, "a/new", "a/new", creatingStatus), false, DefaultTimeout, "ContainerCreating"},
-		{"no node", newTestWorkload(t, "a/new", "a/new", noNodeStatus), false, DefaultTimeout, "Unschedulable"},
+		{"no node", newTestWorkload(t, "a/new", "a/new", unscheduledPodStatus), false, DefaultTimeout, "Unschedulable"},
 		{
 			"crash", newTestWorkload(t, "a/new", "a/new", crashingStatus), false, failureGracePeriod,
 			"code 137 (OOMKilled)",
 		},
 		{
-			"only the old pod is ready", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			"only the old pod is ready",
+			newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", imagePullBackOffStatus),
 			false, failureGracePeriod, "ImagePullBackOff: not found",
 		},
 		{
-			"an earlier attempt failed", newTestWorkload(t, "a/new", "a/typo", noImageStatus, "a/new", creatingStatus),
+			"an earlier attempt failed",
+			newTestWorkload(t, "a/new", "a/typo", imagePullBackOffStatus, "a/new", creatingStatus),
 			false, DefaultTimeout, "ContainerCreating",
 		},
 		{
-			"fallback in a rollout", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			"fallback in a rollout", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", imagePullBackOffStatus),
 			true, 0, "<nil>",
 		},
 		{
-			"fallback is down", newTestWorkload(t, "a/new", "a/new", noImageStatus), true, failureGracePeriod,
+			"fallback is down", newTestWorkload(t, "a/new", "a/new", imagePullBackOffStatus), true, failureGracePeriod,
 			"ImagePullBackOff",
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := readinessCondition{image: new("a/new"), isFallback: c.fallback, timeout: DefaultTimeout}
+			r := readinessCondition{
+				requiredImage: new("a/new"), isFallbackWaypoint: c.fallback, timeout: DefaultTimeout,
+			}
 			start := time.Now()
 			err := r.pollUntilMet(t.Context(),
 				func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
@@ -103,7 +107,7 @@ func TestAwaitReadiness(t *testing.T) {
 // TestReadinessWaitsPrecedeLabelChanges verifies that each command waits for
 // the waypoint that gains traffic before it changes any label.
 func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
-	f := shopState(t, "waypoint")
+	f := shopNamespaceState(t, "waypoint")
 	for _, c := range []struct {
 		command string
 		percent int
@@ -118,14 +122,16 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 				return f.planDelete("cart-waypoint")
 			},
 		}[c.command]
-		steps, _, err := plan(f, Options{Account: "cart", For: "service", Image: "a/b", Percent: c.percent})
+		steps, _, err := plan(f, Options{
+			ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
+		})
 		var awaited []string
 		for _, s := range steps {
-			if s.change != nil && s.change.kind == "Service" {
+			if s.clusterChange != nil && s.clusterChange.kind == "Service" {
 				break
 			}
-			if s.readiness != nil {
-				awaited = append(awaited, s.readiness.waypoint.name)
+			if s.awaitedReadiness != nil {
+				awaited = append(awaited, s.awaitedReadiness.waypoint.name)
 			}
 		}
 		if got := strings.Join(awaited, " "); err != nil || got != c.want {
@@ -139,7 +145,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 // for a Service before it receives the first connection, and stays configured
 // until after the last one.
 func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
-	f := shopState(t, "waypoint")
+	f := shopNamespaceState(t, "waypoint")
 	for _, c := range []struct {
 		percent int
 		// want lists the Service's waypoints at each pause and at the end.
@@ -152,26 +158,26 @@ func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
 		{0, "waypoint 0% cart-waypoint | waypoint"},
 		{0, "waypoint"},
 	} {
-		o := Options{Account: "cart", For: "service", Image: "a/b", Percent: c.percent}
+		o := Options{ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
 		steps, _, err := Apply(f, o)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var states []string
 		for i, s := range steps {
-			if s.delay == 0 {
+			if s.pauseDuration == 0 {
 				continue
 			}
 			interrupted := stateAfter(t, f, steps[:i])
-			states = append(states, interrupted.cartRouting())
+			states = append(states, interrupted.describeCartWaypoints())
 			again, _, err := Apply(interrupted, o)
-			if got := stateAfter(t, interrupted, again).cartRouting(); err != nil ||
+			if got := stateAfter(t, interrupted, again).describeCartWaypoints(); err != nil ||
 				!strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
 			}
 		}
 		f = stateAfter(t, f, steps)
-		if got := strings.Join(append(states, f.cartRouting()), " | "); got != c.want {
+		if got := strings.Join(append(states, f.describeCartWaypoints()), " | "); got != c.want {
 			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // A Window holds a waypoint's traffic statistics for the interval between two
 // readings of its /top admin endpoint. Scripts rely on its JSON form.
 type Window struct {
-	Node    string    `json:"node"`
+	NodeID  string    `json:"node"`
 	EndTime time.Time `json:"at"`
 	// DurationSeconds is the length of the interval.
 	DurationSeconds float64        `json:"seconds"`
@@ -31,18 +31,18 @@ type Window struct {
 // routes with the most requests first.
 type RouteStats struct {
 	metrics.RouteKey
-	Requests uint64 `json:"requests"`
-	Errors   uint64 `json:"errors"`
-	Denied   uint64 `json:"denied"`
+	Requests       uint64 `json:"requests"`
+	Errors         uint64 `json:"errors"`
+	DeniedRequests uint64 `json:"denied"`
 	// Rate and DeniedRate are in requests per second.
-	Rate       float64 `json:"requests_per_second"`
-	DeniedRate float64 `json:"denied_per_second"`
-	ErrorRatio float64 `json:"error_share"` // errors per request that was not denied
+	RequestsPerSecond float64 `json:"requests_per_second"`
+	DeniedPerSecond   float64 `json:"denied_per_second"`
+	ErrorRatio        float64 `json:"error_share"` // errors per request that was not denied
 	// P50 and P99 are latency quantiles, in milliseconds, of the requests that
 	// were not denied. They overestimate by at most one eighth, and are -1 if
 	// there were no such requests.
-	P50 float64 `json:"p50_ms"`
-	P99 float64 `json:"p99_ms"`
+	P50LatencyMillis float64 `json:"p50_ms"`
+	P99LatencyMillis float64 `json:"p99_ms"`
 }
 
 // PolicyStats counts the decisions that one authorization policy made during
@@ -67,35 +67,36 @@ type FailureStats struct {
 // zero.
 func NewWindow(from, to *admin.TopSnapshot) Window {
 	w := Window{
-		Node: to.Node, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
+		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
 		Routes:   []RouteStats{},
 		Policies: []PolicyStats{},
 	}
-	w.Replicas = to.Replicas
+	w.Replicas = to.ReplicaCoverage
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.CountingSince.Equal(to.CountingSince) {
-		for i := range from.Routes {
-			before[from.Routes[i].RouteKey] = &from.Routes[i]
+		for i := range from.RouteCounts {
+			before[from.RouteCounts[i].RouteKey] = &from.RouteCounts[i]
 		}
 	}
-	for i := range to.Routes {
-		now, earlier := &to.Routes[i], before[to.Routes[i].RouteKey]
+	for i := range to.RouteCounts {
+		now, earlier := &to.RouteCounts[i], before[to.RouteCounts[i].RouteKey]
 		if earlier == nil {
 			earlier = &metrics.RouteCounts{}
 		}
 		r := RouteStats{
 			RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors,
-			Denied: now.Denied - earlier.Denied,
+			DeniedRequests: now.Denied - earlier.Denied,
 		}
 		if r.Requests == 0 {
 			continue
 		}
-		r.Rate, r.DeniedRate = w.perSecond(r.Requests), w.perSecond(r.Denied)
-		if passed := r.Requests - r.Denied; passed > 0 {
+		r.RequestsPerSecond, r.DeniedPerSecond = w.perSecond(r.Requests), w.perSecond(r.DeniedRequests)
+		if passed := r.Requests - r.DeniedRequests; passed > 0 {
 			r.ErrorRatio = float64(r.Errors) / float64(passed)
 		}
 		durations := subtractHistograms(now.Durations, earlier.Durations)
-		r.P50, r.P99 = latencyQuantileMillis(durations, 0.5), latencyQuantileMillis(durations, 0.99)
+		r.P50LatencyMillis, r.P99LatencyMillis = latencyQuantileMillis(durations, 0.5),
+			latencyQuantileMillis(durations, 0.99)
 		w.Routes = append(w.Routes, r)
 	}
 	slices.SortStableFunc(w.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
@@ -110,12 +111,12 @@ func (w *Window) computeFailureStats(from, to *admin.TopSnapshot) {
 		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.GroupID}
 	}
 	before := map[kind]uint64{}
-	for i := range from.Failures {
-		before[of(&from.Failures[i])] += from.Failures[i].Count
+	for i := range from.FailureCounts {
+		before[of(&from.FailureCounts[i])] += from.FailureCounts[i].Count
 	}
 	w.Failures = []FailureStats{}
-	for i := range to.Failures {
-		f := FailureStats{FailureCount: to.Failures[i], FailuresInWindow: to.Failures[i].Count}
+	for i := range to.FailureCounts {
+		f := FailureStats{FailureCount: to.FailureCounts[i], FailuresInWindow: to.FailureCounts[i].Count}
 		if earlier := before[of(&f.FailureCount)]; earlier <= f.FailuresInWindow {
 			f.FailuresInWindow -= earlier
 		}
@@ -129,12 +130,12 @@ func (w *Window) computeFailureStats(from, to *admin.TopSnapshot) {
 
 func (w *Window) computePolicyStats(from, to *admin.TopSnapshot) {
 	before := map[admin.PolicyDecisionCount]uint64{}
-	for _, p := range from.Policies {
+	for _, p := range from.PolicyDecisionCounts {
 		n := p.Decisions
 		p.Decisions = 0
 		before[p] = n
 	}
-	for _, p := range to.Policies {
+	for _, p := range to.PolicyDecisionCounts {
 		k := p
 		k.Decisions = 0
 		x := PolicyStats{PolicyDecisionCount: p, DecisionsInWindow: p.Decisions}

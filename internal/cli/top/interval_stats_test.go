@@ -18,7 +18,7 @@ func TestWindowTable(t *testing.T) {
 	key := func(service, route string) metrics.RouteKey {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
 	}
-	from := &admin.TopSnapshot{TakenAt: since, CountingSince: since, Routes: []metrics.RouteCounts{
+	from := &admin.TopSnapshot{TakenAt: since, CountingSince: since, RouteCounts: []metrics.RouteCounts{
 		{
 			RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50,
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
@@ -27,19 +27,19 @@ func TestWindowTable(t *testing.T) {
 			RouteKey: key("quiet.shop", "default"), Requests: 7,
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
 		},
-	}, Policies: []admin.PolicyDecisionCount{
+	}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
 		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 57},
 		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 3},
 	}}
-	to := &admin.TopSnapshot{Node: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
-		TakenAt: since.Add(10 * time.Second), CountingSince: since, Routes: []metrics.RouteCounts{
+	to := &admin.TopSnapshot{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
+		TakenAt: since.Add(10 * time.Second), CountingSince: since, RouteCounts: []metrics.RouteCounts{
 			{
 				RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150,
 				Durations: []metrics.DurationCount{{Micros: 1000, Count: 545}, {Micros: 2_500_000, Count: 5}},
 			},
-			from.Routes[1],
+			from.RouteCounts[1],
 			{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
-		}, Policies: []admin.PolicyDecisionCount{
+		}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
 			{Policy: "none", Action: "ALLOW", Result: "denied", Enforcement: "dry_run", Decisions: 4},
 			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 557},
 			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 105},
@@ -72,8 +72,9 @@ func TestWindowTable(t *testing.T) {
 	if got := w.Table(1); got != short {
 		t.Errorf("got\n%s", got)
 	}
-	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 || w.Routes[0].P50 != 1 ||
-		w.Routes[0].P99 != 1 {
+	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 ||
+		w.Routes[0].P50LatencyMillis != 1 ||
+		w.Routes[0].P99LatencyMillis != 1 {
 		t.Errorf("%+v", w.Routes)
 	}
 }
@@ -88,14 +89,14 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 		}
 	}
 	from := &admin.TopSnapshot{
-		TakenAt: at, Failures: []diagnosis.FailureCount{
+		TakenAt: at, FailureCounts: []diagnosis.FailureCount{
 			of(failures.NoRoute, "", "no rule is for the request's path", 7),
 			of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2),
 		},
 	}
 	to := &admin.TopSnapshot{
-		TakenAt: at.Add(10 * time.Second), Failures: []diagnosis.FailureCount{
-			from.Failures[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
+		TakenAt: at.Add(10 * time.Second), FailureCounts: []diagnosis.FailureCount{
+			from.FailureCounts[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},
 	}
 	w := NewWindow(from, to)

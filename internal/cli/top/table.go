@@ -15,13 +15,14 @@ func (w *Window) Table(maxRows int) string {
 	var b bytes.Buffer
 	var requests, errors, denied uint64
 	for i := range w.Routes {
-		requests, errors, denied = requests+w.Routes[i].Requests, errors+w.Routes[i].Errors, denied+w.Routes[i].Denied
+		requests, errors, denied = requests+w.Routes[i].Requests, errors+w.Routes[i].Errors,
+			denied+w.Routes[i].DeniedRequests
 	}
 	fraction := 0.0
 	if requests > denied {
 		fraction = float64(errors) / float64(requests-denied)
 	}
-	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.Node),
+	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.NodeID),
 		w.EndTime.Format(time.TimeOnly),
 		formatRate(w.perSecond(requests)), formatPercent(fraction), formatRate(w.perSecond(denied)))
 	if w.Replicas != nil {
@@ -41,8 +42,9 @@ func (w *Window) Table(maxRows int) string {
 			line("", "", "", "", "", fmt.Sprintf("… and %d more", len(w.Routes)-maxRows))
 			break
 		}
-		line(formatRate(r.Rate), formatPercent(r.ErrorRatio), formatRate(r.DeniedRate), formatMillis(r.P50),
-			formatMillis(r.P99), formatRoute(&r))
+		line(formatRate(r.RequestsPerSecond), formatPercent(r.ErrorRatio), formatRate(r.DeniedPerSecond),
+			formatMillis(r.P50LatencyMillis),
+			formatMillis(r.P99LatencyMillis), formatRoute(&r))
 	}
 	if len(w.Routes) == 0 {
 		line("-", "-", "-", "-", "-", "no requests")

@@ -43,13 +43,13 @@ const (
 type CA struct {
 	securityv1.UnimplementedIstioCertificateServiceServer
 
-	cert    *x509.Certificate
-	key     *ecdsa.PrivateKey
-	rootPEM []byte
-	pool    *x509.CertPool
+	cert         *x509.Certificate
+	key          *ecdsa.PrivateKey
+	rootPEM      []byte
+	rootCertPool *x509.CertPool
 
-	mu     sync.Mutex
-	tokens map[string]string // maps a token to its SPIFFE identity
+	mu              sync.Mutex
+	identityByToken map[string]string // maps a token to its SPIFFE identity
 }
 
 // New returns a CA with a newly generated root certificate.
@@ -71,8 +71,11 @@ func New() (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &CA{cert: cert, key: key, rootPEM: certPEM(der), pool: x509.NewCertPool(), tokens: map[string]string{}}
-	c.pool.AddCert(cert)
+	c := &CA{
+		cert: cert, key: key, rootPEM: certPEM(der), rootCertPool: x509.NewCertPool(),
+		identityByToken: map[string]string{},
+	}
+	c.rootCertPool.AddCert(cert)
 	return c, nil
 }
 
@@ -80,7 +83,7 @@ func New() (*CA, error) {
 func (c *CA) RootPEM() []byte { return c.rootPEM }
 
 // Pool returns a pool that contains the root certificate.
-func (c *CA) Pool() *x509.CertPool { return c.pool }
+func (c *CA) Pool() *x509.CertPool { return c.rootCertPool }
 
 // NewToken returns a new bearer token for identity. It takes the place of a
 // Kubernetes service account token.
@@ -89,7 +92,7 @@ func (c *CA) NewToken(identity string) string {
 	_, _ = rand.Read(b) // crypto/rand does not fail
 	token := hex.EncodeToString(b)
 	c.mu.Lock()
-	c.tokens[token] = identity
+	c.identityByToken[token] = identity
 	c.mu.Unlock()
 	return token
 }
@@ -100,7 +103,7 @@ func (c *CA) Authenticate(ctx context.Context) (string, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	for _, v := range md.Get("authorization") {
 		c.mu.Lock()
-		id, ok := c.tokens[strings.TrimPrefix(v, "Bearer ")]
+		id, ok := c.identityByToken[strings.TrimPrefix(v, "Bearer ")]
 		c.mu.Unlock()
 		if ok {
 			return id, nil
@@ -148,7 +151,7 @@ func (c *CA) Issue(identity string) (tls.Certificate, error) {
 
 // IssueServer returns a server certificate for host and 127.0.0.1, like the
 // certificate that istiod has for its own name.
-func (c *CA) IssueServer(host string) (tls.Certificate, error) {
+func (c *CA) IssueServerCert(host string) (tls.Certificate, error) {
 	return c.issue(&x509.Certificate{
 		NotAfter: time.Now().Add(rootLifetime), DNSNames: []string{host}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}, "")

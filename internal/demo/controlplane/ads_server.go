@@ -35,15 +35,15 @@ var pushOrder = []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclien
 // An ADS stream must carry a token from the CA, and its node must be a
 // waypoint.
 type Server struct {
-	addr   string
-	grpc   *grpc.Server
-	caches map[string]*cachev3.LinearCache
+	addr           string
+	grpcServer     *grpc.Server
+	cacheByTypeURL map[string]*cachev3.LinearCache
 }
 
 // NewServer returns a Server and a listener on a free loopback port. Call
 // [Server.Serve] with the listener, and then [Server.Set].
 func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, error) {
-	cert, err := authority.IssueServer(ServerName)
+	cert, err := authority.IssueServerCert(ServerName)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -51,7 +51,7 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &Server{addr: l.Addr().String(), caches: map[string]*cachev3.LinearCache{}}
+	s := &Server{addr: l.Addr().String(), cacheByTypeURL: map[string]*cachev3.LinearCache{}}
 	mux := &cachev3.MuxCache{
 		Classify:      func(r *cachev3.Request) string { return r.GetTypeUrl() },
 		ClassifyDelta: func(r *cachev3.DeltaRequest) string { return r.GetTypeUrl() },
@@ -61,9 +61,9 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 		xdsclient.TypeRoute, xdsclient.TypeSecret, xdsclient.TypeExtensionConfig,
 	}, pushOrder...) {
 		c := cachev3.NewLinearCache(t)
-		s.caches[t], mux.Caches[t] = c, c
+		s.cacheByTypeURL[t], mux.Caches[t] = c, c
 	}
-	s.grpc = grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{
+	s.grpcServer = grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{
 		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
 	})))
 	check := serverv3.CallbackFuncs{
@@ -78,8 +78,8 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 			return nil
 		},
 	}
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(s.grpc, serverv3.NewServer(ctx, mux, check))
-	securityv1.RegisterIstioCertificateServiceServer(s.grpc, authority)
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(s.grpcServer, serverv3.NewServer(ctx, mux, check))
+	securityv1.RegisterIstioCertificateServiceServer(s.grpcServer, authority)
 	return s, l, nil
 }
 
@@ -87,18 +87,18 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 func (s *Server) Addr() string { return s.addr }
 
 // Serve accepts connections on l until Close is called.
-func (s *Server) Serve(l net.Listener) error { return s.grpc.Serve(l) }
+func (s *Server) Serve(l net.Listener) error { return s.grpcServer.Serve(l) }
 
 // Close stops the server and terminates all streams.
-func (s *Server) Close() { s.grpc.Stop() }
+func (s *Server) Close() { s.grpcServer.Stop() }
 
 // Set replaces the served resources with r. It first sends new and changed
 // resources in dependency order, and then removals in the reverse order.
 // Unchanged resources are not sent.
-func (s *Server) Set(r Resources) error {
+func (s *Server) SetResources(r Resources) error {
 	removed := map[string][]string{}
 	for _, t := range pushOrder {
-		now := s.caches[t].GetResources()
+		now := s.cacheByTypeURL[t].GetResources()
 		changed := map[string]types.Resource{}
 		for name, m := range r[t] {
 			if old, ok := now[name]; !ok || !proto.Equal(old, m) {
@@ -111,14 +111,14 @@ func (s *Server) Set(r Resources) error {
 			}
 		}
 		if len(changed) > 0 {
-			if err := s.caches[t].UpdateResources(changed, nil); err != nil {
+			if err := s.cacheByTypeURL[t].UpdateResources(changed, nil); err != nil {
 				return fmt.Errorf("%s: %w", t, err)
 			}
 		}
 	}
 	for i := len(pushOrder) - 1; i >= 0; i-- {
 		if names := removed[pushOrder[i]]; len(names) > 0 {
-			if err := s.caches[pushOrder[i]].UpdateResources(nil, names); err != nil {
+			if err := s.cacheByTypeURL[pushOrder[i]].UpdateResources(nil, names); err != nil {
 				return fmt.Errorf("%s: %w", pushOrder[i], err)
 			}
 		}

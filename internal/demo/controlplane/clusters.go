@@ -30,14 +30,14 @@ const (
 )
 
 const (
-	originalDstFilterName = "envoy.filters.listener.original_dst"
-	httpOptionsName       = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-	hbonePort             = 15008
+	originalDstFilterName   = "envoy.filters.listener.original_dst"
+	httpProtocolOptionsName = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+	hbonePort               = 15008
 )
 
 // fixedClusters returns the clusters that every waypoint has, regardless of its
 // Services.
-func (b *xdsBuilder) fixedClusters() []*clusterv3.Cluster {
+func (b *xdsBuilder) serviceIndependentClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
 		UpstreamProtocolOptions:   explicitHTTP2(&corev3.Http2ProtocolOptions{AllowConnect: true}),
@@ -89,7 +89,7 @@ func (b *xdsBuilder) baseCluster(name string, http *upstreamv3.HttpProtocolOptio
 		}},
 	}
 	if http != nil {
-		c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(http)}
+		c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpProtocolOptionsName: b.marshalAny(http)}
 	}
 	return c
 }
@@ -135,10 +135,10 @@ func (b *xdsBuilder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, 
 	switch p.Protocol {
 	case manifests.HTTP2:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})}
-	case manifests.AutoDetect:
+	case manifests.AutoDetectProtocol:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: useDownstreamProtocol()}
 	}
-	c := b.baseCluster(chainName(s, p.Number, kind), http)
+	c := b.baseCluster(filterChainName(s, p.Number, kind), http)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: c.GetName(), EdsConfig: &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},

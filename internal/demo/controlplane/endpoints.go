@@ -35,7 +35,8 @@ func (b *xdsBuilder) loadAssignment(
 		canonical, revision := pod.CanonicalService()
 		metadata := map[string]map[string]any{
 			"istio": {
-				"workload": strings.Join([]string{pod.Workload, pod.Namespace, canonical, revision, clusterID}, ";"),
+				"workload": strings.Join([]string{pod.WorkloadName, pod.Namespace, canonical, revision, clusterID},
+					";"),
 			},
 		}
 		at := netip.AddrPortFrom(pod.IP, port).String()
@@ -88,13 +89,13 @@ func workloadResource(p *manifests.Pod) proto.Message {
 	if p.UsesHBONE {
 		number(5, 1) // tunnel_protocol HBONE
 	}
-	text(7, p.Account.Name)
+	text(7, p.ServiceAccount.Name)
 	text(10, canonical)
 	text(11, revision)
-	if !p.InDeployment {
+	if !p.OwnedByDeployment {
 		number(12, 2) // workload_type POD
 	}
-	text(13, p.Workload)
+	text(13, p.WorkloadName)
 	text(18, clusterID)
 	text(20, workloadUID(p))
 	m := &emptypb.Empty{}

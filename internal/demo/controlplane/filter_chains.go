@@ -33,7 +33,7 @@ import (
 
 // httpChain returns the filter chain that serves port p of s as HTTP.
 func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
-	name := chainName(s, p.Number, "http")
+	name := filterChainName(s, p.Number, "http")
 	m := b.httpConnectionManager(p.Number, b.serviceRoutes(name, s, p),
 		slices.Concat(b.pluginFilters(s, "AUTHN"), b.jwtFilters(s), b.pluginFilters(s, "AUTHZ"),
 			b.compilePolicies(s, false).HTTPFilters()), b.pluginFilters(s, "STATS", ""))
@@ -46,7 +46,7 @@ func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listene
 // directHTTPChain and directTCPChain return the filter chains for traffic
 // addressed to workloads instead of a Service. Only policies that target the
 // waypoint itself apply to this traffic.
-func (b *xdsBuilder) directHTTPChain() *listenerv3.FilterChain {
+func (b *xdsBuilder) workloadHTTPFilterChain() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
 	return &listenerv3.FilterChain{
@@ -54,7 +54,7 @@ func (b *xdsBuilder) directHTTPChain() *listenerv3.FilterChain {
 	}
 }
 
-func (b *xdsBuilder) directTCPChain() *listenerv3.FilterChain {
+func (b *xdsBuilder) workloadTCPFilterChain() *listenerv3.FilterChain {
 	return &listenerv3.FilterChain{
 		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.connectAuthorityFilter()},
 			b.tcpFilters("encap", b.compilePolicies(nil, true))...),
@@ -62,7 +62,7 @@ func (b *xdsBuilder) directTCPChain() *listenerv3.FilterChain {
 }
 
 func (b *xdsBuilder) tcpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
-	name := chainName(s, p.Number, "tcp")
+	name := filterChainName(s, p.Number, "tcp")
 	return &listenerv3.FilterChain{Name: name, Filters: b.tcpFilters(name, b.compilePolicies(s, true))}
 }
 

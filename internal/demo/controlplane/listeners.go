@@ -122,7 +122,7 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 		ListenerFilters: []*listenerv3.ListenerFilter{
 			b.originalDstFilter(),
 			{
-				Name: "envoy.filters.listener.http_inspector", FilterDisabled: uninspectedPorts(b.mesh),
+				Name: "envoy.filters.listener.http_inspector", FilterDisabled: portsWithoutHTTPInspector(b.mesh),
 				ConfigType: &listenerv3.ListenerFilter_TypedConfig{
 					TypedConfig: b.marshalAny(&inspectorv3.HttpInspector{}),
 				},
@@ -134,14 +134,14 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 		ports := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 		for i := range s.Ports {
 			p := &s.Ports[i]
-			for _, kind := range chainKinds(p) {
+			for _, kind := range filterChainProtocols(p) {
 				if kind == "http" {
 					l.FilterChains = append(l.FilterChains, b.httpChain(s, p))
 				} else {
 					l.FilterChains = append(l.FilterChains, b.tcpChain(s, p))
 				}
 			}
-			ports[strconv.Itoa(int(p.Number))] = b.portMatch(s, p)
+			ports[strconv.Itoa(int(p.Number))] = b.portFilterChainAction(s, p)
 		}
 		byIP.RangeMatchers = append(byIP.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
 			Ranges: []*xdscorev3.CidrRange{
@@ -152,7 +152,7 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 			}, nil),
 		})
 	}
-	l.FilterChains = append(l.FilterChains, b.directTCPChain(), b.directHTTPChain())
+	l.FilterChains = append(l.FilterChains, b.workloadTCPFilterChain(), b.workloadHTTPFilterChain())
 	l.FilterChainMatcher = &xdsmatcherv3.Matcher{
 		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
 			Input:    b.typedExtension("ip", &inputv3.DestinationIPInput{}),
@@ -165,21 +165,21 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 // portMatch returns the matcher action that selects the filter chain for port p
 // of s. If the port declares no protocol, the result of http_inspector chooses
 // between the HTTP and the TCP chain.
-func (b *xdsBuilder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
-	list := chainKinds(p)
+func (b *xdsBuilder) portFilterChainAction(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
+	list := filterChainProtocols(p)
 	if len(list) == 1 {
-		return b.chainMatch(chainName(s, p.Number, list[0]))
+		return b.selectFilterChainAction(filterChainName(s, p.Number, list[0]))
 	}
-	http := b.chainMatch(chainName(s, p.Number, "http"))
+	http := b.selectFilterChainAction(filterChainName(s, p.Number, "http"))
 	return nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
 		Input: b.typedExtension("application-protocol", &inputv3.ApplicationProtocolInput{}),
 		// The quotes are part of the value, because the input is a list of
 		// individually quoted protocols.
 		TreeType: exactMatchMap(map[string]*xdsmatcherv3.Matcher_OnMatch{"'h2c'": http, "'http/1.1'": http}),
-	}, b.chainMatch(chainName(s, p.Number, "tcp")))
+	}, b.selectFilterChainAction(filterChainName(s, p.Number, "tcp")))
 }
 
-func (b *xdsBuilder) chainMatch(name string) *xdsmatcherv3.Matcher_OnMatch {
+func (b *xdsBuilder) selectFilterChainAction(name string) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{
 		OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.typedExtension(name, wrapperspb.String(name))},
 	}
@@ -206,7 +206,7 @@ func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Mat
 // uninspectedPorts returns a predicate that matches the ports that need no
 // protocol detection by http_inspector. On such a port, all Services declare
 // the same kind of protocol. The result is nil if there is no such port.
-func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
+func portsWithoutHTTPInspector(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
 	seen := map[uint16]map[string]bool{}
 	for _, s := range m.Services {
 		for i := range s.Ports {
@@ -214,7 +214,7 @@ func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPre
 			if seen[p.Number] == nil {
 				seen[p.Number] = map[string]bool{}
 			}
-			for _, kind := range chainKinds(p) {
+			for _, kind := range filterChainProtocols(p) {
 				seen[p.Number][kind] = true
 			}
 		}
@@ -243,16 +243,16 @@ func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPre
 // connectOriginateListener returns the internal listener that tunnels traffic
 // to mesh pods over HBONE.
 func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
-	l := b.originateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
+	l := b.hboneOriginateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
 // innerOriginateListener and outerOriginateListener return the listeners for
 // double HBONE to other networks. Every managed waypoint has them.
-func (b *xdsBuilder) innerOriginateListener() *listenerv3.Listener {
+func (b *xdsBuilder) innerConnectOriginateListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
-	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
+	l := b.hboneOriginateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
 		&corev3.HeaderValue{Key: "x-forwarded-network"})
 	local := filterStateValue("envoy.filters.listener.original_dst.local_ip",
 		"%DYNAMIC_METADATA(envoy.filters.listener.original_dst:local)%")
@@ -269,14 +269,15 @@ func (b *xdsBuilder) innerOriginateListener() *listenerv3.Listener {
 	return l
 }
 
-func (b *xdsBuilder) outerOriginateListener() *listenerv3.Listener {
-	l := b.originateListener("outer_connect_originate", "%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
+func (b *xdsBuilder) outerConnectOriginateListener() *listenerv3.Listener {
+	l := b.hboneOriginateListener("outer_connect_originate",
+		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
 		&corev3.HeaderValue{Key: "x-istio-source", Value: "waypoint"})
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
-func (b *xdsBuilder) originateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
+func (b *xdsBuilder) hboneOriginateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
 	tunnel := &tcpproxyv3.TcpProxy_TunnelingConfig{Hostname: hostname}
 	if header != nil {
 		tunnel.HeadersToAdd = []*corev3.HeaderValueOption{

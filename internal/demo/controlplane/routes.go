@@ -31,7 +31,7 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 	// As in istiod, the rules of all VirtualServices are concatenated, and the
 	// HTTPRoutes are merged into one list that takes the place of the first.
 	var routes []*routev3.Route
-	var merged []rankedRoute
+	var merged []routeWithPrecedence
 	mergedAt, incomplete := -1, false
 	for _, r := range b.mesh.Routes {
 		if !slices.ContainsFunc(r.Parents, func(parent manifests.RouteParent) bool {
@@ -40,19 +40,19 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 		}) {
 			continue
 		}
-		if r.VirtualService {
-			routes, incomplete = append(routes, extractEnvoyRoutes(b.rankedRoutes(r, s, p))...),
-				incomplete || r.Incomplete
+		if r.IsVirtualService {
+			routes, incomplete = append(routes, extractEnvoyRoutes(b.routesWithPrecedence(r, s, p))...),
+				incomplete || r.HasSkippedMatches
 			continue
 		}
 		if mergedAt < 0 {
 			mergedAt = len(routes)
 		}
-		merged = append(merged, b.rankedRoutes(r, s, p)...)
+		merged = append(merged, b.routesWithPrecedence(r, s, p)...)
 	}
 	switch {
 	case mergedAt >= 0:
-		slices.SortStableFunc(merged, func(a, b rankedRoute) int {
+		slices.SortStableFunc(merged, func(a, b routeWithPrecedence) int {
 			return -slices.Compare(a.precedenceKey, b.precedenceKey)
 		})
 		routes = slices.Insert(routes, mergedAt, extractEnvoyRoutes(merged)...)
@@ -64,7 +64,7 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 	return b.routeConfig(name, p.Number, routes, false)
 }
 
-func extractEnvoyRoutes(ranked []rankedRoute) []*routev3.Route {
+func extractEnvoyRoutes(ranked []routeWithPrecedence) []*routev3.Route {
 	var routes []*routev3.Route
 	for _, r := range ranked {
 		routes = append(routes, r.route)
@@ -123,13 +123,15 @@ func (b *xdsBuilder) defaultRetryPolicy() *routev3.RetryPolicy {
 // RegularExpression matches. Ties go to the longer path, then to a method
 // match, then to more header matches, and then to more query parameter matches
 // (Gateway API, HTTPRouteRule.matches).
-type rankedRoute struct {
+type routeWithPrecedence struct {
 	precedenceKey []int
 	route         *routev3.Route
 }
 
-func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *manifests.Port) []rankedRoute {
-	var out []rankedRoute
+func (b *xdsBuilder) routesWithPrecedence(
+	r *manifests.Route, s *manifests.Service, p *manifests.Port,
+) []routeWithPrecedence {
+	var out []routeWithPrecedence
 	for i, rule := range r.Rules {
 		for _, m := range rule.Matches {
 			if m.Port != 0 && m.Port != p.Number {
@@ -139,7 +141,7 @@ func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *m
 			// name, and records the HTTPRoute's name in that of the route.
 			name := cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i))
 			source := fmt.Sprintf("%s~%d~%s", r.Namespace, p.Number, s.Host())
-			if r.VirtualService {
+			if r.IsVirtualService {
 				if name, source = rule.Name, r.Name; m.Name != "" {
 					name += "." + m.Name
 				}
@@ -150,7 +152,7 @@ func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *m
 					"/apis/networking.istio.io/v1/namespaces/%s/virtual-service/%s", r.Namespace, source)}),
 			}
 			b.setRouteAction(route, &rule, &m, p.Number)
-			if action := route.GetRoute(); action != nil && !r.VirtualService {
+			if action := route.GetRoute(); action != nil && !r.IsVirtualService {
 				// The Gateway API requires 500 for a missing backend.
 				action.ClusterNotFoundResponseCode = routev3.RouteAction_INTERNAL_SERVER_ERROR
 			}
@@ -159,7 +161,7 @@ func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *m
 					"envoy.filters.http.fault": b.marshalAny(faultConfig(rule.Fault)),
 				}
 			}
-			out = append(out, rankedRoute{matchPrecedenceKey(&m), route})
+			out = append(out, routeWithPrecedence{matchPrecedenceKey(&m), route})
 		}
 	}
 	return out
@@ -248,11 +250,11 @@ func (b *xdsBuilder) setRouteAction(route *routev3.Route, rule *manifests.Rule, 
 	var redirect *manifests.Redirect
 	var rewrite *manifests.Rewrite
 	for _, f := range rule.Filters {
-		if h := f.Request; h != nil {
+		if h := f.RequestHeaderModifier; h != nil {
 			route.RequestHeadersToAdd = append(route.RequestHeadersToAdd, headerOptions(h)...)
 			route.RequestHeadersToRemove = append(route.RequestHeadersToRemove, h.Remove...)
 		}
-		if h := f.Response; h != nil {
+		if h := f.ResponseHeaderModifier; h != nil {
 			route.ResponseHeadersToAdd = append(route.ResponseHeadersToAdd, headerOptions(h)...)
 			route.ResponseHeadersToRemove = append(route.ResponseHeadersToRemove, h.Remove...)
 		}
@@ -314,9 +316,9 @@ func (b *xdsBuilder) backendCluster(backend manifests.Backend) string {
 		return "UnknownService"
 	}
 	if backend.Subset != "" {
-		return chainName(s, backend.Port, "http/"+backend.Subset)
+		return filterChainName(s, backend.Port, "http/"+backend.Subset)
 	}
-	return chainName(s, backend.Port, "http")
+	return filterChainName(s, backend.Port, "http")
 }
 
 func headerOptions(h *manifests.HeaderModifier) []*corev3.HeaderValueOption {
@@ -344,16 +346,16 @@ func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Rou
 	switch {
 	case p == nil:
 	case p.Type == "Literal":
-		a.PrefixRewrite = p.Prefix
+		a.PrefixRewrite = p.ReplacePrefixMatch
 	case p.Type == "ReplaceFullPath":
 		// a backslash would refer to a capture group.
-		a.RegexRewrite = regexRewrite("/.*", strings.ReplaceAll(p.Full, `\`, `\\`))
-	case p.Prefix == "" || p.Prefix == "/":
+		a.RegexRewrite = regexRewrite("/.*", strings.ReplaceAll(p.ReplaceFullPath, `\`, `\\`))
+	case p.ReplacePrefixMatch == "" || p.ReplacePrefixMatch == "/":
 		// Remove the slash after the prefix too, so that /v1/x becomes /x and
 		// not //x.
 		a.RegexRewrite = regexRewrite("^"+regexp.QuoteMeta(matchedPrefix(m))+"(/?)(.*)", `/\2`)
 	default:
-		a.PrefixRewrite = strings.TrimSuffix(p.Prefix, "/")
+		a.PrefixRewrite = strings.TrimSuffix(p.ReplacePrefixMatch, "/")
 	}
 }
 
@@ -387,9 +389,9 @@ func redirectAction(r *manifests.Redirect) *routev3.RedirectAction {
 	}
 	if p := r.Path; p != nil {
 		if p.Type == "ReplaceFullPath" {
-			out.PathRewriteSpecifier = &routev3.RedirectAction_PathRedirect{PathRedirect: p.Full}
+			out.PathRewriteSpecifier = &routev3.RedirectAction_PathRedirect{PathRedirect: p.ReplaceFullPath}
 		} else {
-			out.PathRewriteSpecifier = &routev3.RedirectAction_PrefixRewrite{PrefixRewrite: p.Prefix}
+			out.PathRewriteSpecifier = &routev3.RedirectAction_PrefixRewrite{PrefixRewrite: p.ReplacePrefixMatch}
 		}
 	}
 	return out

@@ -35,8 +35,8 @@ func (b *xdsBuilder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.T
 			MaxEjectionPercent: uint32IfPositive(o.GetMaxEjectionPercent()), EnforcingSuccessRate: wrapperspb.UInt32(0),
 		}
 		out := c.OutlierDetection
-		out.Consecutive_5Xx, out.EnforcingConsecutive_5Xx = errorThreshold(o.GetConsecutive_5XxErrors())
-		out.ConsecutiveGatewayFailure, out.EnforcingConsecutiveGatewayFailure = errorThreshold(
+		out.Consecutive_5Xx, out.EnforcingConsecutive_5Xx = outlierErrorThreshold(o.GetConsecutive_5XxErrors())
+		out.ConsecutiveGatewayFailure, out.EnforcingConsecutiveGatewayFailure = outlierErrorThreshold(
 			o.GetConsecutiveGatewayErrors())
 		c.CommonLbConfig.HealthyPanicThreshold = &typev3.Percent{Value: float64(o.GetMinHealthPercent())}
 	}
@@ -61,14 +61,14 @@ func (b *xdsBuilder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv
 			},
 		},
 	}
-	if existing := c.TypedExtensionProtocolOptions[httpOptionsName]; existing != nil {
+	if existing := c.TypedExtensionProtocolOptions[httpProtocolOptionsName]; existing != nil {
 		b.recordError(existing.UnmarshalTo(options))
 	}
 	options.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
 		IdleTimeout:              http.GetIdleTimeout(),
 		MaxRequestsPerConnection: uint32IfPositive(http.GetMaxRequestsPerConnection()),
 	}
-	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(options)}
+	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpProtocolOptionsName: b.marshalAny(options)}
 }
 
 // uint32IfPositive returns n, or nil if n is not positive. Istio uses 0 for
@@ -83,7 +83,7 @@ func uint32IfPositive(n int32) *wrapperspb.UInt32Value {
 // errorThreshold converts a DestinationRule's count of consecutive errors to
 // Envoy's outlier detection threshold and enforcement percentage. A count of 0
 // disables that kind of outlier detection.
-func errorThreshold(count *wrapperspb.UInt32Value) (threshold, enforcing *wrapperspb.UInt32Value) {
+func outlierErrorThreshold(count *wrapperspb.UInt32Value) (threshold, enforcing *wrapperspb.UInt32Value) {
 	if count == nil {
 		return nil, nil
 	}

@@ -35,7 +35,9 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 	for _, p := range list {
 		if p.URL == "" {
 			out = append(out, b.httpFilter("extensions.istio.io/trafficextension/"+p.Namespace+"."+p.Name, &luav3.Lua{
-				DefaultSourceCode: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: p.Lua}},
+				DefaultSourceCode: &corev3.DataSource{
+					Specifier: &corev3.DataSource_InlineString{InlineString: p.LuaSource},
+				},
 			}))
 			continue
 		}
@@ -46,7 +48,7 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 		name := p.Namespace + "." + p.Name
 		out = append(out,
 			b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
-				Name: name, FailurePolicy: policy, Configuration: b.marshalAny(wrapperspb.String(p.Config)),
+				Name: name, FailurePolicy: policy, Configuration: b.marshalAny(wrapperspb.String(p.ConfigJSON)),
 				Vm: &wasmv3.PluginConfig_VmConfig{
 					VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: wasmModuleSource(p.URL)},
 				},

@@ -62,11 +62,11 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	out := Resources{}
 	for _, l := range []*listenerv3.Listener{
 		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(),
-		b.innerOriginateListener(), b.outerOriginateListener(),
+		b.innerConnectOriginateListener(), b.outerConnectOriginateListener(),
 	} {
 		out.add(xdsclient.TypeListener, l.GetName(), l)
 	}
-	clusters := b.fixedClusters()
+	clusters := b.serviceIndependentClusters()
 	if o.TraceCollectorAddr != "" {
 		clusters = append(clusters, b.collectorCluster())
 	}
@@ -78,7 +78,7 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	}
 	for _, s := range upstreamServices(mesh) {
 		for i := range s.Ports {
-			for _, kind := range chainKinds(&s.Ports[i]) {
+			for _, kind := range filterChainProtocols(&s.Ports[i]) {
 				add(s, &s.Ports[i], kind, "", mesh.Endpoints(s))
 				for _, subset := range mesh.Subsets(s) {
 					add(s, &s.Ports[i], kind, subset.GetName(),
@@ -114,7 +114,7 @@ func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
 
 // chainKinds returns the kinds of filter chain that serve p: "http", "tcp", or
 // both if the port's protocol is detected at run time.
-func chainKinds(p *manifests.Port) []string {
+func filterChainProtocols(p *manifests.Port) []string {
 	switch p.Protocol {
 	case manifests.HTTP, manifests.HTTP2:
 		return []string{"http"}
@@ -126,7 +126,7 @@ func chainKinds(p *manifests.Port) []string {
 
 // chainName returns the name that a Service port's filter chain, cluster,
 // endpoints and route configuration all share.
-func chainName(s *manifests.Service, port uint16, kind string) string {
+func filterChainName(s *manifests.Service, port uint16, kind string) string {
 	return fmt.Sprintf("inbound-vip|%d|%s|%s", port, kind, s.Host())
 }
 
@@ -147,7 +147,7 @@ func (b *xdsBuilder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
 // RequestAuthentication applies.
 func (b *xdsBuilder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	var objects []istio.RequestAuthentication
-	for _, a := range b.mesh.Authentications {
+	for _, a := range b.mesh.RequestAuthentications {
 		a.Spec = proto.CloneOf(a.Spec)
 		for _, r := range a.Spec.GetJwtRules() {
 			r.Jwks, r.JwksUri = b.opts.JWKS, ""

@@ -105,8 +105,8 @@ func TestWorkloadResourceDecodes(t *testing.T) {
 		canonical, revision := p.CanonicalService()
 		if w.UID != workloadUID(p) || w.Name != p.Name || w.Namespace != p.Namespace || w.CanonicalName != canonical ||
 			w.CanonicalRevision != revision ||
-			w.ClusterID != clusterID || w.WorkloadName != p.Workload || w.WorkloadType.String() != "pod" ||
-			w.Identity() != p.Account.Principal() ||
+			w.ClusterID != clusterID || w.WorkloadName != p.WorkloadName || w.WorkloadType.String() != "pod" ||
+			w.Identity() != p.ServiceAccount.Principal() ||
 			len(w.Addresses) != 1 || w.Addresses[0] != p.IP {
 			t.Errorf("%s became %+v", p.Name, w)
 		}

@@ -12,14 +12,14 @@ import (
 // sorts the routes in the order in which istiod concatenates their rules.
 func (r *meshReader) attachRoutes() {
 	for _, route := range r.mesh.Routes {
-		if route.VirtualService {
+		if route.IsVirtualService {
 			r.attachVirtualService(route)
 		}
-		route.created = creationTime(route.doc)
+		route.created = creationTime(route.sourceManifest)
 	}
 	slices.SortStableFunc(r.mesh.Routes, func(a, b *Route) int {
 		return cmp.Or(cmp.Compare(r.routePrecedence(a), r.routePrecedence(b)), a.created.Compare(b.created),
-			cmp.Compare(a.sortName(), b.sortName()), cmp.Compare(a.Namespace, b.Namespace))
+			cmp.Compare(a.tieBreakName(), b.tieBreakName()), cmp.Compare(a.Namespace, b.Namespace))
 	})
 }
 
@@ -32,22 +32,24 @@ func (r *meshReader) attachVirtualService(route *Route) {
 	// A waypoint that the manifests do not define may really be in the
 	// Service's namespace.
 	isExported := func(namespace string) bool {
-		return route.isExportedTo(waypoint) || r.assumedWaypoint && route.isExportedTo(namespace)
+		return route.isExportedTo(waypoint) || r.userDefinesNoWaypoint && route.isExportedTo(namespace)
 	}
 	isInScope := func(namespace string) bool { return route.Namespace == namespace || route.Namespace == waypoint }
 	route.Parents = slices.DeleteFunc(route.Parents, func(p RouteParent) bool {
 		switch {
 		case !isInScope(p.Namespace):
-			r.warnf(route.doc, "skipped for Service %s/%s because it is not in the namespace of the Service or "+
-				"of the waypoint", p.Namespace, p.Name)
+			r.warnf(route.sourceManifest,
+				"skipped for Service %s/%s because it is not in the namespace of the Service or "+
+					"of the waypoint", p.Namespace, p.Name)
 		case !isExported(p.Namespace):
-			r.warnf(route.doc, "skipped because spec.exportTo does not include the waypoint's namespace, %s", waypoint)
+			r.warnf(route.sourceManifest,
+				"skipped because spec.exportTo does not include the waypoint's namespace, %s", waypoint)
 		default:
 			return false
 		}
 		return true
 	})
-	for _, suffix := range route.hostSuffixes {
+	for _, suffix := range route.wildcardHostSuffixes {
 		before := len(route.Parents)
 		for _, s := range r.mesh.Services {
 			if strings.HasSuffix(s.Host(), suffix) && isInScope(s.Namespace) && isExported(s.Namespace) {
@@ -55,7 +57,8 @@ func (r *meshReader) attachVirtualService(route *Route) {
 			}
 		}
 		if len(route.Parents) == before {
-			r.warnf(route.doc, "skipped for the host %q, which matches no Service that it can apply to", "*"+suffix)
+			r.warnf(route.sourceManifest,
+				"skipped for the host %q, which matches no Service that it can apply to", "*"+suffix)
 		}
 	}
 }
@@ -73,7 +76,7 @@ func (r *meshReader) routePrecedence(route *Route) int {
 	isLocal := route.Namespace == r.mesh.Waypoint.Namespace
 	isPublic := len(route.exportTo) == 0 || slices.Contains(route.exportTo, "*")
 	switch {
-	case r.assumedWaypoint &&
+	case r.userDefinesNoWaypoint &&
 		slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace != route.Namespace }) &&
 		!slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace == route.Namespace }):
 		// The route applies only because of where the demo put the waypoint, so
@@ -83,7 +86,7 @@ func (r *meshReader) routePrecedence(route *Route) int {
 		return 0
 	case !isPublic:
 		return 1
-	case !route.VirtualService && (isLocal || r.assumedWaypoint):
+	case !route.IsVirtualService && (isLocal || r.userDefinesNoWaypoint):
 		return 2
 	}
 	return 3
@@ -92,8 +95,8 @@ func (r *meshReader) routePrecedence(route *Route) int {
 // sortName returns the name by which istiod orders routes that have the same
 // creation time. For an HTTPRoute, that is the name of the VirtualService that
 // istiod generates, which is derived from the namespace.
-func (r *Route) sortName() string {
-	if r.VirtualService {
+func (r *Route) tieBreakName() string {
+	if r.IsVirtualService {
 		return r.Name
 	}
 	return r.Namespace + "~" + r.Name

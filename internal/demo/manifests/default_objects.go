@@ -19,7 +19,7 @@ type objectRef struct {
 
 // objectOutline has the fields that [manifestIndex] reads from a Kubernetes
 // object of any kind. Decoding errors are ignored, because [Load] reports them.
-type objectOutline struct {
+type partialKubeObject struct {
 	Metadata struct{ Labels map[string]string }
 	Spec     struct {
 		GatewayClassName string
@@ -47,16 +47,16 @@ type labeledPod struct {
 type manifestIndex struct {
 	definedObjects     map[string]bool // by kind, and by [manifest.Resource.String]
 	hasWaypoint        bool
-	hosts              hostParser
+	hostParser         hostParser
 	referencedGateways []objectRef
 	referencedServices []objectRef
 	// By Service key; defined by a ServiceEntry.
-	externalHosts         map[string]bool
-	subsets               map[string][]map[string]string // labels by Service key
-	referencedAccounts    []Account
-	pods                  []labeledPod
-	policySelectors       []labeledPod // of policies
-	generatedDescriptions []string
+	externalHosts               map[string]bool
+	subsetLabelsByService       map[string][]map[string]string // labels by Service key
+	referencedServiceAccounts   []Account
+	pods                        []labeledPod
+	policySelectors             []labeledPod // of policies
+	generatedObjectDescriptions []string
 }
 
 // CompleteWithDefaults adds the default manifests to userFiles, so that a
@@ -69,11 +69,12 @@ type manifestIndex struct {
 // is returned unchanged.
 func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []string) {
 	o := &manifestIndex{
-		definedObjects: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
+		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
+		subsetLabelsByService: map[string][]map[string]string{},
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {
-		o.hosts.recordNamespaceAndHosts(r)
+		o.hostParser.recordNamespaceAndHosts(r)
 	}
 	for _, r := range resources {
 		o.recordDefinition(r)
@@ -97,8 +98,8 @@ func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []s
 	}
 	return append(slices.Clone(userFiles),
 		File{Name: "defaults", BuiltIn: true, Data: []byte(text.String())},
-		File{Name: "generated manifests", Data: o.generateMissing()},
-	), o.generatedDescriptions
+		File{Name: "generated manifests", Data: o.generateMissingManifests()},
+	), o.generatedObjectDescriptions
 }
 
 func readValidResources(files []File) []*manifest.Resource {
@@ -111,8 +112,8 @@ func readValidResources(files []File) []*manifest.Resource {
 	return all
 }
 
-func outlineOf(r *manifest.Resource) *objectOutline {
-	var outline objectOutline
+func decodePartialObject(r *manifest.Resource) *partialKubeObject {
+	var outline partialKubeObject
 	_ = json.Unmarshal(r.JSON(), &outline)
 	return &outline
 }
@@ -126,7 +127,7 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 		return // Istio's own Gateway kind is always an ingress or egress gateway
 	}
 	o.definedObjects[r.Kind], o.definedObjects[r.String()] = true, true
-	outline := outlineOf(r)
+	outline := decodePartialObject(r)
 	switch spec := &outline.Spec; {
 	case r.Kind == "Gateway":
 		o.hasWaypoint = o.hasWaypoint || handlesServices(spec.GatewayClassName, outline.Metadata.Labels)
@@ -136,7 +137,7 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 		o.pods = append(o.pods, labeledPod{r.Namespace, spec.Template.Metadata.Labels})
 	case r.Kind == "ServiceEntry":
 		for _, host := range spec.Hosts {
-			namespace, name, _ := o.hosts.parseServiceHost(host, r.Namespace)
+			namespace, name, _ := o.hostParser.parseServiceHost(host, r.Namespace)
 			o.externalHosts[serviceKey(namespace, name)] = true
 		}
 	}
@@ -145,7 +146,7 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 // collectReferences records the objects that r refers to, unless the demo skips
 // r.
 func (o *manifestIndex) collectReferences(r *manifest.Resource) {
-	spec := &outlineOf(r).Spec
+	spec := &decodePartialObject(r).Spec
 	switch r.Kind {
 	case "VirtualService":
 		if !appliesToMesh(spec.Gateways) {
@@ -159,9 +160,10 @@ func (o *manifestIndex) collectReferences(r *manifest.Resource) {
 			return
 		}
 	case "DestinationRule":
-		namespace, name, _ := o.hosts.parseServiceHost(spec.Host, r.Namespace)
+		namespace, name, _ := o.hostParser.parseServiceHost(spec.Host, r.Namespace)
 		for _, s := range spec.Subsets {
-			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
+			o.subsetLabelsByService[serviceKey(namespace,
+				name)] = append(o.subsetLabelsByService[serviceKey(namespace, name)], s.Labels)
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
@@ -177,7 +179,7 @@ func (o *manifestIndex) collectReferences(r *manifest.Resource) {
 }
 
 func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
-	if namespace, name, ok := o.hosts.parseServiceHost(host, defaultNamespace); ok {
+	if namespace, name, ok := o.hostParser.parseServiceHost(host, defaultNamespace); ok {
 		o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: namespace, Port: port})
 	}
 }
@@ -213,9 +215,9 @@ func (o *manifestIndex) collectFieldReferences(value any, field, namespace strin
 		case field == "host":
 			o.addHost(value, namespace, 0)
 		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
-			o.referencedAccounts = append(o.referencedAccounts, Account{parts[2], parts[4]})
+			o.referencedServiceAccounts = append(o.referencedServiceAccounts, Account{parts[2], parts[4]})
 		case field == "namespaces":
-			o.referencedAccounts = append(o.referencedAccounts, Account{value, "default"})
+			o.referencedServiceAccounts = append(o.referencedServiceAccounts, Account{value, "default"})
 		}
 	}
 }
@@ -271,7 +273,7 @@ kind: Pod
 metadata: {name: %q, namespace: %q, labels: %s}
 spec: {serviceAccountName: %q, containers: [{name: app}]}
 `
-	accountTemplate = `
+	serviceAccountTemplate = `
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -281,10 +283,10 @@ metadata: {name: %q, namespace: %q}
 
 // generateMissing returns the manifests of the Services and service accounts
 // that are referred to but not defined.
-func (o *manifestIndex) generateMissing() []byte {
+func (o *manifestIndex) generateMissingManifests() []byte {
 	selectorLabels := map[string]map[string]string{}
 	for _, s := range o.policySelectors {
-		name := firstLabel(s.labels, "", "app", "app.kubernetes.io/name")
+		name := firstNonEmptyLabel(s.labels, "", "app", "app.kubernetes.io/name")
 		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool {
 			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)
 		}) {
@@ -306,9 +308,9 @@ func (o *manifestIndex) generateMissing() []byte {
 		}
 		o.definedObjects[key] = true
 		port := cmp.Or(ports[key], 80)
-		o.generatedDescriptions = append(o.generatedDescriptions, fmt.Sprintf("%s, port %d", key, port))
+		o.generatedObjectDescriptions = append(o.generatedObjectDescriptions, fmt.Sprintf("%s, port %d", key, port))
 		fmt.Fprintf(&out, serviceTemplate, s.Name, s.Namespace, port)
-		subsets := o.subsets[key]
+		subsets := o.subsetLabelsByService[key]
 		if len(subsets) == 0 {
 			subsets = []map[string]string{nil}
 		}
@@ -323,11 +325,11 @@ func (o *manifestIndex) generateMissing() []byte {
 			fmt.Fprintf(&out, podTemplate, name, s.Namespace, text, s.Name)
 		}
 	}
-	for _, a := range o.referencedAccounts {
+	for _, a := range o.referencedServiceAccounts {
 		if key := "ServiceAccount " + a.String(); a.IsValid() && !o.definedObjects[key] {
 			o.definedObjects[key] = true
-			o.generatedDescriptions = append(o.generatedDescriptions, key)
-			fmt.Fprintf(&out, accountTemplate, a.Name, a.Namespace)
+			o.generatedObjectDescriptions = append(o.generatedObjectDescriptions, key)
+			fmt.Fprintf(&out, serviceAccountTemplate, a.Name, a.Namespace)
 		}
 	}
 	return []byte(out.String())

@@ -87,7 +87,7 @@ func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 		r.warnf(d, "skipped because the demo does not simulate workloadSelector")
 		return nil
 	}
-	r.skipUnsupportedFields(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
+	r.warnUnsupportedFields(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
 	r.checkTrafficPolicy(d, "spec.trafficPolicy", spec.GetTrafficPolicy())
 	for i, subset := range spec.GetSubsets() {
 		r.checkTrafficPolicy(d, fmt.Sprintf("spec.subsets[%d].trafficPolicy", i), subset.GetTrafficPolicy())
@@ -98,7 +98,7 @@ func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 
 // checkTrafficPolicy warns about the settings that the demo does not simulate.
 func (r *meshReader) checkTrafficPolicy(d *manifestDocument, path string, policy *networkingv1.TrafficPolicy) {
-	r.skipUnsupportedFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls",
+	r.warnUnsupportedFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls",
 		"portLevelSettings")
 	r.checkPolicySettings(d, path, policy)
 	for i, settings := range policy.GetPortLevelSettings() {
@@ -108,22 +108,22 @@ func (r *meshReader) checkTrafficPolicy(d *manifestDocument, path string, policy
 
 func (r *meshReader) checkPolicySettings(d *manifestDocument, path string, s policySettings) {
 	balancer, pool := s.GetLoadBalancer(), s.GetConnectionPool()
-	r.skipUnsupportedFields(d, path+".loadBalancer", balancer, "simple", "consistentHash")
+	r.warnUnsupportedFields(d, path+".loadBalancer", balancer, "simple", "consistentHash")
 	if balancer.GetSimple() == networkingv1.LoadBalancerSettings_PASSTHROUGH {
-		r.skipField(d, path+".loadBalancer.simple")
+		r.warnIgnoredField(d, path+".loadBalancer.simple")
 	}
-	r.skipUnsupportedFields(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
+	r.warnUnsupportedFields(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
 		"httpHeaderName", "httpCookie", "useSourceIp", "httpQueryParameterName")
-	r.skipUnsupportedFields(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
-	r.skipUnsupportedFields(d, path+".connectionPool.http", pool.GetHttp(),
+	r.warnUnsupportedFields(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
+	r.warnUnsupportedFields(d, path+".connectionPool.http", pool.GetHttp(),
 		"http1MaxPendingRequests", "http2MaxRequests", "maxRequestsPerConnection", "maxRetries", "idleTimeout")
-	r.skipUnsupportedFields(d, path+".outlierDetection", s.GetOutlierDetection(),
+	r.warnUnsupportedFields(d, path+".outlierDetection", s.GetOutlierDetection(),
 		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent",
 		"minHealthPercent")
 	// HBONE already uses Istio's mutual TLS, so only TLS origination is
 	// missing.
 	if mode := s.GetTls().GetMode(); mode == networkingv1.ClientTLSSettings_SIMPLE ||
 		mode == networkingv1.ClientTLSSettings_MUTUAL {
-		r.skipField(d, path+".tls")
+		r.warnIgnoredField(d, path+".tls")
 	}
 }

@@ -16,13 +16,13 @@ func (r *meshReader) recordTargets(d *manifestDocument) {
 	if !isPolicyOrExtension(d.Resource) {
 		return
 	}
-	spec := &outlineOf(d.Resource).Spec
+	spec := &decodePartialObject(d.Resource).Spec
 	for _, ref := range append(spec.TargetRefs, spec.TargetRef) {
 		switch w := (Waypoint{d.Namespace, ref.Name}); {
 		case ref.Kind == "Service":
-			r.targetedServices[serviceKey(d.Namespace, ref.Name)] = true
-		case ref.Kind == "Gateway" && !slices.Contains(r.targetedGateways, w):
-			r.targetedGateways = append(r.targetedGateways, w)
+			r.policyTargetServices[serviceKey(d.Namespace, ref.Name)] = true
+		case ref.Kind == "Gateway" && !slices.Contains(r.policyTargetGateways, w):
+			r.policyTargetGateways = append(r.policyTargetGateways, w)
 		}
 	}
 }
@@ -32,9 +32,9 @@ func (r *meshReader) recordTargets(d *manifestDocument) {
 // such label. A label from the built-in manifests is ignored if they were added
 // to a user's manifests.
 func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
-	labels := s.doc.Labels
+	labels := s.sourceManifest.Labels
 	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
-		labels = r.namespaces[s.Namespace]
+		labels = r.labelsByNamespace[s.Namespace]
 	}
 	return Waypoint{cmp.Or(labels[useWaypointLabel+"-namespace"], s.Namespace), labels[useWaypointLabel]}
 }
@@ -45,8 +45,8 @@ func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 // false if there is none.
 func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
 	var elsewhere Waypoint
-	for _, w := range r.targetedGateways {
-		if forServices, defined := r.gateways[w]; w == r.mesh.Waypoint || defined && !forServices {
+	for _, w := range r.policyTargetGateways {
+		if forServices, defined := r.isServiceWaypointByGateway[w]; w == r.mesh.Waypoint || defined && !forServices {
 			continue
 		}
 		if w.Namespace == s.Namespace {
@@ -65,11 +65,11 @@ func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
 func (r *meshReader) enrollServices() error {
 	// Manifests often leave the label to "istioctl waypoint apply
 	// --enroll-namespace".
-	enrollAll := r.usesDefaults || !slices.ContainsFunc(r.services, func(s loadedService) bool {
+	enrollAll := r.usesBuiltInManifests || !slices.ContainsFunc(r.services, func(s loadedService) bool {
 		name := r.labeledWaypoint(s).Name
 		return name != "" && name != "none"
 	})
-	if enrollAll && !r.usesDefaults {
+	if enrollAll && !r.usesBuiltInManifests {
 		r.warnings.add("Gateway "+r.mesh.Waypoint.String(),
 			"no Service or Namespace has the label %s, so the demo uses this waypoint for all Services",
 			useWaypointLabel)
@@ -78,9 +78,10 @@ func (r *meshReader) enrollServices() error {
 	exclude := func(s loadedService, verb string, other Waypoint) {
 		problem := fmt.Sprintf("cannot be called because it %s the waypoint %s, which the demo does not run",
 			verb, other)
-		r.warnf(s.doc, "%s", problem)
-		excluded = append(excluded, s.doc.String()+" "+problem)
-		if forServices, defined := r.gateways[other]; forServices || !defined && r.assumedWaypoint {
+		r.warnf(s.sourceManifest, "%s", problem)
+		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
+		if forServices, defined := r.isServiceWaypointByGateway[other]; forServices ||
+			!defined && r.userDefinesNoWaypoint {
 			r.alternativeWaypoint = cmp.Or(r.alternativeWaypoint, other)
 		}
 	}
@@ -96,10 +97,11 @@ func (r *meshReader) enrollServices() error {
 			} else {
 				list = &r.mesh.Services
 			}
-		case !enrollAll, slices.Contains(r.targetedGateways, w),
+		case !enrollAll, slices.Contains(r.policyTargetGateways, w),
 			// ALLOW policies add up, so those of the demo's waypoint could
 			// allow a request that the Service's own policies do not.
-			slices.Contains(r.targetedGateways, r.mesh.Waypoint) && r.targetedServices[serviceKey(s.Namespace, s.Name)]:
+			slices.Contains(r.policyTargetGateways, r.mesh.Waypoint) &&
+				r.policyTargetServices[serviceKey(s.Namespace, s.Name)]:
 			exclude(s, "uses", w)
 		default:
 			list = &r.mesh.Services

@@ -40,9 +40,9 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 		return err
 	}
 	self, forServices := Waypoint{d.Namespace, d.Name}, handlesServices(spec.GatewayClassName, d.Labels)
-	r.gateways[self] = forServices
+	r.isServiceWaypointByGateway[self] = forServices
 	if forServices {
-		r.waypointNamespaces[d.Namespace], r.assumedWaypoint = true, d.file.BuiltIn
+		r.waypointNamespaces[d.Namespace], r.userDefinesNoWaypoint = true, d.file.BuiltIn
 	}
 	switch w := r.mesh.Waypoint; {
 	case spec.GatewayClassName != istio.WaypointClass:

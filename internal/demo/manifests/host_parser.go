@@ -9,7 +9,7 @@ import (
 )
 
 // clusterSuffix ends the fully qualified host name of every Service.
-const clusterSuffix = ".svc." + TrustDomain
+const serviceHostSuffix = ".svc." + TrustDomain
 
 // commonTopLevelDomains are the suffixes that suggest an internet host. The
 // public suffix list is too broad for this, because it has many words that are
@@ -20,23 +20,23 @@ const commonTopLevelDomains = " com org net edu gov mil int info biz io ai co de
 // A hostParser determines which Service the host of a VirtualService or
 // DestinationRule names. The zero value is ready to use.
 type hostParser struct {
-	namespaces map[string]bool // defined, or containing an object
-	external   map[string]bool // hosts of ServiceEntries
+	knownNamespaces   map[string]bool // defined, or containing an object
+	serviceEntryHosts map[string]bool // hosts of ServiceEntries
 }
 
 // recordNamespaceAndHosts records the namespace and the external hosts that r
 // defines.
 func (p *hostParser) recordNamespaceAndHosts(r *manifest.Resource) {
-	if p.namespaces == nil {
-		p.namespaces, p.external = map[string]bool{}, map[string]bool{}
+	if p.knownNamespaces == nil {
+		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}
 	}
-	p.namespaces[r.Namespace] = true
+	p.knownNamespaces[r.Namespace] = true
 	switch r.Kind {
 	case "Namespace":
-		p.namespaces[r.Name] = true
+		p.knownNamespaces[r.Name] = true
 	case "ServiceEntry":
-		for _, host := range outlineOf(r).Spec.Hosts {
-			p.external[host] = true
+		for _, host := range decodePartialObject(r).Spec.Hosts {
+			p.serviceEntryHosts[host] = true
 		}
 	}
 }
@@ -51,7 +51,8 @@ func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace,
 	case name == "", strings.Contains(host, "*"), !slices.Contains([]string{"", "svc", "svc." + TrustDomain}, suffix):
 		return "", host, false
 	case namespace != "" && suffix == "":
-		if p.external[host] || !p.namespaces[namespace] && strings.Contains(commonTopLevelDomains, " "+namespace+" ") {
+		if p.serviceEntryHosts[host] ||
+			!p.knownNamespaces[namespace] && strings.Contains(commonTopLevelDomains, " "+namespace+" ") {
 			return "", host, false
 		}
 	}
@@ -62,10 +63,10 @@ func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace,
 // in the manifest d. It warns about a partly qualified host name, which works
 // in the demo but not in a cluster.
 func (r *meshReader) parseHost(d *manifestDocument, host string) (namespace, name string, ok bool) {
-	namespace, name, ok = r.hosts.parseServiceHost(host, d.Namespace)
-	if ok && host != name && !strings.HasSuffix(host, clusterSuffix) {
+	namespace, name, ok = r.hostParser.parseServiceHost(host, d.Namespace)
+	if ok && host != name && !strings.HasSuffix(host, serviceHostSuffix) {
 		r.warnf(d, "the demo treats the host %q as a Service, but istiod does not expand such names; use %s",
-			host, name+"."+namespace+clusterSuffix)
+			host, name+"."+namespace+serviceHostSuffix)
 	}
 	return namespace, name, ok
 }
@@ -74,5 +75,5 @@ func (r *meshReader) parseHost(d *manifestDocument, host string) (namespace, nam
 // can match a Service.
 func wildcardSuffix(host string) (suffix string, ok bool) {
 	suffix, ok = strings.CutPrefix(host, "*")
-	return suffix, ok && (strings.HasSuffix(suffix, clusterSuffix) || strings.HasSuffix(clusterSuffix, suffix))
+	return suffix, ok && (strings.HasSuffix(suffix, serviceHostSuffix) || strings.HasSuffix(serviceHostSuffix, suffix))
 }

@@ -71,7 +71,7 @@ func (r *meshReader) addHTTPRoute(d *manifestDocument, spec *httpRouteSpec) erro
 	if len(spec.ParentRefs) == 0 {
 		r.warnf(d, "skipped because it has no parentRefs")
 	}
-	route := &Route{Namespace: d.Namespace, Name: d.Name, doc: d}
+	route := &Route{Namespace: d.Namespace, Name: d.Name, sourceManifest: d}
 	for i, p := range spec.ParentRefs {
 		switch {
 		case p.Kind != "Service":
@@ -84,7 +84,7 @@ func (r *meshReader) addHTTPRoute(d *manifestDocument, spec *httpRouteSpec) erro
 				p.Namespace, p.Name)
 		default:
 			if p.SectionName != "" {
-				r.skipField(d, fmt.Sprintf("spec.parentRefs[%d].sectionName", i))
+				r.warnIgnoredField(d, fmt.Sprintf("spec.parentRefs[%d].sectionName", i))
 			}
 			route.Parents = append(route.Parents, RouteParent{d.Namespace, p.Name, p.Port})
 		}
@@ -121,9 +121,9 @@ func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *rout
 		at := fmt.Sprintf("%s.filters[%d]", path, i)
 		switch f.Type {
 		case "RequestMirror", "CORS":
-			r.skipField(d, at+" ("+f.Type+")")
+			r.warnIgnoredField(d, at+" ("+f.Type+")")
 		case "ExternalAuth", "ExtensionRef":
-			return out, d.Errorf(at, cannotSkipMessage)
+			return out, d.Errorf(at, unsafeToIgnoreMessage)
 		default:
 			if err := f.validate(); err != nil {
 				return out, d.Errorf(at, "%v", err)
@@ -143,10 +143,10 @@ func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *rout
 		if slices.ContainsFunc(b.Filters, func(f RouteFilter) bool {
 			return f.Type == "ExternalAuth" || f.Type == "ExtensionRef"
 		}) {
-			return out, d.Errorf(at+".filters", cannotSkipMessage)
+			return out, d.Errorf(at+".filters", unsafeToIgnoreMessage)
 		}
 		if len(b.Filters) > 0 {
-			r.skipField(d, at+".filters")
+			r.warnIgnoredField(d, at+".filters")
 		}
 		if b.Weight != nil {
 			backend.Weight = *b.Weight
@@ -154,7 +154,7 @@ func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *rout
 		out.Backends = append(out.Backends, backend)
 	}
 	if in.SessionPersistence != nil {
-		r.skipField(d, path+".sessionPersistence")
+		r.warnIgnoredField(d, path+".sessionPersistence")
 	}
 	return out, convertTimeoutsAndRetries(d, path, in, &out)
 }
@@ -216,8 +216,9 @@ func (m *RouteMatch) validate() error {
 }
 
 func (f *RouteFilter) validate() error {
-	set := map[string]bool{"RequestHeaderModifier": f.Request != nil, "ResponseHeaderModifier": f.Response != nil,
-		"RequestRedirect": f.Redirect != nil, "URLRewrite": f.Rewrite != nil}
+	set := map[string]bool{"RequestHeaderModifier": f.RequestHeaderModifier != nil,
+		"ResponseHeaderModifier": f.ResponseHeaderModifier != nil,
+		"RequestRedirect":        f.Redirect != nil, "URLRewrite": f.Rewrite != nil}
 	if _, ok := set[f.Type]; !ok {
 		return fmt.Errorf("type: %q is not supported", f.Type)
 	}

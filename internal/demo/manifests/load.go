@@ -88,21 +88,21 @@ type manifestDocument struct {
 // A meshReader collects the objects from all documents and then assembles them
 // into a Mesh.
 type meshReader struct {
-	mesh         Mesh
-	namespaces   map[string]map[string]string // labels by namespace name
-	services     []loadedService
-	pods         []*Pod
-	policies     *manifest.Set
-	warnings     manifestWarnings
-	hosts        hostParser
-	usesDefaults bool // the input includes the built-in manifests
+	mesh                 Mesh
+	labelsByNamespace    map[string]map[string]string // labels by namespace name
+	services             []loadedService
+	pods                 []*Pod
+	policies             *manifest.Set
+	warnings             manifestWarnings
+	hostParser           hostParser
+	usesBuiltInManifests bool // the input includes the built-in manifests
 
-	builtInNamespaces  map[string]bool
-	gateways           map[Waypoint]bool // whether each is a waypoint for Services
-	waypointNamespaces map[string]bool   // namespaces with a waypoint for Services
-	assumedWaypoint    bool              // the user defines no waypoint
-	targetedGateways   []Waypoint        // by policies and extensions
-	targetedServices   map[string]bool   // by Service key
+	builtInNamespaces          map[string]bool
+	isServiceWaypointByGateway map[Waypoint]bool // whether each is a waypoint for Services
+	waypointNamespaces         map[string]bool   // namespaces with a waypoint for Services
+	userDefinesNoWaypoint      bool              // the user defines no waypoint
+	policyTargetGateways       []Waypoint        // by policies and extensions
+	policyTargetServices       map[string]bool   // by Service key
 	// alternativeWaypoint is a waypoint that a Service would use, if none uses
 	// the demo's.
 	alternativeWaypoint Waypoint
@@ -123,15 +123,17 @@ func Load(files []File) (*Mesh, error) {
 // selects the first waypoint in the manifests.
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
-		mesh: Mesh{Waypoint: w}, namespaces: map[string]map[string]string{}, builtInNamespaces: map[string]bool{},
-		gateways: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{}, targetedServices: map[string]bool{},
+		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
+		builtInNamespaces:          map[string]bool{},
+		isServiceWaypointByGateway: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
+		policyTargetServices: map[string]bool{},
 	}
 }
 
 func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
-		r.hosts.recordNamespaceAndHosts(d.Resource)
+		r.hostParser.recordNamespaceAndHosts(d.Resource)
 		r.recordTargets(d)
 	}
 	// Other objects refer to the waypoint, so Gateways are read first.
@@ -163,10 +165,10 @@ func (r *meshReader) parseFiles(
 	positions := map[string]int{}
 	for i := range files {
 		f := &files[i]
-		r.usesDefaults = r.usesDefaults || f.BuiltIn
+		r.usesBuiltInManifests = r.usesBuiltInManifests || f.BuiltIn
 		source := manifest.SourceFile{Name: f.Name, Data: f.Data}
 		resources, err := manifest.ReadResources(source)
-		if isToolFile(f, resources, err) {
+		if isHelmOrKustomizeFile(f, resources, err) {
 			r.warnings.add(f.Name, "skipped because it is a Helm or Kustomize file, which the demo does not apply")
 			continue
 		}
@@ -201,11 +203,11 @@ func (r *meshReader) objectReaders() map[string]func(*manifestDocument) error {
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{
 		"Namespace.": func(d *manifestDocument) error {
-			r.namespaces[d.Name], r.builtInNamespaces[d.Name] = d.Labels, d.file.BuiltIn
+			r.labelsByNamespace[d.Name], r.builtInNamespaces[d.Name] = d.Labels, d.file.BuiltIn
 			return nil
 		},
 		"ServiceAccount.": func(d *manifestDocument) error {
-			r.mesh.Accounts = append(r.mesh.Accounts, Account{d.Namespace, d.Name})
+			r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, Account{d.Namespace, d.Name})
 			return nil
 		},
 		"Service.":                                r.readService,
@@ -269,12 +271,12 @@ func (r *meshReader) completeMesh() error {
 		r.checkRoute(route)
 	}
 	for _, p := range r.mesh.Pods {
-		r.mesh.Accounts = append(r.mesh.Accounts, p.Account)
+		r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, p.ServiceAccount)
 	}
-	slices.SortFunc(r.mesh.Accounts, func(a, b Account) int {
+	slices.SortFunc(r.mesh.ServiceAccounts, func(a, b Account) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
-	r.mesh.Accounts = slices.Compact(r.mesh.Accounts)
+	r.mesh.ServiceAccounts = slices.Compact(r.mesh.ServiceAccounts)
 	r.addClientPods()
 	if err := errors.Join(r.checkPolicies()...); err != nil {
 		return err

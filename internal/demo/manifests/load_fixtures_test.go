@@ -88,7 +88,7 @@ func describeMesh(m *Mesh) string {
 	for _, p := range m.Pods {
 		canonical, revision := p.CanonicalService()
 		out = append(out, fmt.Sprintf("pod %s/%s %s as %s workload %s (%s %s) hbone %v", p.Namespace, p.Name, p.IP,
-			p.Account, p.Workload, canonical, revision, p.UsesHBONE))
+			p.ServiceAccount, p.WorkloadName, canonical, revision, p.UsesHBONE))
 	}
 	for _, r := range m.Routes {
 		out = append(out, fmt.Sprintf("route %s/%s %v %d rules", r.Namespace, r.Name, r.Parents, len(r.Rules)))

@@ -28,14 +28,14 @@ type Mesh struct {
 	// waypoint. They receive requests only as the backend of a route.
 	ServicesWithoutWaypoint []*Service
 	Pods                    []*Pod
-	Accounts                []Account // all service accounts mentioned, sorted
+	ServiceAccounts         []Account // all service accounts mentioned, sorted
 	Policies                []istio.Policy
 	// Authentications are the RequestAuthentications. Their keys are not used,
 	// because the demo signs tokens with its own key.
-	Authentications  []istio.RequestAuthentication
-	Routes           []*Route // in order of precedence
-	DestinationRules []DestinationRule
-	Plugins          []Plugin
+	RequestAuthentications []istio.RequestAuthentication
+	Routes                 []*Route // in order of precedence
+	DestinationRules       []DestinationRule
+	Plugins                []Plugin
 	// Warnings has one line for each object that the demo skips in whole or in
 	// part, or that is unlikely to work as intended.
 	Warnings []string
@@ -108,7 +108,7 @@ type Protocol uint8
 
 // These are the protocols that a port can have.
 const (
-	AutoDetect Protocol = iota // undeclared; detected from the first bytes
+	AutoDetectProtocol Protocol = iota // undeclared; detected from the first bytes
 	TCP
 	HTTP
 	HTTP2 // includes gRPC
@@ -117,29 +117,31 @@ const (
 
 // A Pod is a pod of the demo, which acts as a backend or as a client.
 type Pod struct {
-	Namespace, Name string
-	IP              netip.Addr
-	Labels          map[string]string
-	Account         Account
-	Workload        string            // name of the Deployment, or of the pod
-	InDeployment    bool              // Workload names a Deployment
-	NamedPorts      map[string]uint16 // container ports by name
-	ContainerPorts  []uint16          // empty if none are declared
+	Namespace, Name   string
+	IP                netip.Addr
+	Labels            map[string]string
+	ServiceAccount    Account
+	WorkloadName      string            // name of the Deployment, or of the pod
+	OwnedByDeployment bool              // Workload names a Deployment
+	NamedPorts        map[string]uint16 // container ports by name
+	ContainerPorts    []uint16          // empty if none are declared
 	// UsesHBONE is false if the pod is outside the mesh because of the label
 	// istio.io/dataplane-mode: none.
 	UsesHBONE bool
 
-	ztunnelRules authz.Chain
+	ztunnelAuthzChain authz.Chain
 }
 
 // CanonicalService returns the pod's canonical service and revision, which are
 // derived from its labels as in Istio.
 func (p *Pod) CanonicalService() (service, revision string) {
-	return firstLabel(p.Labels, p.Workload, "service.istio.io/canonical-name", "app.kubernetes.io/name", "app"),
-		firstLabel(p.Labels, "latest", "service.istio.io/canonical-revision", "app.kubernetes.io/version", "version")
+	return firstNonEmptyLabel(p.Labels, p.WorkloadName, "service.istio.io/canonical-name",
+			"app.kubernetes.io/name", "app"),
+		firstNonEmptyLabel(p.Labels, "latest", "service.istio.io/canonical-revision",
+			"app.kubernetes.io/version", "version")
 }
 
-func firstLabel(labels map[string]string, fallback string, keys ...string) string {
+func firstNonEmptyLabel(labels map[string]string, fallback string, keys ...string) string {
 	for _, k := range keys {
 		if v := labels[k]; v != "" {
 			return v

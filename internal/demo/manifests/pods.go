@@ -26,11 +26,12 @@ func (r *meshReader) readPods(d *manifestDocument) error {
 	}
 	for i := range min(info.Replicas, maxReplicas) {
 		p := &Pod{
-			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, Workload: d.Name, InDeployment: d.Kind != "Pod",
-			NamedPorts: map[string]uint16{}, Account: Account{d.Namespace, info.ServiceAccount},
+			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, WorkloadName: d.Name,
+			OwnedByDeployment: d.Kind != "Pod",
+			NamedPorts:        map[string]uint16{}, ServiceAccount: Account{d.Namespace, info.ServiceAccount},
 			UsesHBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
 		}
-		if p.InDeployment {
+		if p.OwnedByDeployment {
 			p.Name = fmt.Sprintf("%s-%d", d.Name, i)
 		}
 		for _, port := range info.Ports {
@@ -58,9 +59,9 @@ func (r *meshReader) assignPodIPs() {
 	})
 	taken := map[netip.Addr]bool{}
 	for _, p := range r.pods {
-		p.IP = allocateIP(podRange, p.Namespace+"/"+p.Name, taken)
+		p.IP = allocateIP(podCIDR, p.Namespace+"/"+p.Name, taken)
 		p.UsesHBONE = p.UsesHBONE &&
-			cmp.Or(p.Labels[dataplaneModeLabel], r.namespaces[p.Namespace][dataplaneModeLabel]) != "none"
+			cmp.Or(p.Labels[dataplaneModeLabel], r.labelsByNamespace[p.Namespace][dataplaneModeLabel]) != "none"
 	}
 	r.mesh.Pods = r.pods
 }
@@ -70,11 +71,11 @@ func (r *meshReader) assignPodIPs() {
 func (r *meshReader) addClientPods() {
 	taken, has := map[netip.Addr]bool{}, map[Account]bool{}
 	for _, p := range r.mesh.Pods {
-		taken[p.IP], has[p.Account] = true, true
+		taken[p.IP], has[p.ServiceAccount] = true, true
 	}
-	for _, a := range r.mesh.Accounts {
+	for _, a := range r.mesh.ServiceAccounts {
 		if !has[a] {
-			r.mesh.Pods = append(r.mesh.Pods, newClientPod(a, podRange, taken))
+			r.mesh.Pods = append(r.mesh.Pods, newClientPod(a, podCIDR, taken))
 		}
 	}
 }
@@ -82,12 +83,12 @@ func (r *meshReader) addClientPods() {
 // NewClient returns a client pod for a service account that the manifests do
 // not define. The control plane does not know the pod, so only its identity
 // appears in telemetry.
-func NewClient(a Account) *Pod { return newClientPod(a, extraClientRange, map[netip.Addr]bool{}) }
+func NewClient(a Account) *Pod { return newClientPod(a, extraClientPodCIDR, map[netip.Addr]bool{}) }
 
 func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
 	return &Pod{
 		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken),
-		Account: a, Workload: a.Name,
+		ServiceAccount: a, WorkloadName: a.Name,
 		Labels: map[string]string{"app": a.Name}, UsesHBONE: true,
 	}
 }

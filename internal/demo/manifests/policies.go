@@ -23,7 +23,7 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	if err != nil {
 		return err
 	}
-	r.policies, r.mesh.Policies, r.mesh.Authentications = set, set.IstioPolicies(), set.IstioAuthentications()
+	r.policies, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(), set.IstioAuthentications()
 
 	config := set.MeshConfig
 	var setting string
@@ -58,7 +58,7 @@ func (r *meshReader) checkPolicies() []error {
 			errs = append(errs, err)
 		}
 	}
-	for _, a := range r.mesh.Authentications {
+	for _, a := range r.mesh.RequestAuthentications {
 		if len(manifest.TargetRefsIn(a.Namespace, a.Spec)) == 0 {
 			r.warnings.add("RequestAuthentication "+a.Namespace+"/"+a.Name,
 				"not enforced because it has no targetRefs, and ztunnel does not verify tokens")
@@ -70,7 +70,7 @@ func (r *meshReader) checkPolicies() []error {
 func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	name := "AuthorizationPolicy " + p.Namespace + "/" + p.Name
 	if err := p.Validate(istio.Newest); err != nil {
-		return r.policies.LocateErrors(err)
+		return r.policies.AddSourceLocationsToErrors(err)
 	}
 	targets, unenforced := []istio.Target{waypoint}, "it does not target the waypoint or a Service that uses it"
 	if len(manifest.TargetRefs(&p)) == 0 {
@@ -90,7 +90,7 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	}
 	rules, err := istio.Compile([]istio.Policy{p}, targets[0])
 	if err != nil {
-		return r.policies.LocateErrors(err)
+		return r.policies.AddSourceLocationsToErrors(err)
 	}
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
 		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
@@ -114,7 +114,7 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 // enforces for pod.
 func ztunnelTarget(pod *Pod) istio.Target {
 	return istio.Target{TCP: true, Workload: &istio.Workload{
-		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.Account.Name,
+		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.ServiceAccount.Name,
 		Mode: istio.Ambient,
 	}}
 }
@@ -129,9 +129,9 @@ func (r *meshReader) compileZtunnelPolicies() error {
 		}
 		rules, err := istio.Compile(r.mesh.Policies, ztunnelTarget(pod))
 		if err != nil {
-			return r.policies.LocateErrors(err)
+			return r.policies.AddSourceLocationsToErrors(err)
 		}
-		if pod.ztunnelRules, err = rules.Chain(); err != nil {
+		if pod.ztunnelAuthzChain, err = rules.Chain(); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func (r *meshReader) compileZtunnelPolicies() error {
 	for _, s := range r.mesh.Services {
 		for _, pod := range r.mesh.Endpoints(s) {
 			for _, port := range s.Ports {
-				if !pod.Allows(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
+				if !pod.AllowsConnection(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
 					r.warnings.add("Service "+s.Namespace+"/"+s.Name,
 						"requests fail with 503 because ztunnel denies the waypoint's "+
 							"connections to its pods. Policies without targetRefs see the waypoint's identity, not "+
@@ -155,12 +155,12 @@ func (r *meshReader) compileZtunnelPolicies() error {
 
 // Allows reports whether ztunnel accepts a connection to port of the pod from a
 // peer with the given SPIFFE ID and address.
-func (p *Pod) Allows(principal string, source netip.Addr, port uint16) bool {
+func (p *Pod) AllowsConnection(principal string, source netip.Addr, port uint16) bool {
 	q := query.Query{
 		TCP: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port,
 	}
 	request, err := q.ToAuthzRequest(pathnorm.Base)
-	return err == nil && !slices.ContainsFunc(p.ztunnelRules, func(s authz.Stage) bool {
+	return err == nil && !slices.ContainsFunc(p.ztunnelAuthzChain, func(s authz.Stage) bool {
 		return s.Enforced != nil && !s.Enforced.Decide(request).Allowed
 	})
 }

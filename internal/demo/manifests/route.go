@@ -15,14 +15,14 @@ type Route struct {
 	Rules           []Rule
 	// VirtualService is true for a VirtualService, in which the first matching
 	// rule applies. In an HTTPRoute, the most specific match applies.
-	VirtualService bool
+	IsVirtualService bool
 	// Incomplete is true if the demo skips a match that istiod may use.
-	Incomplete bool
+	HasSkippedMatches bool
 
-	doc          *manifestDocument
-	hostSuffixes []string // of wildcard hosts
-	exportTo     []string
-	created      time.Time
+	sourceManifest       *manifestDocument
+	wildcardHostSuffixes []string // of wildcard hosts
+	exportTo             []string
+	created              time.Time
 }
 
 // A RouteParent is a Service that a route is attached to. A Port of 0 means all
@@ -79,11 +79,11 @@ type ValueMatch struct {
 // A RouteFilter modifies a request or its response. Only the field that
 // corresponds to Type is set.
 type RouteFilter struct {
-	Type     string          `json:"type"`
-	Request  *HeaderModifier `json:"requestHeaderModifier"`
-	Response *HeaderModifier `json:"responseHeaderModifier"`
-	Redirect *Redirect       `json:"requestRedirect"`
-	Rewrite  *Rewrite        `json:"urlRewrite"`
+	Type                   string          `json:"type"`
+	RequestHeaderModifier  *HeaderModifier `json:"requestHeaderModifier"`
+	ResponseHeaderModifier *HeaderModifier `json:"responseHeaderModifier"`
+	Redirect               *Redirect       `json:"requestRedirect"`
+	Rewrite                *Rewrite        `json:"urlRewrite"`
 
 	_ struct{} `others:"requestMirror cors extensionRef externalAuth"`
 }
@@ -120,9 +120,9 @@ type Rewrite struct {
 // ReplacePrefixMatch, or Literal for a VirtualService. With Literal, Prefix
 // replaces the matched text verbatim.
 type PathModifier struct {
-	Type   string `json:"type"`
-	Full   string `json:"replaceFullPath"`
-	Prefix string `json:"replacePrefixMatch"`
+	Type               string `json:"type"`
+	ReplaceFullPath    string `json:"replaceFullPath"`
+	ReplacePrefixMatch string `json:"replacePrefixMatch"`
 }
 
 // A Backend is a destination that receives a weighted portion of a rule's
@@ -141,10 +141,12 @@ type Backend struct {
 func (r *meshReader) checkRoute(route *Route) {
 	for _, p := range route.Parents {
 		if s := r.mesh.Service(p.Namespace, p.Name); s == nil {
-			r.warnf(route.doc, "has no effect on Service %s/%s, which does not exist or does not use the waypoint",
+			r.warnf(route.sourceManifest,
+				"has no effect on Service %s/%s, which does not exist or does not use the waypoint",
 				p.Namespace, p.Name)
 		} else if p.Port != 0 && s.Port(p.Port) == nil {
-			r.warnf(route.doc, "has no effect on Service %s/%s, which has no port %d", p.Namespace, p.Name, p.Port)
+			r.warnf(route.sourceManifest, "has no effect on Service %s/%s, which has no port %d",
+				p.Namespace, p.Name, p.Port)
 		}
 	}
 	for _, rule := range route.Rules {
@@ -153,12 +155,14 @@ func (r *meshReader) checkRoute(route *Route) {
 			isSubset := func(subset *networkingv1.Subset) bool { return subset.GetName() == b.Subset }
 			switch {
 			case s == nil:
-				r.warnf(route.doc,
+				r.warnf(route.sourceManifest,
 					"requests for the backend %s fail because it is not a Service in the manifests", b.Name)
 			case b.Port != 0 && s.Port(b.Port) == nil:
-				r.warnf(route.doc, "requests for the backend %s fail because it has no port %d", b.Name, b.Port)
+				r.warnf(route.sourceManifest,
+					"requests for the backend %s fail because it has no port %d", b.Name, b.Port)
 			case b.Subset != "" && !slices.ContainsFunc(r.mesh.Subsets(s), isSubset):
-				r.warnf(route.doc, "requests for the subset %s of %s fail because no DestinationRule defines it",
+				r.warnf(route.sourceManifest,
+					"requests for the subset %s of %s fail because no DestinationRule defines it",
 					b.Subset, b.Name)
 			}
 		}

@@ -15,14 +15,14 @@ import (
 // Service and pod addresses are allocated from these ranges. They are kind's
 // defaults, which hosts do not route.
 var (
-	serviceRange     = netip.MustParsePrefix("10.96.0.0/16")
-	podRange         = netip.MustParsePrefix("10.244.0.0/16")
-	extraClientRange = netip.MustParsePrefix("10.246.0.0/16")
+	serviceCIDR        = netip.MustParsePrefix("10.96.0.0/16")
+	podCIDR            = netip.MustParsePrefix("10.244.0.0/16")
+	extraClientPodCIDR = netip.MustParsePrefix("10.246.0.0/16")
 )
 
 type loadedService struct {
 	*Service
-	doc *manifestDocument
+	sourceManifest *manifestDocument
 }
 
 func (r *meshReader) readService(d *manifestDocument) error {
@@ -92,7 +92,7 @@ func portProtocol(p manifest.ServicePortInfo) Protocol {
 	if slices.Contains([]uint16{25, 53, 3306, 27017}, p.Port) {
 		return TCP
 	}
-	return AutoDetect
+	return AutoDetectProtocol
 }
 
 // resolveServices assigns a cluster IP to each Service that has none, and
@@ -104,13 +104,13 @@ func (r *meshReader) resolveServices() error {
 	taken := map[netip.Addr]bool{}
 	for _, s := range r.services {
 		if s.VIP.IsValid() && taken[s.VIP] {
-			return s.doc.Errorf("spec.clusterIP", "%s is already used by another Service", s.VIP)
+			return s.sourceManifest.Errorf("spec.clusterIP", "%s is already used by another Service", s.VIP)
 		}
 		taken[s.VIP] = true
 	}
 	for _, s := range r.services {
 		if !s.VIP.IsValid() {
-			s.VIP = allocateIP(serviceRange, s.Namespace+"/"+s.Name, taken)
+			s.VIP = allocateIP(serviceCIDR, s.Namespace+"/"+s.Name, taken)
 		}
 	}
 	return r.enrollServices()

@@ -13,46 +13,47 @@ import (
 
 // accessControlText matches text that may belong to an object that decides
 // whether requests are allowed. It is used for files that cannot be parsed.
-var accessControlText = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
-	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + denyingRouteFields)
+var accessControlTextPattern = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
+	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + requestBlockingRouteFields)
 
 // denyingRouteFields are the fields with which a route keeps requests from
 // reaching its backends.
-const denyingRouteFields = `\b(directResponse|abort|externalAuth|extensionRef)\b`
+const requestBlockingRouteFields = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
-var denyingRouteText = regexp.MustCompile(denyingRouteFields)
+var requestBlockingRoutePattern = regexp.MustCompile(requestBlockingRouteFields)
 
 // isPolicyOrExtension reports whether r is a policy or an extension, including
 // one with a misspelled kind or API group.
 func isPolicyOrExtension(r *manifest.Resource) bool {
-	return r.Kind != "PeerAuthentication" && accessControlText.MatchString(r.APIVersion+" "+r.Kind)
+	return r.Kind != "PeerAuthentication" && accessControlTextPattern.MatchString(r.APIVersion+" "+r.Kind)
 }
 
 // controlsAccess reports whether dropping r could allow more requests.
 func controlsAccess(r *manifest.Resource) bool {
 	switch r.Kind {
 	case "VirtualService", "HTTPRoute", "GRPCRoute":
-		return denyingRouteText.Match(r.JSON())
+		return requestBlockingRoutePattern.Match(r.JSON())
 	case "IstioOperator", "ConfigMap":
 		return bytes.Contains(r.JSON(), []byte("pathNormalization"))
 	}
 	return isPolicyOrExtension(r)
 }
 
-var toolFileName = regexp.MustCompile(`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
+var helmOrKustomizeFilePattern = regexp.MustCompile(
+	`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
 
 // isToolFile reports whether f configures Helm or Kustomize and is not a
 // manifest. The arguments resources and err are the result of parsing it.
-func isToolFile(f *File, resources []*manifest.Resource, err error) bool {
-	if !toolFileName.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
+func isHelmOrKustomizeFile(f *File, resources []*manifest.Resource, err error) bool {
+	if !helmOrKustomizeFilePattern.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
 		func(r *manifest.Resource) bool { return r.Kind != "" && r.Group() != "kustomize.config.k8s.io" }) {
 		return false
 	}
 	// A broken policy is an error regardless of the name of its file.
-	return err == nil || !policyKindLine.Match(f.Data)
+	return err == nil || !policyKindLinePattern.Match(f.Data)
 }
 
-var policyKindLine = regexp.MustCompile(
+var policyKindLinePattern = regexp.MustCompile(
 	`(?m)^kind: *"?(AuthorizationPolicy|RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter)`)
 
 func objectKey(r *manifest.Resource) string { return r.Group() + " " + r.String() }
@@ -96,7 +97,7 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 	needed := map[string]bool{"": true}
 	for _, f := range files {
 		resources, err := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
-		if err != nil && !isToolFile(&f, resources, err) && accessControlText.Match(f.Data) ||
+		if err != nil && !isHelmOrKustomizeFile(&f, resources, err) && accessControlTextPattern.Match(f.Data) ||
 			slices.ContainsFunc(resources, func(r *manifest.Resource) bool {
 				return controlsAccess(r) && !inTop[objectKey(r)]
 			}) {

@@ -27,10 +27,12 @@ func (r *meshReader) readVirtualService(d *manifestDocument) error {
 		r.warnf(d, "skipped because it applies only to the gateway %s", strings.Join(spec.GetGateways(), ", "))
 		return nil
 	}
-	route := &Route{Namespace: d.Namespace, Name: d.Name, VirtualService: true, doc: d, exportTo: spec.GetExportTo()}
+	route := &Route{
+		Namespace: d.Namespace, Name: d.Name, IsVirtualService: true, sourceManifest: d, exportTo: spec.GetExportTo(),
+	}
 	for _, host := range spec.GetHosts() {
 		if suffix, ok := wildcardSuffix(host); ok {
-			route.hostSuffixes = append(route.hostSuffixes, suffix)
+			route.wildcardHostSuffixes = append(route.wildcardHostSuffixes, suffix)
 		} else if namespace, name, ok := r.parseHost(d, host); ok {
 			route.Parents = append(route.Parents, RouteParent{Namespace: namespace, Name: name})
 		} else {
@@ -40,10 +42,10 @@ func (r *meshReader) readVirtualService(d *manifestDocument) error {
 	if len(spec.GetHosts()) == 0 {
 		r.warnf(d, "skipped because the demo does not simulate delegation")
 	}
-	if len(route.Parents) == 0 && len(route.hostSuffixes) == 0 {
+	if len(route.Parents) == 0 && len(route.wildcardHostSuffixes) == 0 {
 		return nil
 	}
-	r.skipUnsupportedFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
+	r.warnUnsupportedFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
 	for i, in := range spec.GetHttp() {
 		rule, err := r.convertHTTPRule(route, fmt.Sprintf("spec.http[%d]", i), in)
 		if err != nil {
@@ -68,18 +70,18 @@ func GRPCStatus(name string) (codes.Code, bool) {
 // convertHTTPRule converts the rule at path in the VirtualService route. The
 // result has no matches if the demo skips the rule.
 func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1.HTTPRoute) (Rule, error) {
-	d := route.doc
+	d := route.sourceManifest
 	out := Rule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration(), Retries: in.GetRetries()}
 	if in.GetDelegate() != nil {
-		return out, d.Errorf(path+".delegate", cannotSkipMessage)
+		return out, d.Errorf(path+".delegate", unsafeToIgnoreMessage)
 	}
-	r.skipUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout",
+	r.warnUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout",
 		"retries", "headers",
 		"fault", "directResponse")
-	r.skipUnsupportedFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
-	r.skipUnsupportedFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
+	r.warnUnsupportedFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
+	r.warnUnsupportedFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
 	if other := unsupportedFields(in.GetFault().GetAbort(), "httpStatus", "grpcStatus", "percentage"); len(other) > 0 {
-		return out, d.Errorf(path+".fault.abort."+other[0], cannotSkipMessage)
+		return out, d.Errorf(path+".fault.abort."+other[0], unsafeToIgnoreMessage)
 	}
 	if name := in.GetFault().GetAbort().GetGrpcStatus(); name != "" {
 		if _, ok := GRPCStatus(name); !ok {
@@ -107,15 +109,15 @@ func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1
 			out.Matches = append(out.Matches, convertHTTPMatch(m))
 		case len(in.GetRoute()) == 0 || in.GetFault().GetAbort() != nil:
 			// The rule keeps requests from reaching the backend.
-			return out, d.Errorf(at+"."+other[0], cannotSkipMessage)
+			return out, d.Errorf(at+"."+other[0], unsafeToIgnoreMessage)
 		default:
 			r.warnf(d, "%s is skipped because the demo does not simulate its %s", at, other[0])
 			// istiod also drops a match with sourceLabels for a waypoint.
-			route.Incomplete = route.Incomplete || len(m.GetSourceLabels()) == 0
+			route.HasSkippedMatches = route.HasSkippedMatches || len(m.GetSourceLabels()) == 0
 		}
 	}
 	for i, to := range in.GetRoute() {
-		r.skipUnsupportedFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
+		r.warnUnsupportedFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
 		namespace, name, _ := r.parseHost(d, to.GetDestination().GetHost())
 		weight := uint32(max(to.GetWeight(), 0))
 		if len(in.GetRoute()) == 1 {
@@ -127,25 +129,25 @@ func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1
 		})
 	}
 	if h := in.GetHeaders(); h != nil {
-		out.Filters = append(out.Filters, RouteFilter{Request: convertHeaderOperations(h.GetRequest())},
-			RouteFilter{Response: convertHeaderOperations(h.GetResponse())})
+		out.Filters = append(out.Filters, RouteFilter{RequestHeaderModifier: convertHeaderOperations(h.GetRequest())},
+			RouteFilter{ResponseHeaderModifier: convertHeaderOperations(h.GetResponse())})
 	}
 	if w := in.GetRewrite(); w != nil {
-		r.skipUnsupportedFields(d, path+".rewrite", w, "uri", "authority")
+		r.warnUnsupportedFields(d, path+".rewrite", w, "uri", "authority")
 		rewrite := &Rewrite{Hostname: w.GetAuthority()}
 		if w.GetUri() != "" {
-			rewrite.Path = &PathModifier{Type: "Literal", Prefix: w.GetUri()}
+			rewrite.Path = &PathModifier{Type: "Literal", ReplacePrefixMatch: w.GetUri()}
 		}
 		out.Filters = append(out.Filters, RouteFilter{Rewrite: rewrite})
 	}
 	if x := in.GetRedirect(); x != nil {
-		r.skipUnsupportedFields(d, path+".redirect", x, "uri", "authority", "scheme", "port", "redirectCode")
+		r.warnUnsupportedFields(d, path+".redirect", x, "uri", "authority", "scheme", "port", "redirectCode")
 		redirect := &Redirect{
 			Scheme: x.GetScheme(), Hostname: x.GetAuthority(), Port: uint16(x.GetPort()),
 			StatusCode: int(cmp.Or(x.GetRedirectCode(), 301)),
 		} // a port fits in a uint16
 		if x.GetUri() != "" {
-			redirect.Path = &PathModifier{Type: "ReplaceFullPath", Full: x.GetUri()}
+			redirect.Path = &PathModifier{Type: "ReplaceFullPath", ReplaceFullPath: x.GetUri()}
 		}
 		out.Filters = append(out.Filters, RouteFilter{Redirect: redirect})
 	}

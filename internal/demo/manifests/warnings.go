@@ -11,28 +11,28 @@ import (
 // manifestWarnings collects the problems found in manifests and groups them by
 // Kubernetes object. Objects are kept in the order of their first problem.
 type manifestWarnings struct {
-	objects  []string
-	problems map[string][]string
+	objectNames      []string
+	problemsByObject map[string][]string
 }
 
 // add records a problem of the named object.
 func (w *manifestWarnings) add(object, format string, args ...any) {
-	if w.problems == nil {
-		w.problems = map[string][]string{}
+	if w.problemsByObject == nil {
+		w.problemsByObject = map[string][]string{}
 	}
-	if w.problems[object] == nil {
-		w.objects = append(w.objects, object)
+	if w.problemsByObject[object] == nil {
+		w.objectNames = append(w.objectNames, object)
 	}
-	if problem := fmt.Sprintf(format, args...); !slices.Contains(w.problems[object], problem) {
-		w.problems[object] = append(w.problems[object], problem)
+	if problem := fmt.Sprintf(format, args...); !slices.Contains(w.problemsByObject[object], problem) {
+		w.problemsByObject[object] = append(w.problemsByObject[object], problem)
 	}
 }
 
 // lines returns one warning line for each Kubernetes object that has problems.
 func (w *manifestWarnings) lines() []string {
 	var lines []string
-	for _, object := range w.objects {
-		lines = append(lines, object+": "+strings.Join(w.problems[object], "; "))
+	for _, object := range w.objectNames {
+		lines = append(lines, object+": "+strings.Join(w.problemsByObject[object], "; "))
 	}
 	return lines
 }
@@ -44,16 +44,16 @@ func (r *meshReader) warnf(d *manifestDocument, format string, args ...any) {
 }
 
 // skipField records that the demo ignores the field at path.
-func (r *meshReader) skipField(d *manifestDocument, path string) {
+func (r *meshReader) warnIgnoredField(d *manifestDocument, path string) {
 	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
 }
 
 // skipUnsupportedFields warns that the demo ignores each field of the message m
 // that is set and is not among the supported names. The argument path locates m
 // within the manifest d.
-func (r *meshReader) skipUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
+func (r *meshReader) warnUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
 	for _, name := range unsupportedFields(m, supported...) {
-		r.skipField(d, path+"."+name)
+		r.warnIgnoredField(d, path+"."+name)
 	}
 }
 

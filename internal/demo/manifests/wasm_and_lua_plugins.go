@@ -13,20 +13,20 @@ type Plugin struct {
 	Namespace, Name string
 	// URL locates a Wasm module or names a compiled-in Go filter. It is empty
 	// for a Lua script.
-	URL      string
-	Lua      string // source code
-	Phase    string // AUTHN, AUTHZ, STATS or empty
-	Priority int32
-	Config   string // JSON
-	FailOpen bool
+	URL        string
+	LuaSource  string // source code
+	Phase      string // AUTHN, AUTHZ, STATS or empty
+	Priority   int32
+	ConfigJSON string // JSON
+	FailOpen   bool
 	// Services are the targets in the plugin's namespace. If it is empty, the
 	// plugin applies to every Service that uses the waypoint.
-	Services []string
+	TargetServices []string
 }
 
 // AppliesTo reports whether the plugin runs for requests to s.
 func (p *Plugin) AppliesTo(s *Service) bool {
-	return len(p.Services) == 0 || p.Namespace == s.Namespace && slices.Contains(p.Services, s.Name)
+	return len(p.TargetServices) == 0 || p.Namespace == s.Namespace && slices.Contains(p.TargetServices, s.Name)
 }
 
 type targetRef struct {
@@ -60,7 +60,7 @@ type WasmModule struct {
 	_ struct{} `others:"pluginName imagePullPolicy imagePullSecret verificationKey"`
 }
 
-const cannotSkipMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
+const unsafeToIgnoreMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
 
 func (r *meshReader) readWasmPlugin(d *manifestDocument) error {
 	var spec struct {
@@ -101,7 +101,7 @@ func (r *meshReader) addPlugin(d *manifestDocument, a *PluginAttachment, wasm *W
 		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
 		return nil
 	}
-	p := Plugin{Namespace: d.Namespace, Name: d.Name, Lua: lua, Phase: a.Phase, Priority: a.Priority}
+	p := Plugin{Namespace: d.Namespace, Name: d.Name, LuaSource: lua, Phase: a.Phase, Priority: a.Priority}
 	targets := a.TargetRefs
 	if len(targets) == 0 && a.TargetRef != nil {
 		targets = []targetRef{*a.TargetRef}
@@ -110,38 +110,38 @@ func (r *meshReader) addPlugin(d *manifestDocument, a *PluginAttachment, wasm *W
 	for _, t := range targets {
 		switch {
 		case t.Kind == "Service":
-			p.Services = append(p.Services, t.Name)
+			p.TargetServices = append(p.TargetServices, t.Name)
 		case t.Kind == "GatewayClass", t.Kind == "Gateway" && r.mesh.Waypoint == Waypoint{d.Namespace, t.Name}:
 			wholeWaypoint = true
 		}
 	}
 	switch {
 	case wholeWaypoint:
-		p.Services = nil
-	case len(p.Services) == 0:
+		p.TargetServices = nil
+	case len(p.TargetServices) == 0:
 		r.warnf(d, "skipped because it does not target the waypoint or a Service")
 		return nil
 	}
 	switch {
 	case a.Match != nil:
-		return d.Errorf("spec.match", cannotSkipMessage)
+		return d.Errorf("spec.match", unsafeToIgnoreMessage)
 	case !slices.Contains([]string{"", "UNSPECIFIED", "UNSPECIFIED_PHASE", "AUTHN", "AUTHZ", "STATS"}, a.Phase):
 		return d.Errorf("spec.phase", "invalid value %q; must be AUTHN, AUTHZ or STATS", a.Phase)
 	case wasm == nil:
 	case wasm.URL == "":
 		return d.Errorf(wasmPath+".url", "missing")
 	case wasm.Type == "NETWORK":
-		return d.Errorf(wasmPath+".type", cannotSkipMessage)
+		return d.Errorf(wasmPath+".type", unsafeToIgnoreMessage)
 	case wasm.VMConfig != nil:
-		return d.Errorf(wasmPath+".vmConfig", cannotSkipMessage)
+		return d.Errorf(wasmPath+".vmConfig", unsafeToIgnoreMessage)
 	default:
-		p.URL, p.Config = wasm.URL, string(wasm.PluginConfig)
+		p.URL, p.ConfigJSON = wasm.URL, string(wasm.PluginConfig)
 		p.FailOpen = cmp.Or(wasm.FailStrategy, "FAIL_CLOSE") == "FAIL_OPEN"
 		if !strings.Contains(p.URL, "://") {
 			p.URL = "oci://" + p.URL // Istio's default scheme
 		}
 		if wasm.SHA256 != "" {
-			r.skipField(d, wasmPath+".sha256")
+			r.warnIgnoredField(d, wasmPath+".sha256")
 		}
 	}
 	if strings.HasPrefix(p.Phase, "UNSPECIFIED") {
@@ -164,7 +164,7 @@ func (r *meshReader) readEnvoyFilter(d *manifestDocument) error {
 	}
 	for _, t := range spec.TargetRefs {
 		if t.Kind != "Gateway" || r.mesh.Waypoint == (Waypoint{d.Namespace, t.Name}) {
-			return d.Errorf("spec.configPatches", cannotSkipMessage)
+			return d.Errorf("spec.configPatches", unsafeToIgnoreMessage)
 		}
 	}
 	r.warnf(d, "skipped because its targetRefs do not name the waypoint or a Service")

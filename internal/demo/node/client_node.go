@@ -27,9 +27,9 @@ type Client struct {
 }
 
 type connKey struct {
-	source   manifests.Account
-	ip       netip.Addr
-	waypoint netip.AddrPort
+	sourceServiceAccount manifests.Account
+	ip                   netip.Addr
+	waypoint             netip.AddrPort
 }
 
 // NewClient returns a client node that obtains certificates from authority and
@@ -44,7 +44,7 @@ func NewClient(authority *ca.CA, network *Network) *Client {
 func (c *Client) OpenTunnel(
 	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,
 ) (net.Conn, error) {
-	k := connKey{from.Account, from.IP, waypoint}
+	k := connKey{from.ServiceAccount, from.IP, waypoint}
 	for try := 0; ; try++ {
 		conn, err := c.connFor(ctx, k, identity)
 		if err != nil {
@@ -73,7 +73,7 @@ func (c *Client) connFor(ctx context.Context, k connKey, identity string) (*h2.C
 	if conn := c.conns[k]; conn != nil && conn.CanOpen() {
 		return conn, nil
 	}
-	cert, err := c.ca.Issue(k.source.Principal())
+	cert, err := c.ca.Issue(k.sourceServiceAccount.Principal())
 	if err != nil {
 		return nil, err
 	}

@@ -34,15 +34,15 @@ type Destination struct {
 
 // A runningPod is a pod whose application has been started.
 type runningPod struct {
-	pod      *manifests.Pod
-	app      *podApp
-	acceptor *hbone.Acceptor
-	stop     context.CancelFunc
+	pod           *manifests.Pod
+	app           *podApp
+	hboneAcceptor *hbone.Acceptor
+	stop          context.CancelFunc
 
 	mu sync.Mutex
 	// latestPod is the pod from the latest manifests, which has the current
 	// policies.
-	latestPod *manifests.Pod
+	latestPodSpec *manifests.Pod
 	// openTunnels holds the tunnels in use, so that a policy change can reset
 	// them.
 	openTunnels map[*h2.Stream]tunnelPeer
@@ -60,7 +60,7 @@ func (r *runningPod) admitTunnel(s *h2.Stream, peer tunnelPeer) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// The waypoint is the only client of the demo's pods.
-	if !r.latestPod.Allows(peer.principal, manifests.WaypointIP, peer.port) {
+	if !r.latestPodSpec.AllowsConnection(peer.principal, manifests.WaypointIP, peer.port) {
 		return false
 	}
 	r.openTunnels[s] = peer
@@ -78,9 +78,9 @@ func (r *runningPod) untrackTunnel(s *h2.Stream) {
 func (r *runningPod) updatePolicies(p *manifests.Pod) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.latestPod = p
+	r.latestPodSpec = p
 	for s, peer := range r.openTunnels {
-		if !p.Allows(peer.principal, manifests.WaypointIP, peer.port) {
+		if !p.AllowsConnection(peer.principal, manifests.WaypointIP, peer.port) {
 			s.Reset(message.Cancel)
 		}
 	}
@@ -101,7 +101,7 @@ func (d *Destination) SyncPods(pods []*manifests.Pod, backends map[netip.Addr]st
 	for _, p := range pods {
 		wanted[p.IP] = true
 		if r := d.pods[p.IP]; r != nil {
-			if r.pod.Account == p.Account && r.pod.UsesHBONE == p.UsesHBONE &&
+			if r.pod.ServiceAccount == p.ServiceAccount && r.pod.UsesHBONE == p.UsesHBONE &&
 				slices.Equal(r.pod.ContainerPorts, p.ContainerPorts) && r.app.isConfiguredFor(p, backends[p.IP]) {
 				r.updatePolicies(p)
 				continue
@@ -129,7 +129,7 @@ func (d *Destination) Close() {
 }
 
 func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, error) {
-	serverCert, err := d.ca.IssueServer(p.Name)
+	serverCert, err := d.ca.IssueServerCert(p.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -139,14 +139,14 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 	if err != nil {
 		return nil, err
 	}
-	r := &runningPod{pod: p, app: a, stop: func() {}, latestPod: p, openTunnels: map[*h2.Stream]tunnelPeer{}}
+	r := &runningPod{pod: p, app: a, stop: func() {}, latestPodSpec: p, openTunnels: map[*h2.Stream]tunnelPeer{}}
 	if !p.UsesHBONE {
 		for _, port := range listenPorts(p) {
 			d.network.SetRoute(netip.AddrPortFrom(p.IP, port), a.addr())
 		}
 		return r, nil
 	}
-	cert, err := d.ca.Issue(p.Account.Principal())
+	cert, err := d.ca.Issue(p.ServiceAccount.Principal())
 	if err != nil {
 		a.close()
 		return nil, err
@@ -160,7 +160,7 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: d.ca.Pool(),
 		NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
 	}
-	r.acceptor = &hbone.Acceptor{
+	r.hboneAcceptor = &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return conf, nil },
 		H2Options: func() h2.Options { return h2.Options{} }, Logger: d.log,
 		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serveStream(s, peerPrincipal(s)) },
@@ -168,7 +168,7 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel
 	go func() {
-		if err := r.acceptor.Serve(ctx, l); err != nil && ctx.Err() == nil {
+		if err := r.hboneAcceptor.Serve(ctx, l); err != nil && ctx.Err() == nil {
 			d.log.Error("destination node failed", "pod", p.Name, "error", err)
 		}
 	}()
@@ -182,8 +182,8 @@ func (d *Destination) stopPod(r *runningPod) {
 	}
 	d.network.SetRoute(netip.AddrPortFrom(r.pod.IP, hbonePort), "")
 	r.stop()
-	if r.acceptor != nil {
-		r.acceptor.Close()
+	if r.hboneAcceptor != nil {
+		r.hboneAcceptor.Close()
 	}
 	r.app.close()
 }

@@ -21,17 +21,17 @@ type podApp struct {
 	version, instance string
 	// backend, if not empty, is the address of a user's server that replaces
 	// the built-in application.
-	backend   string
-	tlsConfig *tls.Config
-	listener  net.Listener
-	httpConns *handoffListener
-	server    *http.Server
+	userBackendAddr  string
+	tlsConfig        *tls.Config
+	listener         net.Listener
+	httpConnListener *handoffListener
+	server           *http.Server
 }
 
 func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp, error) {
 	if backend != "" {
 		_, version := p.CanonicalService()
-		return &podApp{instance: p.Name, version: version, backend: backend}, nil
+		return &podApp{instance: p.Name, version: version, userBackendAddr: backend}, nil
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -39,14 +39,14 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 	}
 	a := &podApp{
 		instance: p.Name, tlsConfig: tlsConfig, listener: l,
-		httpConns: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()},
+		httpConnListener: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()},
 	}
 	_, a.version = p.CanonicalService()
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	a.server = &http.Server{Handler: a, Protocols: protocols, ReadHeaderTimeout: time.Minute}
-	go func() { _ = a.server.Serve(a.httpConns) }() // returns when close is called
+	go func() { _ = a.server.Serve(a.httpConnListener) }() // returns when close is called
 	go a.acceptLoop()
 	return a, nil
 }
@@ -55,18 +55,18 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 // settings for the pod p and the given backend address.
 func (a *podApp) isConfiguredFor(p *manifests.Pod, backend string) bool {
 	_, version := p.CanonicalService()
-	return a.backend == backend && a.instance == p.Name && a.version == version
+	return a.userBackendAddr == backend && a.instance == p.Name && a.version == version
 }
 
 func (a *podApp) addr() string {
-	if a.backend != "" {
-		return a.backend
+	if a.userBackendAddr != "" {
+		return a.userBackendAddr
 	}
 	return a.listener.Addr().String()
 }
 
 func (a *podApp) close() {
-	if a.backend != "" {
+	if a.userBackendAddr != "" {
 		return
 	}
 	_ = a.listener.Close()
@@ -98,12 +98,12 @@ func (a *podApp) serveConn(c net.Conn) {
 	}
 	p := &peekedConn{Conn: c, r: r}
 	if first[0] == tlsHandshakeRecordType {
-		a.httpConns.handOff(tls.Server(p, a.tlsConfig))
+		a.httpConnListener.handOff(tls.Server(p, a.tlsConfig))
 		return
 	}
 	for _, m := range []string{"GET", "HEA", "POS", "PUT", "DEL", "CON", "OPT", "TRA", "PAT", "PRI"} {
 		if string(first) == m {
-			a.httpConns.handOff(p)
+			a.httpConnListener.handOff(p)
 			return
 		}
 	}
@@ -121,13 +121,13 @@ func (a *podApp) serveConn(c net.Conn) {
 
 // InstanceHeader is the response header that names the pod that responded. The
 // demo prints its value.
-const InstanceHeader = "X-Hello-Instance"
+const RespondingPodHeader = "X-Hello-Instance"
 
 // ServeHTTP responds like Istio's helloworld sample. For paths other than
 // /hello, it also echoes the request line and headers, to show the effect of
 // routes.
 func (a *podApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set(InstanceHeader, a.instance)
+	w.Header().Set(RespondingPodHeader, a.instance)
 	fmt.Fprintf(w, "Hello version: %s, instance: %s\n", a.version, a.instance)
 	if r.URL.Path == "/hello" {
 		return

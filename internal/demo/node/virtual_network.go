@@ -19,16 +19,17 @@ import (
 // address. It provides the Dialer and Listen fields of [waypoint.Config]. It is
 // safe for concurrent use.
 type Network struct {
-	mu          sync.Mutex
-	routes      map[netip.AddrPort]string // port 0 matches any port
-	sourceIPs   map[string]netip.Addr     // keyed by the dialer's loopback address
-	sourceAdded chan struct{}             // closed and replaced on each new source
+	mu                  sync.Mutex
+	socketByVirtualAddr map[netip.AddrPort]string // port 0 matches any port
+	podIPByDialerAddr   map[string]netip.Addr     // keyed by the dialer's loopback address
+	sourceIPAdded       chan struct{}             // closed and replaced on each new source
 }
 
 // NewNetwork returns a Network that has no routes.
 func NewNetwork() *Network {
 	return &Network{
-		routes: map[netip.AddrPort]string{}, sourceIPs: map[string]netip.Addr{}, sourceAdded: make(chan struct{}),
+		socketByVirtualAddr: map[netip.AddrPort]string{}, podIPByDialerAddr: map[string]netip.Addr{},
+		sourceIPAdded: make(chan struct{}),
 	}
 }
 
@@ -39,10 +40,10 @@ func (n *Network) SetRoute(virtual netip.AddrPort, socket string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if socket == "" {
-		delete(n.routes, virtual)
+		delete(n.socketByVirtualAddr, virtual)
 		return
 	}
-	n.routes[virtual] = socket
+	n.socketByVirtualAddr[virtual] = socket
 }
 
 // DialContext connects to the socket that the virtual address maps to. A
@@ -57,9 +58,9 @@ func (n *Network) DialContext(ctx context.Context, network, address string) (net
 		return d.DialContext(ctx, network, address)
 	}
 	n.mu.Lock()
-	socket, ok := n.routes[a]
+	socket, ok := n.socketByVirtualAddr[a]
 	if !ok {
-		socket, ok = n.routes[netip.AddrPortFrom(a.Addr(), 0)]
+		socket, ok = n.socketByVirtualAddr[netip.AddrPortFrom(a.Addr(), 0)]
 	}
 	n.mu.Unlock()
 	if !ok {
@@ -76,9 +77,9 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 		return nil, err
 	}
 	n.mu.Lock()
-	n.sourceIPs[c.LocalAddr().String()] = source
-	close(n.sourceAdded)
-	n.sourceAdded = make(chan struct{})
+	n.podIPByDialerAddr[c.LocalAddr().String()] = source
+	close(n.sourceIPAdded)
+	n.sourceIPAdded = make(chan struct{})
 	n.mu.Unlock()
 	return c, nil
 }
@@ -86,7 +87,7 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 // Listen returns a listen function for the pod with the virtual IP address
 // host. That function listens on a free loopback port, and routes connections
 // for the requested port of host to it.
-func (n *Network) Listen(host netip.Addr) func(netip.AddrPort) (net.Listener, error) {
+func (n *Network) ListenFuncFor(host netip.Addr) func(netip.AddrPort) (net.Listener, error) {
 	return func(a netip.AddrPort) (net.Listener, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -133,9 +134,9 @@ func (c *virtualConn) RemoteAddr() net.Addr {
 		timeout := time.After(sourceLookupTimeout)
 		for {
 			c.network.mu.Lock()
-			source, ok := c.network.sourceIPs[real]
-			delete(c.network.sourceIPs, real)
-			sourceAdded := c.network.sourceAdded
+			source, ok := c.network.podIPByDialerAddr[real]
+			delete(c.network.podIPByDialerAddr, real)
+			sourceAdded := c.network.sourceIPAdded
 			c.network.mu.Unlock()
 			if ok {
 				port := c.remote.(*net.TCPAddr).AddrPort().Port()

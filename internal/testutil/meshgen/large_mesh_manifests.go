@@ -29,7 +29,7 @@ type Options struct {
 	// Varied makes the mesh more like one that has grown over years. Each
 	// namespace gets twelve Services, and each policy has one to four distinct
 	// rules.
-	Varied bool
+	VaryNamespaces bool
 }
 
 // These are the numbers of policies and Services in each generated namespace.
@@ -45,7 +45,8 @@ func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
 		t := teamNamespace{
-			name: fmt.Sprintf("team-%04d", i), number: i, hasChangedRule: o.ChangeOneRule && i == 0, varied: o.Varied,
+			name: fmt.Sprintf("team-%04d", i), teamIndex: i, hasChangedRule: o.ChangeOneRule && i == 0,
+			hasVariedConfig: o.VaryNamespaces,
 		}
 		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
 		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
@@ -86,15 +87,15 @@ spec:
 
 // A teamNamespace generates the manifests of one namespace.
 type teamNamespace struct {
-	name           string
-	number         int
-	hasChangedRule bool
-	varied         bool
+	name            string
+	teamIndex       int
+	hasChangedRule  bool
+	hasVariedConfig bool
 }
 
 // serviceCount returns the number of Services in the team's namespace.
 func (t *teamNamespace) serviceCount() int {
-	if t.varied {
+	if t.hasVariedConfig {
 		return variedServicesPerNamespace
 	}
 	return servicesPerNamespace
@@ -102,8 +103,8 @@ func (t *teamNamespace) serviceCount() int {
 
 // isAmbient reports whether the team's pods use ambient mode instead of
 // sidecars.
-func (t *teamNamespace) isAmbient() bool    { return t.number%4 != 3 }
-func (t *teamNamespace) usesWaypoint() bool { return t.number%2 == 0 }
+func (t *teamNamespace) isAmbient() bool    { return t.teamIndex%4 != 3 }
+func (t *teamNamespace) usesWaypoint() bool { return t.teamIndex%2 == 0 }
 
 func (t *teamNamespace) namespaceYAML() string {
 	labels := "istio-injection: enabled"
@@ -180,7 +181,8 @@ func (t *teamNamespace) policiesYAML() string {
 // writePolicy writes the team's i-th policy to b.
 func (t *teamNamespace) writePolicy(b *strings.Builder, i int) {
 	name, head, rule := serviceName(i%t.serviceCount()), "", ""
-	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.number/7*7+i%7, serviceName((i+3)%servicesPerNamespace))
+	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.teamIndex/7*7+i%7,
+		serviceName((i+3)%servicesPerNamespace))
 	target := fmt.Sprintf("  targetRefs:\n  - {kind: Service, group: \"\", name: %s}\n", name)
 	if !t.usesWaypoint() {
 		target = fmt.Sprintf("  selector:\n    matchLabels: {app: %s}\n", name)
@@ -197,7 +199,7 @@ func (t *teamNamespace) writePolicy(b *strings.Builder, i int) {
 	case i < 2*servicesPerNamespace:
 		head, rule = target,
 			fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: "+
-				"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", t.number+i%3+1, name, i)
+				"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", t.teamIndex+i%3+1, name, i)
 	case i == 2*servicesPerNamespace:
 		head, rule = "  action: DENY\n"+target, "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
 	case i == 2*servicesPerNamespace+1:
@@ -210,10 +212,10 @@ func (t *teamNamespace) writePolicy(b *strings.Builder, i int) {
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}
 	for k := range i % 4 {
-		if !t.varied || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
+		if !t.hasVariedConfig || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
 			break
 		}
-		n := t.number*31 + i*7 + k
+		n := t.teamIndex*31 + i*7 + k
 		rule += fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/team-%04d/sa/%s]}\n    to:\n  "+
 			"  - operation: {methods: [%s], paths: [\"/%s/v%d/*\", /%s/%d]}\n",
 			n%997, serviceName(n), []string{"GET", "PUT", "POST", "PATCH", "DELETE"}[n%5], name, n%89, name, n)

@@ -13,7 +13,7 @@ import (
 // together with the Service or workload that it is sent to.
 type TargetedQuery struct {
 	query.Query
-	For string // as in --for; "" to infer from the input
+	TargetResource string // as in --for; "" to infer from the input
 }
 
 // RandomMesh returns the manifests of a small random mesh and a request to
@@ -137,14 +137,14 @@ func RandomRules(r *rand.Rand) string {
 
 func (g *randomGenerator) randomQuery() TargetedQuery {
 	q := TargetedQuery{Query: query.Query{Method: g.pick("GET", "POST"), Path: g.pick("/a", "/b")}}
-	q.For = g.pick("", "Service/shop/cart", "Service/shop/cart", "Service/shop/stock", "Pod/shop/app=cart",
+	q.TargetResource = g.pick("", "Service/shop/cart", "Service/shop/cart", "Service/shop/stock", "Pod/shop/app=cart",
 		"Gateway/shop/waypoint", "Gateway/shop/ingress", "Pod/shop/istio=ingressgateway")
 	q.ClientIdentity = g.pick("", "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/front",
 		"cluster.local/ns/jobs/sa/batch", "cluster.local/ns/istio-system/sa/istio-ingressgateway")
 	if g.IntN(3) == 0 {
 		q.SourceIP = netip.MustParseAddr(g.pick("10.1.2.3", "192.0.2.7"))
 	}
-	if strings.HasPrefix(q.For, "Service") && g.IntN(2) == 0 {
+	if strings.HasPrefix(q.TargetResource, "Service") && g.IntN(2) == 0 {
 		q.Port = 80
 		if g.IntN(4) == 0 {
 			q.Port = 9090

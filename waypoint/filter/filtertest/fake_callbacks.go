@@ -37,16 +37,16 @@ type FakeCallbacks struct {
 	ReplacedBody []byte
 	// If BudgetExhausted is true, HoldMemory fails. HeldBytes is the total that
 	// filters have reserved with HoldMemory.
-	BudgetExhausted bool
-	HeldBytes       int
+	MemoryBudgetExhausted bool
+	ReservedMemoryBytes   int
 
 	// Aborted simulates a client that disconnected before the filter began to
 	// wait.
-	Aborted bool
+	ClientAborted bool
 	// Abort, when closed, simulates a client that disconnects while a filter
 	// has an OnAbort callback registered. If it is nil, the client stays
 	// connected.
-	Abort chan struct{}
+	ClientAbortSignal chan struct{}
 	// TotalWait is the sum of the durations passed to Wait, which does not
 	// actually sleep.
 	TotalWait time.Duration
@@ -122,10 +122,10 @@ func (l *FakeCallbacks) EndRequest() {
 // HoldMemory adds n to l.HeldBytes. It returns false instead if
 // l.BudgetExhausted is set.
 func (l *FakeCallbacks) HoldMemory(n int) bool {
-	if l.BudgetExhausted {
+	if l.MemoryBudgetExhausted {
 		return false
 	}
-	l.HeldBytes += n
+	l.ReservedMemoryBytes += n
 	return true
 }
 
@@ -133,7 +133,7 @@ func (l *FakeCallbacks) HoldMemory(n int) bool {
 // l.BudgetExhausted is set, the reservation behaves as if the proxy were out of
 // memory. Otherwise it has no limit.
 func (l *FakeCallbacks) NewReservation() *filter.Reservation {
-	return filter.NewReservation(fakeBudget{exhausted: l.BudgetExhausted})
+	return filter.NewReservation(fakeBudget{exhausted: l.MemoryBudgetExhausted})
 }
 
 type fakeBudget struct{ exhausted bool }
@@ -145,16 +145,16 @@ func (fakeBudget) Release(int64)     {}
 // set.
 func (l *FakeCallbacks) Wait(d time.Duration) bool {
 	l.TotalWait += d
-	return !l.Aborted
+	return !l.ClientAborted
 }
 
 // OnAbort calls f when l.Abort is closed. It returns false if l.Aborted is set
 // and f is not nil.
 func (l *FakeCallbacks) OnAbort(f func()) bool {
-	if f != nil && l.Abort != nil && !l.Aborted {
-		go func() { <-l.Abort; f() }()
+	if f != nil && l.ClientAbortSignal != nil && !l.ClientAborted {
+		go func() { <-l.ClientAbortSignal; f() }()
 	}
-	return !l.Aborted || f == nil
+	return !l.ClientAborted || f == nil
 }
 
 // Interrupt does nothing, because there is no upstream request to abort.

@@ -23,11 +23,11 @@ const Principal = "spiffe://cluster.local/ns/shop/sa/web"
 // 10.96.0.10:80. Each header has the form "name: value".
 func New(method, path string, headers ...string) *filter.Exchange {
 	c := &filter.Conn{
-		ID:    7,
-		Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.1:4321"),
+		ID:        7,
+		LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
 	}
-	c.State.Set(filter.PeerPrincipalKey, Principal, filter.NotShared)
-	c.State.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotShared)
+	c.State.Set(filter.PeerPrincipalKey, Principal, filter.NotSharedWithUpstream)
+	c.State.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotSharedWithUpstream)
 	return NewOnConn(c, method, path, headers...)
 }
 
@@ -46,7 +46,7 @@ func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.E
 	x := &filter.Exchange{
 		Conn: c, Request: h,
 		Record: &telemetry.Record{
-			Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.Remote, DownstreamLocal: c.Local,
+			Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.RemoteAddr, DownstreamLocal: c.LocalAddr,
 		},
 		Callbacks: &FakeCallbacks{},
 	}
@@ -88,7 +88,7 @@ func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config 
 
 // Notes returns the warnings of the filter f about configuration settings that
 // it ignores. It returns nil if f is not a [filter.NoteReporter].
-func Notes(f any) []string {
+func IgnoredSettingWarnings(f any) []string {
 	if n, ok := f.(filter.NoteReporter); ok {
 		return n.Notes()
 	}

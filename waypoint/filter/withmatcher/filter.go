@@ -33,20 +33,20 @@ type Filter struct {
 	Matcher *Matcher
 	// Default runs if nothing matches. It has the wrapped filter, or no filter
 	// if that is a composite.
-	Default Action
+	DefaultAction Action
 }
 
 // A filterSelection holds the filters that the matcher selected for a request,
 // and the number of them that have run.
 type filterSelection struct {
-	filters  []filter.HTTP
-	ranCount int
+	filters         []filter.HTTP
+	filtersRunCount int
 }
 
 func (f *Filter) selectFilters(x *filter.Exchange) *filterSelection {
-	action := filter.PerRouteOr(x, f.Name(), f.Matcher).match(x)
+	action := filter.PerRouteConfigOr(x, f.Name(), f.Matcher).match(x)
 	if action == nil {
-		action = &f.Default
+		action = &f.DefaultAction
 	}
 	// Sampling needs no secrecy.
 	if action.UnsampledFraction > 0 && rand.Float64() < action.UnsampledFraction {
@@ -58,9 +58,9 @@ func (f *Filter) selectFilters(x *filter.Exchange) *filterSelection {
 // Request implements [filter.HTTP].
 func (f *Filter) Request(x *filter.Exchange) filter.Action {
 	s := f.selectFilters(x)
-	x.SetLocal(f, s)
+	x.SetPerFilterValue(f, s)
 	for _, inner := range s.filters {
-		s.ranCount++
+		s.filtersRunCount++
 		if action := inner.Request(x); action != filter.Continue {
 			return action
 		}
@@ -70,7 +70,7 @@ func (f *Filter) Request(x *filter.Exchange) filter.Action {
 
 // Response implements [filter.Responder].
 func (f *Filter) Response(x *filter.Exchange) {
-	if s, ok := x.Local(f).(*filterSelection); ok {
+	if s, ok := x.PerFilterValue(f).(*filterSelection); ok {
 		s.runResponseFilters(x)
 	}
 }
@@ -81,9 +81,9 @@ func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).runRespon
 // runResponseFilters passes the response through the filters in reverse order.
 func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
-		if r, ok := inner.(filter.Responder); ok && i < s.ranCount {
+		if r, ok := inner.(filter.Responder); ok && i < s.filtersRunCount {
 			r.Response(x)
-		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.ranCount {
+		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.filtersRunCount {
 			b.OnLocalReply(x)
 		}
 		if x.HasReply() {
@@ -95,8 +95,8 @@ func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
 // Finish implements [filter.Finisher].
 func (f *Filter) Finish(x *filter.Exchange) {
 	// The request may not have reached the matcher.
-	filters := f.Default.Filters
-	if s, ok := x.Local(f).(*filterSelection); ok {
+	filters := f.DefaultAction.Filters
+	if s, ok := x.PerFilterValue(f).(*filterSelection); ok {
 		filters = s.filters
 	}
 	for _, inner := range filters {
@@ -110,9 +110,9 @@ func (f *Filter) Finish(x *filter.Exchange) {
 // matcher selects.
 func (f *Filter) Filters() []filter.HTTP {
 	if f.Matcher == nil {
-		return f.Default.Filters
+		return f.DefaultAction.Filters
 	}
-	return slices.Concat(f.Default.Filters, f.Matcher.filters)
+	return slices.Concat(f.DefaultAction.Filters, f.Matcher.allActionFilters)
 }
 
 // Policies implements [filter.PolicyEnforcer].

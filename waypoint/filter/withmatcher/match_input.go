@@ -23,7 +23,7 @@ func compileInput(config *anypb.Any) (matchInput, error) {
 	switch c := m.(type) {
 	case *matcherv3.HttpRequestHeaderMatchInput:
 		name := strings.ToLower(c.GetHeaderName())
-		return func(x *filter.Exchange) (string, bool) { return x.Request.Joined(name) }, nil
+		return func(x *filter.Exchange) (string, bool) { return x.Request.JoinedHeaderValues(name) }, nil
 	case *matcherv3.HttpRequestQueryParamMatchInput:
 		return func(x *filter.Exchange) (string, bool) {
 			value, _, ok := x.Request.QueryParam(c.GetQueryParam(), message.PercentDecode)
@@ -36,12 +36,12 @@ func compileInput(config *anypb.Any) (matchInput, error) {
 	case *networkv3.SourceIPInput:
 		return func(x *filter.Exchange) (string, bool) { return ipString(x.Record.DownstreamRemote) }, nil
 	case *networkv3.DirectSourceIPInput:
-		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.Remote) }, nil
+		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.RemoteAddr) }, nil
 	case *networkv3.DestinationIPInput:
-		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.Local) }, nil
+		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.LocalAddr) }, nil
 	case *networkv3.DestinationPortInput:
 		return func(x *filter.Exchange) (string, bool) {
-			return strconv.Itoa(int(x.Conn.Local.Port())), x.Conn.Local.IsValid()
+			return strconv.Itoa(int(x.Conn.LocalAddr.Port())), x.Conn.LocalAddr.IsValid()
 		}, nil
 	}
 	return nil, fmt.Errorf("input %s is not supported", config.MessageName())

@@ -20,8 +20,8 @@ import (
 // A Matcher is a compiled xds.type.matcher.v3.Matcher. It is safe for
 // concurrent use.
 type Matcher struct {
-	root    matcherNode
-	filters []filter.HTTP // of all actions
+	root             matcherNode
+	allActionFilters []filter.HTTP // of all actions
 }
 
 // A matcherNode is a part of a compiled matcher. It returns the action for a
@@ -50,12 +50,12 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) 
 	if err != nil {
 		return nil, err
 	}
-	return &Matcher{root: root, filters: c.filters}, nil
+	return &Matcher{root: root, allActionFilters: c.allActionFilters}, nil
 }
 
 type matcherCompiler struct {
-	compileAction func(config *anypb.Any) (*Action, error)
-	filters       []filter.HTTP
+	compileAction    func(config *anypb.Any) (*Action, error)
+	allActionFilters []filter.HTTP
 }
 
 // firstMatch combines the given matcher nodes into one, which tries them in
@@ -159,7 +159,7 @@ func (c *matcherCompiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (matcherNode,
 	if err != nil {
 		return nil, fmt.Errorf("action: %w", err)
 	}
-	c.filters = append(c.filters, action.Filters...)
+	c.allActionFilters = append(c.allActionFilters, action.Filters...)
 	return func(*filter.Exchange) *Action { return action }, nil
 }
 

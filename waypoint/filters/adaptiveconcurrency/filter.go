@@ -33,7 +33,7 @@ import (
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewStatsCompiler(
+	return filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
 			return compile(base, name, c, stats)
 		})
@@ -51,7 +51,8 @@ func compile(
 	base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
 ) (filter.HTTP, error) {
 	f := &httpFilter{
-		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), rejectionStatus: http.StatusServiceUnavailable,
+		Named: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		rejectionStatus: http.StatusServiceUnavailable,
 		blockedRequests: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
 	if s := int(c.GetConcurrencyLimitExceededStatus().GetCode()); s >= http.StatusBadRequest {
@@ -61,15 +62,16 @@ func compile(
 	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := gradientConfig{
 		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(),
-		jitter:           xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
-		latencyBuffer:    xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
-		minRTTSamples:    int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
-		probeConcurrency: float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
-		updateInterval:   limitParams.GetConcurrencyUpdateInterval().AsDuration(),
-		maxLimit:         float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
-		quantile:         xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
+		minRTTIntervalJitter:         xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
+		toleratedLatencyIncrease:     xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
+		minRTTSamples:                int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
+		minRTTMeasurementConcurrency: float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
+		updateInterval:               limitParams.GetConcurrencyUpdateInterval().AsDuration(),
+		maxConcurrencyLimit:          float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
+		latencyQuantile:              xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
-	p.minLimit = float64(xdsvalue.ValueOr(limitParams.GetMinConcurrencyLimit(), uint32(p.probeConcurrency)))
+	p.minConcurrencyLimit = float64(xdsvalue.ValueOr(limitParams.GetMinConcurrencyLimit(),
+		uint32(p.minRTTMeasurementConcurrency)))
 	if p.minRTTInterval == 0 && p.fixedMinRTT == 0 {
 		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: interval or fixed_value is required")
 	}
@@ -84,18 +86,18 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.controller.tryAcquire(time.Now()) {
 		f.blockedRequests.Inc()
 		return x.Reply(filter.Reply{Status: f.rejectionStatus, Body: "reached concurrency limit",
-			Details: "reached_concurrency_limit", Cause: failures.RateLimited,
+			ResponseCodeDetails: "reached_concurrency_limit", Cause: failures.RateLimited,
 			Reason: "the service reached the concurrency limit of filter " + f.Name()})
 	}
-	x.SetLocal(f, time.Now())
+	x.SetPerFilterValue(f, time.Now())
 	return filter.Continue
 }
 
 // Finish releases the request's concurrency slot. If the request received a
 // response, Finish also records its latency.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if start, ok := x.Local(f).(time.Time); ok {
-		x.SetLocal(f, nil)
+	if start, ok := x.PerFilterValue(f).(time.Time); ok {
+		x.SetPerFilterValue(f, nil)
 		f.controller.release(start, time.Now(), x.Record.ResponseCode != 0)
 	}
 }

@@ -18,13 +18,13 @@ type gradientConfig struct {
 	minRTTSamples  int           // requests per minRTT measurement
 	// jitter is the largest fraction by which minRTTInterval is randomly
 	// extended, so that proxies do not all measure at the same time.
-	jitter           float64
-	probeConcurrency float64       // concurrency limit while measuring
-	latencyBuffer    float64       // tolerated latency increase over minRTT
-	updateInterval   time.Duration // time between two limit updates
-	quantile         float64       // quantile that summarizes the samples
-	minLimit         float64
-	maxLimit         float64
+	minRTTIntervalJitter         float64
+	minRTTMeasurementConcurrency float64       // concurrency limit while measuring
+	toleratedLatencyIncrease     float64       // tolerated latency increase over minRTT
+	updateInterval               time.Duration // time between two limit updates
+	latencyQuantile              float64       // quantile that summarizes the samples
+	minConcurrencyLimit          float64
+	maxConcurrencyLimit          float64
 }
 
 // A gradientController computes and enforces the concurrency limit. It has no
@@ -35,23 +35,24 @@ type gradientController struct {
 
 	mu               sync.Mutex
 	concurrencyLimit float64
-	inFlight         float64
+	inFlightRequests float64
 	// latencies holds the samples taken since the last limit update, or during
 	// the current measurement.
-	latencies             []time.Duration
-	sampleStart           time.Time // requests started earlier are not sampled
-	nextUpdate            time.Time // time of the next limit update
-	nextMinRTTMeasurement time.Time // start of the next minRTT measurement
-	measuringMinRTT       bool
-	savedLimit            float64       // limit to restore after the measurement
-	minRTT                time.Duration // latency at minimal concurrency
-	updatesAtMinLimit     int           // consecutive updates that kept minLimit
+	latencies                    []time.Duration
+	samplingStartTime            time.Time // requests started earlier are not sampled
+	nextLimitUpdateAt            time.Time // time of the next limit update
+	nextMinRTTMeasurement        time.Time // start of the next minRTT measurement
+	measuringMinRTT              bool
+	limitBeforeMinRTTMeasurement float64       // limit to restore after the measurement
+	minRTT                       time.Duration // latency at minimal concurrency
+	updatesAtMinLimit            int           // consecutive updates that kept minLimit
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
 	g := &gradientController{
-		gradientConfig: p, concurrencyLimit: p.minLimit, nextUpdate: now.Add(p.updateInterval), sampleStart: now,
-		minRTT: p.fixedMinRTT,
+		gradientConfig: p, concurrencyLimit: p.minConcurrencyLimit, nextLimitUpdateAt: now.Add(p.updateInterval),
+		samplingStartTime: now,
+		minRTT:            p.fixedMinRTT,
 	}
 	if p.minRTTInterval > 0 {
 		g.startMinRTTMeasurement(now)
@@ -63,8 +64,9 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 // time (minRTT). It saves the current concurrency limit and lowers it to
 // probeConcurrency for the duration of the measurement.
 func (g *gradientController) startMinRTTMeasurement(now time.Time) {
-	g.measuringMinRTT, g.savedLimit, g.concurrencyLimit, g.latencies, g.sampleStart = true, g.concurrencyLimit,
-		g.probeConcurrency,
+	g.measuringMinRTT, g.limitBeforeMinRTTMeasurement, g.concurrencyLimit, g.latencies, g.samplingStartTime = true,
+		g.concurrencyLimit,
+		g.minRTTMeasurementConcurrency,
 		g.latencies[:0], now
 }
 
@@ -74,10 +76,10 @@ func (g *gradientController) tryAcquire(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.runDueUpdates(now)
-	if g.inFlight >= math.Floor(g.concurrencyLimit) {
+	if g.inFlightRequests >= math.Floor(g.concurrencyLimit) {
 		return false
 	}
-	g.inFlight++
+	g.inFlightRequests++
 	return true
 }
 
@@ -86,8 +88,8 @@ func (g *gradientController) tryAcquire(now time.Time) bool {
 func (g *gradientController) release(start, now time.Time, responded bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inFlight--
-	if !responded || start.Before(g.sampleStart) {
+	g.inFlightRequests--
+	if !responded || start.Before(g.samplingStartTime) {
 		return
 	}
 	if len(g.latencies) < maxLatencySamples {
@@ -97,9 +99,10 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 	}
 	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
 		g.minRTT = g.takeLatencyQuantile()
-		g.measuringMinRTT, g.concurrencyLimit, g.nextUpdate = false, g.savedLimit, now.Add(g.updateInterval)
+		g.measuringMinRTT, g.concurrencyLimit, g.nextLimitUpdateAt = false, g.limitBeforeMinRTTMeasurement,
+			now.Add(g.updateInterval)
 		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval +
-			time.Duration(rand.Float64()*g.jitter*float64(g.minRTTInterval)))
+			time.Duration(rand.Float64()*g.minRTTIntervalJitter*float64(g.minRTTInterval)))
 	}
 	g.runDueUpdates(now)
 }
@@ -115,8 +118,8 @@ func (g *gradientController) runDueUpdates(now time.Time) {
 	case g.measuringMinRTT:
 	case g.minRTTInterval > 0 && !now.Before(g.nextMinRTTMeasurement):
 		g.startMinRTTMeasurement(now)
-	case !now.Before(g.nextUpdate):
-		g.nextUpdate = now.Add(g.updateInterval)
+	case !now.Before(g.nextLimitUpdateAt):
+		g.nextLimitUpdateAt = now.Add(g.updateInterval)
 		if len(g.latencies) > 0 {
 			g.updateLimit(now, g.takeLatencyQuantile())
 		}
@@ -127,7 +130,7 @@ func (g *gradientController) runDueUpdates(now time.Time) {
 // latencies and discards the samples.
 func (g *gradientController) takeLatencyQuantile() time.Duration {
 	slices.Sort(g.latencies)
-	d := g.latencies[min(int(g.quantile*float64(len(g.latencies))), len(g.latencies)-1)]
+	d := g.latencies[min(int(g.latencyQuantile*float64(len(g.latencies))), len(g.latencies)-1)]
 	g.latencies = g.latencies[:0]
 	return max(d, time.Microsecond)
 }
@@ -135,10 +138,10 @@ func (g *gradientController) takeLatencyQuantile() time.Duration {
 // updateLimit applies Envoy's gradient formula. It scales the limit by the
 // ratio of minRTT to the sampled latency and adds headroom for bursts.
 func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
-	slope := min(max(float64(g.minRTT)*(1+g.latencyBuffer)/float64(latency), 0.5), 2)
+	slope := min(max(float64(g.minRTT)*(1+g.toleratedLatencyIncrease)/float64(latency), 0.5), 2)
 	limit := g.concurrencyLimit * slope
-	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minLimit), g.maxLimit))
-	if limit == g.minLimit && g.concurrencyLimit == g.minLimit {
+	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minConcurrencyLimit), g.maxConcurrencyLimit))
+	if limit == g.minConcurrencyLimit && g.concurrencyLimit == g.minConcurrencyLimit {
 		g.updatesAtMinLimit++
 	} else {
 		g.updatesAtMinLimit = 0

@@ -27,7 +27,7 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 		request := func() {
 			x := New("GET", "/")
 			if f.Request(x) == filter.Stop {
-				if r := x.TakeReply(); r.Status != 503 || r.Details != "reached_concurrency_limit" {
+				if r := x.TakeReply(); r.Status != 503 || r.ResponseCodeDetails != "reached_concurrency_limit" {
 					t.Errorf("%+v", r)
 				}
 				rejected++
@@ -60,8 +60,8 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if f.controller.inFlight != 0 {
-			t.Errorf("%v are still under way", f.controller.inFlight)
+		if f.controller.inFlightRequests != 0 {
+			t.Errorf("%v are still under way", f.controller.inFlightRequests)
 		}
 	})
 }
@@ -71,8 +71,9 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 func TestFastServiceReachesMaxLimit(t *testing.T) {
 	now := time.Unix(1, 0)
 	g := newGradientController(gradientConfig{
-		fixedMinRTT: 10 * time.Millisecond, probeConcurrency: 3, minLimit: 3, maxLimit: 50, updateInterval: time.Second,
-		quantile: 0.5, latencyBuffer: 0.25,
+		fixedMinRTT: 10 * time.Millisecond, minRTTMeasurementConcurrency: 3, minConcurrencyLimit: 3,
+		maxConcurrencyLimit: 50, updateInterval: time.Second,
+		latencyQuantile: 0.5, toleratedLatencyIncrease: 0.25,
 	}, now)
 	for range 20 {
 		if !g.tryAcquire(now) {

@@ -42,7 +42,7 @@ import (
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewStatsCompiler(
+	return filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
 			return compile(base, name, c, stats)
 		})
@@ -71,7 +71,7 @@ type httpFilter struct {
 	rpsThreshold   uint32
 	recentOutcomes slidingWindow
 
-	rejected, succeeded, failed *metrics.Counter
+	rejectedRequests, succeededRequests, failedRequests *metrics.Counter
 }
 
 func compile(
@@ -79,17 +79,18 @@ func compile(
 ) (filter.HTTP, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()),
+		Named: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
 		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
 		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,
 		maxRejectionProbability: defaultMaxRejectionProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
 		recentOutcomes: slidingWindow{
-			window: max(xdsvalue.DurationOr(c.GetSamplingWindow(), defaultSamplingWindow).Round(time.Second),
+			duration: max(xdsvalue.DurationOr(c.GetSamplingWindow(), defaultSamplingWindow).Round(time.Second),
 				time.Second),
 		},
-		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"),
-		failed: stats.EnvoyCounter(base + "rq_failure"),
+		rejectedRequests:  stats.EnvoyCounter(base + "rq_rejected"),
+		succeededRequests: stats.EnvoyCounter(base + "rq_success"),
+		failedRequests:    stats.EnvoyCounter(base + "rq_failure"),
 	}
 	if len(f.grpcSuccessCodes) == 0 {
 		f.grpcSuccessCodes = defaultGRPCSuccessCodes
@@ -111,13 +112,14 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	if p := f.rejectionProbability(f.recentOutcomes.counts(time.Now())); p > 0 && rand.Float64() < p {
-		f.rejected.Inc()
-		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control",
-			Cause: failures.Dropped,
+		f.rejectedRequests.Inc()
+		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable,
+			ResponseCodeDetails: "denied_by_admission_control",
+			Cause:               failures.Dropped,
 			Reason: "the service's success rate is too low, so filter " + f.Name() +
 				" rejects a percentage of requests"})
 	}
-	x.SetLocal(f, true)
+	x.SetPerFilterValue(f, true)
 	return filter.Continue
 }
 
@@ -139,10 +141,10 @@ func (f *httpFilter) rejectionProbability(requests, successes float64, seconds f
 // a request without a response, which carries no information about the
 // service's health.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if x.Local(f) == nil {
+	if x.PerFilterValue(f) == nil {
 		return
 	}
-	x.SetLocal(f, nil)
+	x.SetPerFilterValue(f, nil)
 	r := x.Record
 	if r.ResponseCode == 0 {
 		return
@@ -150,9 +152,9 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	success := f.isSuccess(r)
 	f.recentOutcomes.add(time.Now(), success)
 	if success {
-		f.succeeded.Inc()
+		f.succeededRequests.Inc()
 	} else {
-		f.failed.Inc()
+		f.failedRequests.Inc()
 	}
 }
 
@@ -171,7 +173,7 @@ func (f *httpFilter) isSuccess(r *telemetry.Record) bool {
 
 // A slidingWindow counts recent requests and successes in one-second buckets.
 type slidingWindow struct {
-	window time.Duration
+	duration time.Duration
 
 	mu      sync.Mutex
 	buckets []windowBucket // non-empty buckets, oldest first
@@ -200,7 +202,7 @@ func (h *slidingWindow) add(now time.Time, success bool) {
 // dropExpired removes the buckets that are older than the window.
 func (h *slidingWindow) dropExpired(now time.Time) {
 	old := 0
-	for old < len(h.buckets) && now.Sub(h.buckets[old].start) >= h.window {
+	for old < len(h.buckets) && now.Sub(h.buckets[old].start) >= h.duration {
 		old++
 	}
 	h.buckets = append(h.buckets[:0], h.buckets[old:]...)

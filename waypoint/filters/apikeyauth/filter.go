@@ -36,12 +36,15 @@ import (
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
-		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
-		counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "api_key_auth." + suffix) }
-		return &httpFilter{name, s, counter("allowed"), counter("unauthorized"), counter("forbidden")}, err
-	})
-	return filter.WithPerRoute(out, func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
+	out := filter.NewCompilerWithStatPrefix(
+		func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
+			s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
+			counter := func(suffix string) *metrics.Counter {
+				return stats.EnvoyCounter(base + "api_key_auth." + suffix)
+			}
+			return &httpFilter{name, s, counter("allowed"), counter("unauthorized"), counter("forbidden")}, err
+		})
+	return filter.WithPerRouteConfig(out, func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
 		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
 		s.allowedClients = c.GetAllowedClients()
 		return s, err
@@ -54,22 +57,22 @@ type authSettings struct {
 	// clientsByKeyHash maps the SHA-256 hash of each API key to the client's
 	// name. Hashing prevents the lookup time from revealing anything about the
 	// keys.
-	clientsByKeyHash map[[sha256.Size]byte]string
-	keySources       []*keyv3.KeySource
-	forwarding       *keyv3.Forwarding
-	allowedClients   []string // if empty, the route allows all clients
+	clientsByKeyHash       map[[sha256.Size]byte]string
+	keySources             []*keyv3.KeySource
+	clientForwardingConfig *keyv3.Forwarding
+	allowedClients         []string // if empty, the route allows all clients
 }
 
 func compile(
 	credentials []*keyv3.Credential, keySources []*keyv3.KeySource, forward *keyv3.Forwarding,
 ) (*authSettings, error) {
-	s := &authSettings{keySources: keySources, forwarding: forward}
+	s := &authSettings{keySources: keySources, clientForwardingConfig: forward}
 	for i, p := range s.keySources {
 		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
 			return s, fmt.Errorf("key_sources[%d]: header, query or cookie is required", i)
 		}
 	}
-	if h := strings.ToLower(s.forwarding.GetHeader()); h != "" && !callout.CanSendHeader(h, "") {
+	if h := strings.ToLower(s.clientForwardingConfig.GetHeader()); h != "" && !callout.CanSendHeader(h, "") {
 		return s, fmt.Errorf("forwarding.header: header %q cannot be set", h)
 	}
 	for _, k := range credentials {
@@ -87,8 +90,8 @@ func compile(
 
 type httpFilter struct {
 	filter.Named
-	settings                         *authSettings
-	allowed, unauthorized, forbidden *metrics.Counter
+	settings                                                 *authSettings
+	allowedRequests, unauthorizedRequests, forbiddenRequests *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -100,7 +103,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		if routeSettings.keySources != nil {
 			s.keySources = routeSettings.keySources
 		}
-		s.forwarding = cmp.Or(routeSettings.forwarding, s.forwarding)
+		s.clientForwardingConfig = cmp.Or(routeSettings.clientForwardingConfig, s.clientForwardingConfig)
 	}
 	key := ""
 	for i := 0; i < len(s.keySources) && key == ""; i++ {
@@ -117,28 +120,28 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case !known:
 		return f.deny(x, "unknown_api_key")
 	case len(s.allowedClients) > 0 && !slices.Contains(s.allowedClients, client):
-		f.forbidden.Inc()
+		f.forbiddenRequests.Inc()
 		return x.Reply(filter.Reply{
-			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed",
+			Status: http.StatusForbidden, Body: "Client is forbidden.", ResponseCodeDetails: "client_not_allowed",
 			Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
 		})
 	}
-	f.allowed.Inc()
-	if s.forwarding.GetHideCredentials() {
+	f.allowedRequests.Inc()
+	if s.clientForwardingConfig.GetHideCredentials() {
 		for _, p := range s.keySources {
 			removeAPIKey(x.Request, p)
 		}
 	}
-	if h := s.forwarding.GetHeader(); h != "" {
-		x.Request.Fields.SetName(strings.ToLower(h), client)
+	if h := s.clientForwardingConfig.GetHeader(); h != "" {
+		x.Request.Fields.SetByName(strings.ToLower(h), client)
 	}
 	return filter.Continue
 }
 
 func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
-	f.unauthorized.Inc()
+	f.unauthorizedRequests.Inc()
 	return x.Reply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details,
+		Status: http.StatusUnauthorized, Body: "Client authentication failed.", ResponseCodeDetails: details,
 		Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
 	})
 }
@@ -159,7 +162,7 @@ func extractAPIKey(h *message.Head, source *keyv3.KeySource) (key string) {
 func removeAPIKey(h *message.Head, source *keyv3.KeySource) {
 	switch {
 	case source.GetHeader() != "":
-		h.Fields.DelName(strings.ToLower(source.GetHeader()))
+		h.Fields.DelByName(strings.ToLower(source.GetHeader()))
 	case source.GetQuery() != "":
 		h.DelQueryParam(source.GetQuery())
 	default:

@@ -48,12 +48,13 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
 			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
-			authHeader:   cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
-			allowMissing: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
-			allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
+			authHeader:              cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
+			allowMissingCredentials: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
+			allowedRequests: stats.Counter("http.basic_auth.allowed"),
+			deniedRequests:  stats.Counter("http.basic_auth.denied"),
 		}, err
 	})
-	return filter.WithPerRoute(out, func(c *basicv3.BasicAuthPerRoute) (any, error) {
+	return filter.WithPerRouteConfig(out, func(c *basicv3.BasicAuthPerRoute) (any, error) {
 		return parseUserList(c.GetUsers(), c.GetRealm())
 	})
 }
@@ -95,11 +96,11 @@ func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 
 type httpFilter struct {
 	filter.Named
-	usernameHeader, authHeader string // header names
-	allowMissing               bool
-	emitMetadata               bool
-	users                      *userList
-	allowed, denied            *metrics.Counter
+	usernameHeader, authHeader      string // header names
+	allowMissingCredentials         bool
+	emitMetadata                    bool
+	users                           *userList
+	allowedRequests, deniedRequests *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -109,9 +110,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	// Repeated headers are joined, because the upstream might otherwise trust a
 	// value that was not checked.
-	credentials, present := x.Request.Joined(f.authHeader)
+	credentials, present := x.Request.JoinedHeaderValues(f.authHeader)
 	encoded, basic := strings.CutPrefix(credentials, "Basic ")
-	if (!present || !basic) && f.allowMissing {
+	if (!present || !basic) && f.allowMissingCredentials {
 		return filter.Continue
 	}
 	switch {
@@ -129,12 +130,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return f.deny(x, list, "Invalid username/password combination.", "invalid_credential_for_basic_auth")
 	}
 	if f.usernameHeader != "" {
-		x.Request.Fields.SetName(f.usernameHeader, name)
+		x.Request.Fields.SetByName(f.usernameHeader, name)
 	}
 	if f.emitMetadata {
 		x.Metadata.SetString(f.Name(), "username", name)
 	}
-	f.allowed.Inc()
+	f.allowedRequests.Inc()
 	return filter.Continue
 }
 
@@ -149,7 +150,7 @@ func (u *userList) verifyPassword(name, password string) bool {
 const maxRealmPathLen = 256
 
 func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.Action {
-	f.denied.Inc()
+	f.deniedRequests.Inc()
 	realm := list.realm
 	if realm == "" {
 		path := x.Request.Path
@@ -158,7 +159,7 @@ func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details st
 	// A quote would end the realm.
 	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`)
 	return x.Reply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, Details: details,
+		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, ResponseCodeDetails: details,
 		Cause: failures.BadRequest, Reason: reason,
 		Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
 	})

@@ -55,12 +55,12 @@ func TestCredentials(t *testing.T) {
 			f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", config)
 			x := filtertest.New("GET", "/dashboard", "x-user: forged")
 			if c.authorization != "" {
-				x.Request.Fields.SetName("authorization", c.authorization)
+				x.Request.Fields.SetByName("authorization", c.authorization)
 			}
 			action := f.Request(x)
 			r := x.TakeReply()
 			if c.user == "" {
-				if action != filter.Stop || r.Status != 401 || r.Details != c.details ||
+				if action != filter.Stop || r.Status != 401 || r.ResponseCodeDetails != c.details ||
 					!strings.HasPrefix(r.Headers[1], `Basic realm="`) {
 					t.Errorf("action %v, reply %+v", action, r)
 				}
@@ -86,7 +86,7 @@ func TestAllowMissing(t *testing.T) {
 	} {
 		x := filtertest.New("GET", "/")
 		if authorization != "" {
-			x.Request.Fields.SetName("authorization", authorization)
+			x.Request.Fields.SetByName("authorization", authorization)
 		}
 		if got := f.Request(x); got != want {
 			t.Errorf("%q: %v", authorization, got)

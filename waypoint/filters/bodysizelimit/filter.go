@@ -41,7 +41,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	switch n, err := strconv.ParseUint(x.Request.Fields.Value(header.ContentLength), 10, 64); {
 	case err != nil:
-		x.AddBodyFilter(&limitedBody{owner: f})
+		x.AddBodyFilter(&limitedBody{parentFilter: f})
 	case n > f.maxBytes: // the codecs enforce Content-Length
 		return x.Reply(f.tooLargeReply("content length too large"))
 	}
@@ -57,14 +57,14 @@ func (f *httpFilter) tooLargeReply(body string) filter.Reply {
 
 // A limitedBody enforces the size limit on a request body of unknown length.
 type limitedBody struct {
-	owner         *httpFilter
+	parentFilter  *httpFilter
 	receivedBytes uint64
 }
 
 // Data implements [filter.BodyFilter].
 func (c *limitedBody) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if c.receivedBytes += uint64(len(p)); c.receivedBytes > c.owner.maxBytes {
-		return nil, new(c.owner.tooLargeReply("request too long"))
+	if c.receivedBytes += uint64(len(p)); c.receivedBytes > c.parentFilter.maxBytes {
+		return nil, new(c.parentFilter.tooLargeReply("request too long"))
 	}
 	return p, nil
 }

@@ -37,7 +37,7 @@ func HTTP() filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTP, error) {
 		return &httpFilter{Named: name, maxBytes: configuredLimit(c)}, nil
 	})
-	return filter.WithPerRoute(out, func(c *bufferv3.BufferPerRoute) (any, error) {
+	return filter.WithPerRouteConfig(out, func(c *bufferv3.BufferPerRoute) (any, error) {
 		if c.GetDisabled() {
 			return bufferingDisabled, nil
 		}
@@ -58,7 +58,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
-	maxBytes := filter.PerRouteOr(x, f.Name(), f.maxBytes)
+	maxBytes := filter.PerRouteConfigOr(x, f.Name(), f.maxBytes)
 	if maxBytes == bufferingDisabled {
 		return filter.Continue
 	}

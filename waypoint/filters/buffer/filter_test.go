@@ -36,7 +36,7 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 				filtertest.CallbacksOf(x).Body = []byte(c.body)
 			}
 			if c.route != nil {
-				config, err := HTTP().NewRoute(c.route)
+				config, err := HTTP().NewPerRouteConfig(c.route)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -16,18 +16,18 @@ func TestWrongConfigTypeIsRejected(t *testing.T) {
 		if f, err := c.New("name", foreign); err == nil {
 			t.Errorf("%s: made of a duration: %v, %v", url, f, err)
 		}
-		if c.NewWithStats != nil {
-			if f, err := c.NewWithStats("prefix", "name", foreign); err == nil {
+		if c.NewWithStatPrefix != nil {
+			if f, err := c.NewWithStatPrefix("prefix", "name", foreign); err == nil {
 				t.Errorf("%s: made of a duration: %v, %v", url, f, err)
 			}
 		}
-		if c.NewRoute != nil {
-			if f, err := c.NewRoute(foreign); err == nil {
+		if c.NewPerRouteConfig != nil {
+			if f, err := c.NewPerRouteConfig(foreign); err == nil {
 				t.Errorf("%s, at a route: made of a duration: %v, %v", url, f, err)
 			}
 		}
-		if c.NewRouteAt != nil {
-			if f, err := c.NewRouteAt("place", foreign); err == nil {
+		if c.NewPerRouteConfigAtLocation != nil {
+			if f, err := c.NewPerRouteConfigAtLocation("place", foreign); err == nil {
 				t.Errorf("%s, at a route: made of a duration: %v, %v", url, f, err)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-var update = flag.Bool("update", false, "regenerate docs/reference/envoy-filters.md")
+var updateDocs = flag.Bool("update", false, "regenerate docs/reference/envoy-filters.md")
 
 const (
 	filterReferencePath    = "../../../docs/reference/envoy-filters.md"
@@ -31,8 +31,8 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	if !ok {
 		t.Fatalf("%s does not contain %q", filterReferencePath, generatedSectionMarker)
 	}
-	want := filterTables()
-	if *update {
+	want := renderFilterMarkdownTables()
+	if *updateDocs {
 		if err := os.WriteFile(filterReferencePath, []byte(intro+generatedSectionMarker+want),
 			0o644); err != nil { // The page is public.
 			t.Fatal(err)
@@ -44,16 +44,16 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 
 // filterTables returns the generated Markdown tables of the filter reference
 // page.
-func filterTables() string {
+func renderFilterMarkdownTables() string {
 	r, _ := newTestRegistry()
 	var b strings.Builder
 
 	b.WriteString("\n## Supported HTTP filters\n\nEvery HTTP filter chain ends with the `router` filter. These " +
 		"filters can precede it:\n\n")
 	b.WriteString("| Filter | Configuration type | Per-route configuration |\n|---|---|---|\n")
-	for _, name := range sortedByFilter(r.HTTP) {
+	for _, name := range configTypesSortedByFilterName(r.HTTP) {
 		perRoute := "no"
-		if c := r.HTTP[name]; c.NewRoute != nil || c.NewRouteAt != nil {
+		if c := r.HTTP[name]; c.NewPerRouteConfig != nil || c.NewPerRouteConfigAtLocation != nil {
 			perRoute = "yes"
 		}
 		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, perRoute)
@@ -66,7 +66,7 @@ func filterTables() string {
 	b.WriteString(
 		"Every filter chain ends with `http_connection_manager` or `tcp_proxy`. These filters can precede it:\n\n")
 	b.WriteString("| Filter | Configuration type | Notes |\n|---|---|---|\n")
-	for _, name := range sortedByFilter(r.Network) {
+	for _, name := range configTypesSortedByFilterName(r.Network) {
 		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, networkFilterCaveats[filterName(name)])
 	}
 
@@ -74,7 +74,7 @@ func filterTables() string {
 		"\n## Supported listener filters\n\n`original_dst`, `http_inspector` and `tls_inspector` are supported.\n")
 
 	ignored := config.NoEffectExtensions()
-	for name, rule := range xdsfields.Load().TypeRules {
+	for name, rule := range xdsfields.Load().ExtensionTypeRules {
 		if rule.Class < xdsfields.FailClosed && strings.Contains(name, ".filters.") {
 			ignored[name] = rule.Reason
 		}
@@ -82,7 +82,7 @@ func filterTables() string {
 	b.WriteString("\n## Ignored filters\n\nThese filters cannot deny a request, so gowaypoint skips them and " +
 		"serves traffic without them.\n\n")
 	b.WriteString("| Filter | Configuration type | Effect or reason |\n|---|---|---|\n")
-	for _, name := range sortedByFilter(ignored) {
+	for _, name := range configTypesSortedByFilterName(ignored) {
 		if r.HTTP[name].New == nil && r.Network[name].New == nil {
 			fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, ignored[name])
 		}
@@ -113,7 +113,7 @@ func filterName(configType string) string {
 }
 
 // sortedByFilter returns the configuration types in m, ordered by filter name.
-func sortedByFilter[V any](m map[string]V) []string {
+func configTypesSortedByFilterName[V any](m map[string]V) []string {
 	types := slices.Sorted(maps.Keys(m))
 	slices.SortStableFunc(types, func(a, b string) int { return strings.Compare(filterName(a), filterName(b)) })
 	return types

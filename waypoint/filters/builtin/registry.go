@@ -67,75 +67,82 @@ import (
 type Dependencies struct {
 	// Stats holds the Envoy-style counters, and Mesh holds Istio's standard
 	// metrics.
-	Stats *metrics.Stats
-	Mesh  *metrics.Mesh
+	Stats       *metrics.Stats
+	MeshMetrics *metrics.Mesh
 	// Peer returns the workload with the given address, or nil if the address
 	// is unknown. See [peermetadata.Options].
-	Peer func(netip.Addr) *telemetry.Peer
+	LookupPeer func(netip.Addr) *telemetry.Peer
 	// Network is the name of this proxy's network.
 	Network string
 	// Baggage is the value of the baggage header that describes this proxy. See
 	// [peermetadata.Baggage].
 	Baggage string
 	// Audit receives the output of RBAC audit loggers. See [rbac.Options].
-	Audit io.Writer
+	AuditLogWriter io.Writer
 	// Decisions and Denials record the results of authorization policies. See
 	// [rbac.Options].
-	Decisions *metrics.Decisions
-	Denials   *rbac.DenialLogger
+	AuthzDecisionMetrics *metrics.Decisions
+	DenialLogger         *rbac.DenialLogger
 	// Format holds the process-wide options for compiling format strings.
-	Format format.Options
+	FormatOptions format.Options
 	// Clusters provides connections to the external services that filters call.
 	// Node is the name by which those services know this proxy (node.cluster).
 	// Outages tracks which of the services are failing. Log receives the log
 	// output of scripts.
-	Clusters *cluster.Manager
-	Node     string
-	Outages  *callout.OutageTracker
-	Log      *slog.Logger
+	Clusters      *cluster.Manager
+	Node          string
+	OutageTracker *callout.OutageTracker
+	Log           *slog.Logger
 	// Budget limits the memory that filters hold. See [deps.Deps].
-	Budget *h2.Budget
+	MemoryBudget *h2.Budget
 	// Plugins holds the options for Wasm plugins that the other fields do not
 	// cover.
-	Plugins wasm.Options
+	WasmOptions wasm.Options
 	// Compression holds the compression libraries that are available in
 	// addition to gzip and zstd. See [compressor.Options].
-	Compression map[string]compressor.Library
+	CompressionLibraries map[string]compressor.Library
 }
 
 func (d *Dependencies) wasmOptions() wasm.Options {
-	o := d.Plugins
-	o.Stats, o.Clusters, o.CEL, o.Log = d.Stats, d.Clusters, d.Format.CEL, d.Log
-	o.Budget = d.Budget
+	o := d.WasmOptions
+	o.Stats, o.Clusters, o.CEL, o.Log = d.Stats, d.Clusters, d.FormatOptions.CEL, d.Log
+	o.Budget = d.MemoryBudget
 	return o
 }
 
 // Registry returns the compilers of all built-in filters, keyed by
 // configuration type.
 func Registry(d Dependencies) filter.Registry {
-	policy := rbac.Options{Stats: d.Stats, AuditWriter: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
-	deps := deps.Deps{
-		Stats: d.Stats, Routes: route.Options{Format: d.Format, NodeCluster: d.Node}, Clusters: d.Clusters,
-		Outages:   d.Outages,
-		Decisions: d.Decisions, Denials: d.Denials, Budget: d.Budget, Log: d.Log,
+	policy := rbac.Options{
+		Stats: d.Stats, AuditWriter: d.AuditLogWriter, DecisionMetrics: d.AuthzDecisionMetrics,
+		DenialLogger: d.DenialLogger,
 	}
-	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}
-	decompression := decompressor.Options{Stats: d.Stats, Budget: d.Budget, Libraries: d.Compression}
+	deps := deps.Deps{
+		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.Node}, Clusters: d.Clusters,
+		OutageTracker:        d.OutageTracker,
+		AuthzDecisionMetrics: d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
+		MemoryBudget: d.MemoryBudget, Log: d.Log,
+	}
+	peers := peermetadata.Options{LookupPeer: d.LookupPeer, LocalNetworkName: d.Network, LocalBaggageHeader: d.Baggage}
+	decompression := decompressor.Options{
+		Stats: d.Stats, MemoryBudget: d.MemoryBudget, Libraries: d.CompressionLibraries,
+	}
 	return filter.Registry{
 		HTTP: map[string]filter.Compiler[filter.HTTP]{
-			"envoy.extensions.filters.http.rbac.v3.RBAC":                               rbac.HTTP(policy),
-			"envoy.extensions.filters.http.set_filter_state.v3.Config":                 setfilterstate.HTTP(d.Format),
+			"envoy.extensions.filters.http.rbac.v3.RBAC": rbac.HTTP(policy),
+			"envoy.extensions.filters.http.set_filter_state.v3.Config": setfilterstate.HTTP(
+				d.FormatOptions),
 			"io.istio.http.peer_metadata.Config":                                       peermetadata.HTTP(peers),
 			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                 grpcstats.HTTP(),
 			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                        grpcweb.HTTP(),
 			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder": grpcjson.HTTP(),
 			"envoy.extensions.filters.http.compressor.v3.Compressor": compressor.HTTP(
-				compressor.Options{Stats: d.Stats, Libraries: d.Compression}),
+				compressor.Options{Stats: d.Stats, Libraries: d.CompressionLibraries}),
 			"envoy.extensions.filters.http.decompressor.v3.Decompressor": decompressor.HTTP(
 				decompression),
 			"envoy.extensions.filters.http.fault.v3.HTTPFault":                    fault.HTTP(d.Stats),
 			"envoy.extensions.filters.http.cors.v3.Cors":                          cors.HTTP(d.Stats),
-			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":     headermutation.HTTP(d.Format),
+			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":     headermutation.HTTP(d.FormatOptions),
 			"envoy.extensions.filters.http.header_to_metadata.v3.Config":          headertometadata.HTTP(),
 			"envoy.extensions.filters.http.buffer.v3.Buffer":                      buffer.HTTP(),
 			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":      bodysizelimit.HTTP(),
@@ -155,18 +162,19 @@ func Registry(d Dependencies) filter.Registry {
 			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":  extproc.HTTP(deps),
 			"envoy.extensions.filters.http.wasm.v3.Wasm":                   wasm.HTTP(d.wasmOptions()),
 			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication": jwtauthn.HTTP(deps),
-			"stats.PluginConfig": stats.HTTP(d.Mesh),
+			"stats.PluginConfig": stats.HTTP(d.MeshMetrics),
 		},
 		Network: map[string]filter.Compiler[filter.Network]{
 			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.Network(policy),
 			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(deps),
 			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.Network(d.Stats),
 			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.Network(d.Stats),
-			"envoy.extensions.filters.network.set_filter_state.v3.Config":          setfilterstate.Network(d.Format),
+			"envoy.extensions.filters.network.set_filter_state.v3.Config": setfilterstate.Network(
+				d.FormatOptions),
 			"envoy.tcp.metadataexchange.config.MetadataExchange": peermetadata.MetadataExchange(
 				peers),
 			"envoy.extensions.filters.network.wasm.v3.Wasm":              wasm.Network(),
-			"stats.PluginConfig":                                         stats.Network(d.Mesh),
+			"stats.PluginConfig":                                         stats.Network(d.MeshMetrics),
 			"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy": mongo.Network(),
 		},
 	}

@@ -25,8 +25,8 @@ var webPeer = &telemetry.Peer{Workload: "web", Namespace: "shop"}
 
 func newTestRegistry() (filter.Registry, *metrics.Registry) {
 	m := metrics.NewRegistry(metrics.MeshOptions{}, slog.New(slog.DiscardHandler))
-	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, Mesh: m.Mesh,
-		Peer: func(a netip.Addr) *telemetry.Peer {
+	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, MeshMetrics: m.Mesh,
+		LookupPeer: func(a netip.Addr) *telemetry.Peer {
 			if a == netip.MustParseAddr("10.0.0.1") {
 				return webPeer
 			}
@@ -61,7 +61,9 @@ func loadIstiodSamples(t testing.TB) (res config.Resources) {
 			if name == nil {
 				name = fields.ByName("cluster_name")
 			}
-			res.ByType(a.GetTypeUrl(), true)[m.ProtoReflect().Get(name).String()] = config.Resource{Raw: a.GetValue()}
+			res.ByType(a.GetTypeUrl(), true)[m.ProtoReflect().Get(name).String()] = config.Resource{
+				Serialized: a.GetValue(),
+			}
 		}
 	}
 	return res
@@ -81,7 +83,7 @@ func httpFilterNames(chain *compiled.Chain) string {
 // opens a connection to the Service's TCP port.
 func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	filters, m := newTestRegistry()
-	p, report := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(t))
+	p, report := config.New(config.Options{FilterRegistry: filters}).Compile(loadIstiodSamples(t))
 	for _, r := range report.FailClosedResources {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
@@ -98,7 +100,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	}
 
 	hbone := filter.Conn{TLS: true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
-		Remote: netip.MustParseAddrPort("10.0.0.1:4321"), Local: netip.MustParseAddrPort("10.0.0.9:15008")}
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"), LocalAddr: netip.MustParseAddrPort("10.0.0.9:15008")}
 	tunnel := func(authority string) *filter.Conn {
 		connCopy := hbone // each CONNECT gets a separate Conn
 		x := NewOnConn(&connCopy, "CONNECT", "", ":authority: "+authority)
@@ -108,10 +110,10 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 			}
 		}
 		c := &filter.Conn{ID: 1, Peer: connCopy.Peer}
-		x.State.CopyShared(nil, &c.State)
+		x.State.CopySharedWithUpstream(nil, &c.State)
 		local, _ := c.State.Get(filter.OriginalDstLocalKey)
 		remote, _ := c.State.Get(filter.OriginalDstRemoteKey)
-		c.Local, c.Remote = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)
+		c.LocalAddr, c.RemoteAddr = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)
 		return c
 	}
 	vip := ""
@@ -125,7 +127,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	}
 
 	c := tunnel(vip + ":5000")
-	chain := internalListener.Lookup("", c.Local).ForProtocol(compiled.HTTP11)
+	chain := internalListener.Lookup("", c.LocalAddr).ForProtocol(compiled.HTTP11)
 	if chain.HTTP == nil || !strings.HasPrefix(chain.Name, "inbound-vip|5000|http|") {
 		t.Fatalf("port 5000 leads to %q", chain.Name)
 	}
@@ -140,7 +142,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		got := ""
 		for _, f := range chain.HTTP.Filters {
 			if f.Request(x) == filter.Stop {
-				got = x.TakeReply().Details
+				got = x.TakeReply().ResponseCodeDetails
 				x.Record.ResponseCode = 403
 				break
 			}
@@ -156,11 +158,11 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	}
 
 	c = tunnel(vip + ":9000")
-	chain = internalListener.Lookup("", c.Local).ForProtocol(compiled.UnknownProtocol)
+	chain = internalListener.Lookup("", c.LocalAddr).ForProtocol(compiled.UnknownProtocol)
 	denied := ""
 	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(c); d != nil {
-			denied = d.Details
+			denied = d.TerminationDetails
 		}
 	}
 	if denied != "rbac_access_denied_matched_policy[none]" {
@@ -200,7 +202,7 @@ func TestNilConfigIsRejected(t *testing.T) {
 // default chain.
 func BenchmarkRequest(b *testing.B) {
 	filters, _ := newTestRegistry()
-	p, _ := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(b))
+	p, _ := config.New(config.Options{FilterRegistry: filters}).Compile(loadIstiodSamples(b))
 	var chain *compiled.Chain
 	p.Clusters["main_internal"].InternalListener.Addresses.ForEach(func(_ netip.Prefix, match *compiled.PortMatch) {
 		if m := match.Ports[5000]; m != nil {

@@ -18,7 +18,7 @@ import (
 const (
 	// maxLimits keeps the state of a request on the stack, and a plugin's
 	// buckets below 32 MiB.
-	maxLimits = 16
+	maxLimitsPerPlugin = 16
 	// minTokenInterval keeps the rounding of a rate to nanoseconds below 0.1%.
 	minTokenInterval = time.Microsecond
 	// maxRefillTime is the longest time that an empty bucket may take to fill.
@@ -57,13 +57,13 @@ type compiledLimit struct {
 	name, summary string
 	// definitionKey is equal for limits that can share their buckets across a
 	// push.
-	definitionKey string
-	rate          bucketRate
-	groupBy       requestGrouping
-	dryRun        bool
-	conditions    authz.Chain // nil if the limit applies to all requests
+	bucketSharingKey string
+	rate             bucketRate
+	groupBy          requestGrouping
+	dryRun           bool
+	matchConditions  authz.Chain // nil if the limit applies to all requests
 
-	table         *bucketTable
+	tokenBuckets  *bucketTable
 	exceededCount *atomic.Uint64
 }
 
@@ -75,8 +75,9 @@ func (c Config) Validate() error {
 
 // compile compiles the limits of a WasmPlugin in the given namespace.
 func (c Config) compile(namespace string) ([]*compiledLimit, error) {
-	if len(c.Limits) == 0 || len(c.Limits) > maxLimits {
-		return nil, fmt.Errorf("limits: must have between 1 and %d entries, but has %d", maxLimits, len(c.Limits))
+	if len(c.Limits) == 0 || len(c.Limits) > maxLimitsPerPlugin {
+		return nil, fmt.Errorf("limits: must have between 1 and %d entries, but has %d",
+			maxLimitsPerPlugin, len(c.Limits))
 	}
 	var limits []*compiledLimit
 	for i, spec := range c.Limits {
@@ -122,11 +123,11 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 	if l.groupBy.kind != "" {
 		l.summary += " per " + l.groupBy.String()
 	}
-	if l.conditions, err = spec.Match.compile(namespace); err != nil {
+	if l.matchConditions, err = spec.Match.compile(namespace); err != nil {
 		return nil, err
 	}
 	conditions, err := json.Marshal(spec.Match)
-	l.definitionKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
+	l.bucketSharingKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }
 

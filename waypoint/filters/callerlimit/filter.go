@@ -32,19 +32,19 @@ const Name = "ratelimit"
 // kept while some configuration uses it, so it survives pushes. A Registry is
 // safe for concurrent use.
 type Registry struct {
-	events   *eventlog.Log
-	start    time.Time
-	hashSeed maphash.Seed // random, so that a client cannot construct colliding keys
+	eventLog  *eventlog.Log
+	startTime time.Time
+	hashSeed  maphash.Seed // random, so that a client cannot construct colliding keys
 
-	pluginLocks  filter.WeakCache[string, sync.Mutex]
-	bucketTables filter.WeakCache[tableKey, bucketTable]
-	counters     filter.WeakCache[CounterKey, atomic.Uint64]
+	pluginLocks      filter.WeakCache[string, sync.Mutex]
+	bucketTables     filter.WeakCache[bucketTableKey, bucketTable]
+	exceededCounters filter.WeakCache[CounterKey, atomic.Uint64]
 }
 
 // A tableKey identifies the buckets of one limit across pushes.
-type tableKey struct {
-	plugin, definition string
-	duplicateIndex     int // distinguishes a plugin's identical limits
+type bucketTableKey struct {
+	pluginName, limitDefinition string
+	duplicateIndex              int // distinguishes a plugin's identical limits
 }
 
 // A CounterKey identifies the counter of one limit.
@@ -55,13 +55,13 @@ type CounterKey struct {
 
 // NewRegistry returns a registry that logs dry runs to events.
 func NewRegistry(events *eventlog.Log) *Registry {
-	return &Registry{events: events, start: time.Now(), hashSeed: maphash.MakeSeed()}
+	return &Registry{eventLog: events, startTime: time.Now(), hashSeed: maphash.MakeSeed()}
 }
 
 // ExceededCounts yields the number of requests that have exceeded each active
 // limit.
 func (r *Registry) ExceededCounts(yield func(CounterKey, uint64) bool) {
-	for series, n := range r.counters.All {
+	for series, n := range r.exceededCounters.All {
 		if !yield(series, n.Load()) {
 			return
 		}
@@ -74,12 +74,13 @@ func (r *Registry) Extension(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
 		limits, _ := c.compile(namespace) // Validate has succeeded.
-		l := &limiter{registry: r, plugin: plugin, limits: limits, mu: getOrCreate(&r.pluginLocks, plugin)}
+		l := &limiter{registry: r, pluginName: plugin, limits: limits, mu: getOrCreate(&r.pluginLocks, plugin)}
 		seen := map[string]int{}
 		for _, limit := range limits {
-			limit.table = getOrCreate(&r.bucketTables, tableKey{plugin, limit.definitionKey, seen[limit.definitionKey]})
-			limit.exceededCount = getOrCreate(&r.counters, CounterKey{plugin, limit.name, limit.dryRun})
-			seen[limit.definitionKey]++
+			limit.tokenBuckets = getOrCreate(&r.bucketTables,
+				bucketTableKey{plugin, limit.bucketSharingKey, seen[limit.bucketSharingKey]})
+			limit.exceededCount = getOrCreate(&r.exceededCounters, CounterKey{plugin, limit.name, limit.dryRun})
+			seen[limit.bucketSharingKey]++
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
@@ -92,9 +93,9 @@ func getOrCreate[K comparable, V any](s *filter.WeakCache[K, V], key K) *V {
 
 // A limiter enforces one version of a plugin's configuration.
 type limiter struct {
-	registry *Registry
-	plugin   string
-	limits   []*compiledLimit
+	registry   *Registry
+	pluginName string
+	limits     []*compiledLimit
 	// mu guards the tables of all versions of the plugin. One lock makes a
 	// request take a token from all of its limits or from none.
 	mu *sync.Mutex
@@ -102,9 +103,9 @@ type limiter struct {
 
 // A tokenCharge describes the token that a request needs from one limit's
 // bucket.
-type tokenCharge struct {
+type tokenRequest struct {
 	limit          *compiledLimit
-	key            bucketKey
+	bucketKey      bucketKey
 	timeUntilToken time.Duration // until the bucket has a token; zero if it has one now
 }
 
@@ -115,18 +116,18 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
 	owner := l.hashBucketID(service, x.Record.PeerPrincipal, "")
 
-	var storage [maxLimits]tokenCharge
+	var storage [maxLimitsPerPlugin]tokenRequest
 	charges := storage[:0]
 	for _, limit := range l.limits {
-		if limit.conditions != nil && !rbac.Allows(limit.conditions, x) {
+		if limit.matchConditions != nil && !rbac.PolicyChainAllowsRequest(limit.matchConditions, x) {
 			continue
 		}
 		// A request without a value is limited by client.
-		key := bucketKey{id: owner, ownerHash: owner}
-		if scope, value, ok := limit.groupBy.bucketValue(r); ok {
-			key.id = l.hashBucketID(service, scope, value)
+		key := bucketKey{bucketHash: owner, clientServiceHash: owner}
+		if scope, value, ok := limit.groupBy.groupingValue(r); ok {
+			key.bucketHash = l.hashBucketID(service, scope, value)
 		}
-		charges = append(charges, tokenCharge{limit: limit, key: key})
+		charges = append(charges, tokenRequest{limit: limit, bucketKey: key})
 	}
 	longest := l.takeTokens(charges)
 	for _, c := range charges {
@@ -160,17 +161,17 @@ func (l *limiter) hashBucketID(service, scope, value string) uint64 {
 //
 // Dry-run limits behave among themselves as if they were enforced. If one of
 // them has no token, no token is removed from any of them.
-func (l *limiter) takeTokens(charges []tokenCharge) (longest *tokenCharge) {
+func (l *limiter) takeTokens(charges []tokenRequest) (longest *tokenRequest) {
 	if len(charges) == 0 {
 		return nil
 	}
-	now := time.Since(l.registry.start)
+	now := time.Since(l.registry.startTime)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	dryRunExceeded := false
 	for i := range charges {
 		c := &charges[i]
-		c.key, c.timeUntilToken = c.limit.table.findBucketAndWait(c.key, c.limit.rate, now)
+		c.bucketKey, c.timeUntilToken = c.limit.tokenBuckets.findBucketAndWaitTime(c.bucketKey, c.limit.rate, now)
 		switch {
 		case c.timeUntilToken == 0:
 		case c.limit.dryRun:
@@ -181,7 +182,7 @@ func (l *limiter) takeTokens(charges []tokenCharge) (longest *tokenCharge) {
 	}
 	for _, c := range charges {
 		if longest == nil && (!c.limit.dryRun || !dryRunExceeded) {
-			c.limit.table.takeToken(c.key, c.limit.rate, now)
+			c.limit.tokenBuckets.takeToken(c.bucketKey, c.limit.rate, now)
 		}
 	}
 	return longest
@@ -191,13 +192,13 @@ func (l *limiter) takeTokens(charges []tokenCharge) (longest *tokenCharge) {
 // the exceeded limit and the caller.
 func (l *limiter) describeRejection(limit *compiledLimit, r *extend.Request) string {
 	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
-		limit.name, limit.summary, l.plugin)
+		limit.name, limit.summary, l.pluginName)
 }
 
 func (l *limiter) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
-	kind := eventlog.EventKey{Cause: "rate limit dry run", Location: service, Route: l.plugin + " " + limit.name}
-	if example := l.registry.events.CountEvent(kind); example != nil {
-		example.SetExample(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
+	kind := eventlog.EventKey{Cause: "rate limit dry run", Location: service, Route: l.pluginName + " " + limit.name}
+	if example := l.registry.eventLog.CountEvent(kind); example != nil {
+		example.SetSampleEvent(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
 	}
 }
 

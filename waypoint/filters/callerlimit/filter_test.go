@@ -59,11 +59,11 @@ func newRequest(spec string) *filter.Exchange {
 	}
 	x := filtertest.New(method, path)
 	if user, ok := values["user"]; ok {
-		x.Request.Fields.SetName("x-user", user)
-		x.Request.Fields.SetName("x-api-key", user)
+		x.Request.Fields.SetByName("x-user", user)
+		x.Request.Fields.SetByName("x-api-key", user)
 	}
 	x.Record.PeerPrincipal = "spiffe://cluster.local/ns/" + strings.Replace(values["as"], "/", "/sa/", 1)
-	x.Conn.State.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotShared)
+	x.Conn.State.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotSharedWithUpstream)
 	x.Record.FilterChain = "inbound-vip|" + values["port"] + "|http|" + values["to"]
 	if issuer, subject, ok := strings.Cut(values["jwt"], "/"); ok {
 		claims, _ := structpb.NewValue(map[string]any{
@@ -162,7 +162,8 @@ func TestRejectionReply(t *testing.T) {
 		f.Request(x)
 		r := x.TakeReply()
 		code, _ := r.GRPCStatus.Code()
-		if r.Status != 429 || code != 8 || r.Flag != telemetry.FlagRateLimited || r.Cause != failures.RateLimited ||
+		if r.Status != 429 || code != 8 || r.ResponseFlag != telemetry.FlagRateLimited ||
+			r.Cause != failures.RateLimited ||
 			r.Reason != want {
 			t.Errorf("%s: got %+v, want the reason %q", config, r, want)
 		}
@@ -182,8 +183,8 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	if got := maps.Collect(r.ExceededCounts); !maps.Equal(got, want) {
 		t.Errorf("got the counters %v, want %v", got, want)
 	}
-	if all := r.events.Summaries(); len(all) != 1 || all[0].Count != 2 ||
-		!strings.Contains(fmt.Sprint(all[0].LatestExample), "sa/front exceeded the rate limit trial") {
+	if all := r.eventLog.Summaries(); len(all) != 1 || all[0].Count != 2 ||
+		!strings.Contains(fmt.Sprint(all[0].LatestSampleEvent), "sa/front exceeded the rate limit trial") {
 		t.Errorf("got the events %+v", all)
 	}
 	runtime.KeepAlive(f)
@@ -259,7 +260,7 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 			sendRequest(f, "user=ann")
 			before, allowed, x := heap(), 0, newRequest("as=other/inventor")
 			for i := range keys {
-				x.Request.Fields.SetName("x-user", strconv.Itoa(i))
+				x.Request.Fields.SetByName("x-user", strconv.Itoa(i))
 				if f.Request(x) == filter.Continue {
 					allowed++
 				}
@@ -294,7 +295,7 @@ func TestFullTableUsesSpareBucket(t *testing.T) {
 	var buckets bucketTable
 	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0
 	for client := uint64(1); client <= 2*maxBuckets; client++ {
-		if key, wait := buckets.findBucketAndWait(bucketKey{client, client}, r, 0); wait == 0 {
+		if key, wait := buckets.findBucketAndWaitTime(bucketKey{client, client}, r, 0); wait == 0 {
 			buckets.takeToken(key, r, 0)
 			allowed++
 		}

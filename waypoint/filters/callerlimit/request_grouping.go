@@ -59,7 +59,7 @@ func (p requestGrouping) String() string {
 // the bucket is selected by the client's identity instead. The result scope
 // qualifies the value: equal values in different scopes use different buckets.
 // A scope never equals a client identity.
-func (p requestGrouping) bucketValue(r *extend.Request) (scope, value string, ok bool) {
+func (p requestGrouping) groupingValue(r *extend.Request) (scope, value string, ok bool) {
 	switch p.kind {
 	case "":
 		return "", "all", true
@@ -69,7 +69,7 @@ func (p requestGrouping) bucketValue(r *extend.Request) (scope, value string, ok
 		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
 		return "", value, ok
 	case "header":
-		value, _ = extension.Unwrap(r).Request.Joined(p.header)
+		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.header)
 		return "", value, value != ""
 	case "claim":
 		// Istio stores the claims of a verified JWT here.
@@ -98,7 +98,7 @@ const maxLoggedValueBytes = 64
 func (p requestGrouping) describeCaller(r *extend.Request) string {
 	client := r.Client()
 	caller := cmp.Or(client.Identity, client.Address)
-	_, value, ok := p.bucketValue(r)
+	_, value, ok := p.groupingValue(r)
 	if !ok || p.kind != "header" && p.kind != "claim" || isCredentialHeader(p.header) {
 		return caller
 	}

@@ -9,7 +9,7 @@ const (
 	maxBuckets = 1 << 15
 	// sweepInterval is the minimum time between two searches of a table for
 	// full buckets. A sweep of the largest table takes about a millisecond.
-	sweepInterval = time.Second
+	fullBucketSweepInterval = time.Second
 )
 
 // A bucketRate holds the refill interval and the capacity of a token bucket.
@@ -21,17 +21,17 @@ type bucketRate struct {
 // A bucketKey identifies a token bucket of a rate limit. It consists of hashes,
 // so its size does not depend on the data that the client sends.
 type bucketKey struct {
-	id uint64
+	bucketHash uint64
 	// ownerHash identifies the client and the Service of the request. It is
 	// also the ID of that client's overflow bucket.
-	ownerHash uint64
+	clientServiceHash uint64
 }
 
 // A bucket is a token bucket, represented by the time at which it will be full
 // again.
 type bucket struct {
-	fullAt    time.Duration
-	ownerHash uint64 // of the request that created it
+	fullAt            time.Duration
+	clientServiceHash uint64 // of the request that created it
 }
 
 // A bucketTable holds the token buckets of one rate limit. The zero value is
@@ -42,31 +42,31 @@ type bucket struct {
 // there are free slots, so it cannot use more than half of the table. Beyond
 // that, its requests share one overflow bucket for that client.
 type bucketTable struct {
-	buckets            map[uint64]bucket
-	bucketCountByOwner map[uint64]int // the number of buckets by owner
+	buckets                    map[uint64]bucket
+	bucketCountByClientService map[uint64]int // the number of buckets by owner
 	// spareBucketFullAt is the time at which the spare bucket is full again.
 	// Requests that find no free slot share the spare bucket.
-	spareBucketFullAt time.Duration
+	overflowBucketFullAt time.Duration
 
-	lastSweep      time.Duration
-	sweepThreshold int // the number of buckets at which the next sweep is worthwhile
+	lastSweep          time.Duration
+	sweepAtBucketCount int // the number of buckets at which the next sweep is worthwhile
 }
 
 // spareBucketKey is the key of the fallback token bucket, which all clients
 // share when the table has no capacity for more buckets.
-var spareBucketKey = bucketKey{}
+var overflowBucketKey = bucketKey{}
 
 // findBucketAndWait selects the token bucket for a request with the given key.
 // It returns that bucket's key and the time until the bucket has a token. It
 // neither blocks nor removes a token.
-func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
-	b, ok := t.buckets[key.id]
+func (t *bucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
+	b, ok := t.buckets[key.bucketHash]
 	if !ok {
 		key = t.assignBucket(key, now)
-		b = t.buckets[key.id]
+		b = t.buckets[key.bucketHash]
 	}
-	if key == spareBucketKey {
-		b.fullAt = t.spareBucketFullAt
+	if key == overflowBucketKey {
+		b.fullAt = t.overflowBucketFullAt
 	}
 	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
 }
@@ -76,52 +76,53 @@ func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Du
 // client's shared overflow bucket, or the fallback bucket that all clients
 // share.
 func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
-	if (!t.hasRoom(key.ownerHash) || len(t.buckets) >= t.sweepThreshold) && now-t.lastSweep >= sweepInterval {
-		t.sweep(now)
+	if (!t.canAddBucket(key.clientServiceHash) || len(t.buckets) >= t.sweepAtBucketCount) &&
+		now-t.lastSweep >= fullBucketSweepInterval {
+		t.removeFullBuckets(now)
 	}
-	if t.hasRoom(key.ownerHash) {
+	if t.canAddBucket(key.clientServiceHash) {
 		return key
 	}
-	if _, ok := t.buckets[key.ownerHash]; ok || len(t.buckets) < maxBuckets {
-		return bucketKey{id: key.ownerHash, ownerHash: key.ownerHash}
+	if _, ok := t.buckets[key.clientServiceHash]; ok || len(t.buckets) < maxBuckets {
+		return bucketKey{bucketHash: key.clientServiceHash, clientServiceHash: key.clientServiceHash}
 	}
-	return spareBucketKey
+	return overflowBucketKey
 }
 
-func (t *bucketTable) hasRoom(owner uint64) bool {
-	return t.bucketCountByOwner[owner] < maxBuckets-len(t.buckets)
+func (t *bucketTable) canAddBucket(owner uint64) bool {
+	return t.bucketCountByClientService[owner] < maxBuckets-len(t.buckets)
 }
 
 // sweep removes the token buckets that have completely refilled, to make room
 // for new ones.
-func (t *bucketTable) sweep(now time.Duration) {
+func (t *bucketTable) removeFullBuckets(now time.Duration) {
 	for id, b := range t.buckets {
 		if b.fullAt > now {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.bucketCountByOwner[b.ownerHash]--; t.bucketCountByOwner[b.ownerHash] == 0 {
-			delete(t.bucketCountByOwner, b.ownerHash)
+		if t.bucketCountByClientService[b.clientServiceHash]--; t.bucketCountByClientService[b.clientServiceHash] == 0 {
+			delete(t.bucketCountByClientService, b.clientServiceHash)
 		}
 	}
-	t.lastSweep, t.sweepThreshold = now, 2*len(t.buckets)
+	t.lastSweep, t.sweepAtBucketCount = now, 2*len(t.buckets)
 }
 
 // takeToken removes a token from the bucket with the given key, which
 // findBucketAndWait must have returned.
 func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
-	if key == spareBucketKey {
-		t.spareBucketFullAt = max(t.spareBucketFullAt, now) + r.tokenInterval
+	if key == overflowBucketKey {
+		t.overflowBucketFullAt = max(t.overflowBucketFullAt, now) + r.tokenInterval
 		return
 	}
-	b, ok := t.buckets[key.id]
+	b, ok := t.buckets[key.bucketHash]
 	if !ok {
 		if t.buckets == nil {
-			t.buckets, t.bucketCountByOwner = map[uint64]bucket{}, map[uint64]int{}
+			t.buckets, t.bucketCountByClientService = map[uint64]bucket{}, map[uint64]int{}
 		}
-		b.ownerHash = key.ownerHash
-		t.bucketCountByOwner[key.ownerHash]++
+		b.clientServiceHash = key.clientServiceHash
+		t.bucketCountByClientService[key.clientServiceHash]++
 	}
 	b.fullAt = max(b.fullAt, now) + r.tokenInterval
-	t.buckets[key.id] = b
+	t.buckets[key.bucketHash] = b
 }

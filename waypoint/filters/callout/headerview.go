@@ -18,7 +18,7 @@ type HeaderView struct {
 	Fields *header.Fields
 	// AllowContentLength allows changes to content-length, although it is a
 	// framing header.
-	AllowContentLength bool
+	AllowContentLengthChange bool
 }
 
 // NewHeaderView returns a view of the headers in h. If h is nil, the view is
@@ -31,11 +31,11 @@ func NewHeaderView(h *message.Head) HeaderView {
 }
 
 // Lines calls yield for each header, starting with the pseudo-headers.
-func (v HeaderView) Lines(yield func(name, value string)) {
+func (v HeaderView) ForEachHeader(yield func(name, value string)) {
 	if h := v.Head; h != nil {
 		for _, p := range [...][2]string{
 			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
-			{":status", v.status()}, {"upgrade", h.Upgrade}, {"connection", h.Connection},
+			{":status", v.status()}, {"upgrade", h.Upgrade}, {"connection", h.ConnectionHeader},
 			{transferEncoding, v.transferCoding()},
 		} {
 			if p[1] != "" {
@@ -80,9 +80,9 @@ func (v HeaderView) Get(name string, i int) (string, bool) {
 		coding := v.transferCoding()
 		return coding, coding != "" && i == 0
 	case v.Head != nil:
-		return v.Head.Nth(name, i)
+		return v.Head.NthHeaderValue(name, i)
 	case v.Fields != nil:
-		return v.Fields.Nth(name, i)
+		return v.Fields.NthValue(name, i)
 	}
 	return "", false
 }
@@ -95,7 +95,7 @@ func (v HeaderView) JoinedValues(name string) (string, bool) {
 	case name == ":status", name == transferEncoding:
 		return v.Get(name, 0)
 	}
-	return v.Head.Joined(name)
+	return v.Head.JoinedHeaderValues(name)
 }
 
 // A SetHeaderResult is the outcome of [HeaderView.Set]. As in Envoy, filters
@@ -105,11 +105,11 @@ type SetHeaderResult uint8
 // The results of [HeaderView.Set]. The headers have changed only if the result
 // is HeaderSet.
 const (
-	HeaderSet           SetHeaderResult = iota
-	ProtectedHeader                     // see IsFramingHeader
-	PseudoInTrailers                    // trailers have no pseudo-headers
-	InvalidPseudoHeader                 // see SetPseudoHeader
-	InvalidHeader                       // see IsValidHeader
+	SetHeaderOK               SetHeaderResult = iota
+	SetHeaderProtected                        // see IsFramingHeader
+	SetHeaderPseudoInTrailers                 // trailers have no pseudo-headers
+	SetHeaderInvalidPseudo                    // see SetPseudoHeader
+	SetHeaderInvalid                          // see IsValidHeader
 )
 
 // Set replaces all values of the named header with value, or appends value if
@@ -120,21 +120,21 @@ func (v HeaderView) Set(name, value string, add bool) SetHeaderResult {
 	}
 	switch pseudo := strings.HasPrefix(name, ":"); {
 	case pseudo && v.Head == nil:
-		return PseudoInTrailers
+		return SetHeaderPseudoInTrailers
 	case pseudo:
 		if !SetPseudoHeader(v.Head, name, value) {
-			return InvalidPseudoHeader
+			return SetHeaderInvalidPseudo
 		}
 	case !IsValidHeader(name, value):
-		return InvalidHeader
-	case v.isProtected(name):
-		return ProtectedHeader
+		return SetHeaderInvalid
+	case v.isProtectedHeader(name):
+		return SetHeaderProtected
 	case add:
 		v.Fields.Append(name, value)
 	default:
-		v.Fields.SetName(name, value)
+		v.Fields.SetByName(name, value)
 	}
-	return HeaderSet
+	return SetHeaderOK
 }
 
 // Del removes the named header. It does not remove framing headers or
@@ -143,11 +143,11 @@ func (v HeaderView) Del(name string) {
 	if name == transferEncoding && v.Head != nil {
 		v.Head.Chunked = false
 	}
-	if !v.isProtected(name) {
-		v.Fields.DelName(name)
+	if !v.isProtectedHeader(name) {
+		v.Fields.DelByName(name)
 	}
 }
 
-func (v HeaderView) isProtected(name string) bool {
-	return IsFramingHeader(name) && (name != "content-length" || !v.AllowContentLength)
+func (v HeaderView) isProtectedHeader(name string) bool {
+	return IsFramingHeader(name) && (name != "content-length" || !v.AllowContentLengthChange)
 }

@@ -13,25 +13,26 @@ func TestHeaderViewSet(t *testing.T) {
 	request := func() HeaderView { return NewHeaderView(&message.Head{Method: "GET"}) }
 	response := func() HeaderView { return NewHeaderView(&message.Head{Status: 200}) }
 	trailers := func() HeaderView { return HeaderView{Fields: &header.Fields{}} }
-	withLength := func() HeaderView { return HeaderView{Fields: &header.Fields{}, AllowContentLength: true} }
+	withLength := func() HeaderView { return HeaderView{Fields: &header.Fields{}, AllowContentLengthChange: true} }
 	for _, c := range []struct {
 		of          func() HeaderView
 		name, value string
 		want        SetHeaderResult
 	}{
-		{request, "x-a", "1", HeaderSet}, {trailers, "x-a", "1", HeaderSet}, {request, "x a", "1", InvalidHeader},
-		{request, "x-a", "1\r\nb: 2", InvalidHeader},
-		{request, "host", "shop", HeaderSet}, {request, "host", "a\nb", InvalidPseudoHeader},
-		{response, "host", "shop", InvalidHeader},
-		{request, ":path", "/a", HeaderSet}, {request, ":path", "a", InvalidPseudoHeader},
-		{response, ":path", "/a", InvalidPseudoHeader}, {trailers, ":path", "/a", PseudoInTrailers},
-		{response, ":status", "404", HeaderSet}, {response, ":status", "101", InvalidPseudoHeader},
-		{request, "content-length", "1", ProtectedHeader}, {withLength, "content-length", "1", HeaderSet},
-		{withLength, "transfer-encoding", "chunked", ProtectedHeader},
+		{request, "x-a", "1", SetHeaderOK}, {trailers, "x-a", "1", SetHeaderOK},
+		{request, "x a", "1", SetHeaderInvalid},
+		{request, "x-a", "1\r\nb: 2", SetHeaderInvalid},
+		{request, "host", "shop", SetHeaderOK}, {request, "host", "a\nb", SetHeaderInvalidPseudo},
+		{response, "host", "shop", SetHeaderInvalid},
+		{request, ":path", "/a", SetHeaderOK}, {request, ":path", "a", SetHeaderInvalidPseudo},
+		{response, ":path", "/a", SetHeaderInvalidPseudo}, {trailers, ":path", "/a", SetHeaderPseudoInTrailers},
+		{response, ":status", "404", SetHeaderOK}, {response, ":status", "101", SetHeaderInvalidPseudo},
+		{request, "content-length", "1", SetHeaderProtected}, {withLength, "content-length", "1", SetHeaderOK},
+		{withLength, "transfer-encoding", "chunked", SetHeaderProtected},
 	} {
 		h := c.of()
 		got := h.Set(c.name, c.value, false)
-		if v, _ := h.JoinedValues(c.name); got != c.want || (v == c.value) != (got == HeaderSet) {
+		if v, _ := h.JoinedValues(c.name); got != c.want || (v == c.value) != (got == SetHeaderOK) {
 			t.Errorf("%s: %q: outcome %d, want %d; it is %q", c.name, c.value, got, c.want, v)
 		}
 	}

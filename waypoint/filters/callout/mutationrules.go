@@ -12,9 +12,9 @@ import (
 // (HeaderMutationRules). A nil value allows all changes. MutationRules are
 // immutable.
 type MutationRules struct {
-	allowed, disallowed *regexp.Regexp
+	allowedHeaderPattern, disallowedHeaderPattern *regexp.Regexp
 
-	disallowAll, disallowSystem, allowRouting, allowEnvoy, disallowIsError bool
+	disallowAll, disallowSystemHeaders, allowRoutingHeaders, allowEnvoyHeaders, disallowIsError bool
 }
 
 // NewMutationRules compiles c. It returns nil if c is nil.
@@ -23,16 +23,16 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 		return nil, nil
 	}
 	r := &MutationRules{
-		disallowAll: c.GetDisallowAll().GetValue(), disallowSystem: c.GetDisallowSystem().GetValue(),
-		allowRouting: c.GetAllowAllRouting().GetValue(),
-		allowEnvoy:   c.GetAllowEnvoy().GetValue(), disallowIsError: c.GetDisallowIsError().GetValue(),
+		disallowAll: c.GetDisallowAll().GetValue(), disallowSystemHeaders: c.GetDisallowSystem().GetValue(),
+		allowRoutingHeaders: c.GetAllowAllRouting().GetValue(),
+		allowEnvoyHeaders:   c.GetAllowEnvoy().GetValue(), disallowIsError: c.GetDisallowIsError().GetValue(),
 	}
 	for _, e := range []struct {
 		name, text string
 		to         **regexp.Regexp
 	}{
-		{"allow_expression", c.GetAllowExpression().GetRegex(), &r.allowed},
-		{"disallow_expression", c.GetDisallowExpression().GetRegex(), &r.disallowed},
+		{"allow_expression", c.GetAllowExpression().GetRegex(), &r.allowedHeaderPattern},
+		{"disallow_expression", c.GetDisallowExpression().GetRegex(), &r.disallowedHeaderPattern},
 	} {
 		if e.text == "" {
 			continue
@@ -57,12 +57,13 @@ func (r *MutationRules) Allow(name string, remove bool) (bool, error) {
 	ok := false
 	system := strings.HasPrefix(name, ":")
 	switch {
-	case remove && (system || name == "host"), r.disallowed != nil && r.disallowed.MatchString(name):
-	case r.allowed != nil && r.allowed.MatchString(name):
+	case remove && (system || name == "host"),
+		r.disallowedHeaderPattern != nil && r.disallowedHeaderPattern.MatchString(name):
+	case r.allowedHeaderPattern != nil && r.allowedHeaderPattern.MatchString(name):
 		ok = true
-	case r.disallowAll, r.disallowSystem && system, !r.allowEnvoy && strings.HasPrefix(name, "x-envoy"):
+	case r.disallowAll, r.disallowSystemHeaders && system, !r.allowEnvoyHeaders && strings.HasPrefix(name, "x-envoy"):
 	default:
-		ok = r.allowRouting || name != "host" && name != ":authority" && name != ":scheme" && name != ":method"
+		ok = r.allowRoutingHeaders || name != "host" && name != ":authority" && name != ":scheme" && name != ":method"
 	}
 	if !ok && r.disallowIsError {
 		verb := "set"

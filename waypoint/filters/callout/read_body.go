@@ -49,8 +49,9 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 		return PayloadTooLargeReply(fmt.Sprintf(format, reader, "request", limit))
 	}
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large",
-		Cause: failures.FilterFailed, Reason: fmt.Sprintf(format, reader, "response", limit),
+		Status: http.StatusInternalServerError, Body: "Internal Server Error",
+		ResponseCodeDetails: "response_payload_too_large",
+		Cause:               failures.FilterFailed, Reason: fmt.Sprintf(format, reader, "response", limit),
 	}
 }
 
@@ -58,7 +59,7 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 // memory budget. reason is written to the failure log.
 func NoMemoryReply(reason string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
-		Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Reason: reason,
+		Status: http.StatusServiceUnavailable, Body: "overload", ResponseCodeDetails: "overload",
+		ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Reason: reason,
 	}
 }

@@ -91,8 +91,9 @@ func SelectMetadata(namespaces []string, find func(namespace string) *structpb.S
 // limit. reason is written to the failure log.
 func PayloadTooLargeReply(reason string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large", Details: "request_payload_too_large",
-		Cause: failures.BadRequest, Reason: reason,
+		Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large",
+		ResponseCodeDetails: "request_payload_too_large",
+		Cause:               failures.BadRequest, Reason: reason,
 	}
 }
 
@@ -119,15 +120,17 @@ func NewFraction(p *typev3.FractionalPercent) Fraction {
 
 // Sample randomly decides whether a request is selected. It returns true with
 // the probability s.
-func (s Fraction) Sample() bool { return s.SampleWith(rand.Uint64N) }
+func (s Fraction) Sample() bool { return s.SampleWithRand(rand.Uint64N) }
 
 // SampleWith randomly decides whether a request is selected, and returns true
 // with the probability s. It gets random numbers from the given function, which
 // must return a number in [0, n).
-func (s Fraction) SampleWith(draw func(n uint64) uint64) bool {
+func (s Fraction) SampleWithRand(draw func(n uint64) uint64) bool {
 	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
 }
 
 // IsEnabled returns the default value of the feature flag f, or true if f is
 // nil. The runtime key is ignored, because this proxy has no runtime layer.
-func IsEnabled(f *corev3.RuntimeFeatureFlag) bool { return f == nil || f.GetDefaultValue().GetValue() }
+func IsRuntimeFeatureEnabled(f *corev3.RuntimeFeatureFlag) bool {
+	return f == nil || f.GetDefaultValue().GetValue()
+}

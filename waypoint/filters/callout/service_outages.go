@@ -16,12 +16,12 @@ type OutageTracker struct {
 
 	outageCount atomic.Int64 // len(outages), readable without mu
 	mu          sync.Mutex
-	outages     map[serviceKey]outage
+	outages     map[serviceKey]externalServiceOutage
 }
 
 type serviceKey struct{ description, cluster string }
 
-type outage struct {
+type externalServiceOutage struct {
 	startedAt, lastFailure time.Time
 	deniesRequests         bool
 	err                    error
@@ -52,7 +52,7 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	}
 	o.lastFailure, o.deniesRequests, o.err = now, denied, err
 	if t.outages == nil {
-		t.outages = map[serviceKey]outage{}
+		t.outages = map[serviceKey]externalServiceOutage{}
 	}
 	t.outages[key] = o
 	t.Notifier.Notify()
@@ -71,12 +71,12 @@ func (t *OutageTracker) Problems() (list []problems.Problem) {
 		p := problems.Problem{
 			Kind: problems.ServiceDown, Reason: key.description +
 				" is unavailable; requests are allowed without calling it", Error: o.err.Error(),
-			Affects: "cluster " + key.cluster,
-			Serves:  problems.ServesAll, Since: o.startedAt,
+			AffectedScope: "cluster " + key.cluster,
+			ServingState:  problems.ServesAll, Since: o.startedAt,
 			Hint: "Check that the service is running and that the configured port is correct.",
 		}
 		if o.deniesRequests {
-			p.Reason, p.Serves = key.description+" is unavailable; requests that depend on it are denied",
+			p.Reason, p.ServingState = key.description+" is unavailable; requests that depend on it are denied",
 				problems.ServesNone
 		}
 		list = append(list, p)

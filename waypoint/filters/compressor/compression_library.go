@@ -25,7 +25,7 @@ type Library struct {
 	// it ignores in [Settings.Notes].
 	Compile func(config proto.Message) (Settings, error)
 	// Open is used by the decompressor filter. It may be nil.
-	Open DecoderOpener
+	OpenDecoder DecoderOpener
 }
 
 // A DecoderOpener returns a reader that decompresses the non-empty input r. It
@@ -37,11 +37,11 @@ type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Read
 type Settings struct {
 	// New returns a Writer that writes compressed data to w. It must be safe
 	// for concurrent use.
-	New func(w io.Writer) Writer
+	NewWriter func(w io.Writer) Writer
 	// Memory is the maximum number of bytes that a Writer retains between two
 	// calls.
-	Memory int
-	Notes  []string
+	WriterMemoryBytes      int
+	IgnoredSettingWarnings []string
 }
 
 // A Writer compresses the data that is written to it.
@@ -58,10 +58,10 @@ type Writer interface {
 
 // A codec is a configured compression library with its pool of encoders.
 type codec struct {
-	encoding, statName string
-	encoderMemoryBytes int
-	notes              []string
-	encoderPool        sync.Pool // of *encoder
+	encoding, statName     string
+	encoderMemoryBytes     int
+	ignoredSettingWarnings []string
+	encoderPool            sync.Pool // of *encoder
 }
 
 // compileCodec compiles the compressor_library field c. It returns nil and no
@@ -88,10 +88,13 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	k := &codec{encoding: l.Encoding, statName: l.StatName, encoderMemoryBytes: s.Memory, notes: s.Notes}
+	k := &codec{
+		encoding: l.Encoding, statName: l.StatName, encoderMemoryBytes: s.WriterMemoryBytes,
+		ignoredSettingWarnings: s.IgnoredSettingWarnings,
+	}
 	k.encoderPool.New = func() any {
 		e := &encoder{}
-		e.w = s.New(&e.out)
+		e.w = s.NewWriter(&e.outputBuf)
 		return e
 	}
 	return k, nil
@@ -100,8 +103,8 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 // An encoder is a [Writer] together with the buffer that holds its most recent
 // output.
 type encoder struct {
-	out bytes.Buffer
-	w   Writer
+	outputBuf bytes.Buffer
+	w         Writer
 }
 
 // encoderOutputBytes is the memory, in bytes, that is reserved for an encoder's
@@ -111,14 +114,14 @@ const encoderOutputBytes = 32 << 10
 // startCompression starts compressing the body of the current request or
 // response. It uses a pooled encoder, which [releaseNegotiation] returns to the
 // pool. It returns false if there is not enough memory for an encoder.
-func (m *negotiationParticipant) startCompression(x *filter.Exchange, d *directionConfig) bool {
+func (m *candidateCompressor) startCompression(x *filter.Exchange, d *directionConfig) bool {
 	if !x.HoldMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
 		return false
 	}
 	e := m.codec.encoderPool.Get().(*encoder)
-	e.w.Reset(&e.out)
+	e.w.Reset(&e.outputBuf)
 	m.encoders = append(m.encoders, e)
-	d.compressed.Inc()
+	d.compressedCount.Inc()
 	x.AddBodyFilter(&compressedBody{d, e})
 	return true
 }
@@ -133,7 +136,7 @@ type compressedBody struct {
 // Data compresses the chunk p and flushes the encoder, so that the result
 // contains all of p.
 func (b *compressedBody) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	b.out.Reset()
+	b.outputBuf.Reset()
 	_, err := b.w.Write(p)
 	switch {
 	case err != nil:
@@ -143,6 +146,6 @@ func (b *compressedBody) Data(p []byte, trailers *header.Fields) ([]byte, error)
 		err = b.w.Flush()
 	}
 	b.uncompressedBytes.Add(uint64(len(p)))
-	b.compressedBytes.Add(uint64(b.out.Len()))
-	return b.out.Bytes(), err
+	b.compressedBytes.Add(uint64(b.outputBuf.Len()))
+	return b.outputBuf.Bytes(), err
 }

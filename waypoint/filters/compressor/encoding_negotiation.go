@@ -13,20 +13,20 @@ import (
 // An encodingNegotiation is the per-request state that all compressor filters
 // in a chain share to decide which of them compresses the response.
 type encodingNegotiation struct {
-	participants []negotiationParticipant // in filter chain order
-	decided      bool
-	encoding     string
-	outcome      negotiationOutcome
+	candidateCompressors []candidateCompressor // in filter chain order
+	encodingSelected     bool
+	encoding             string
+	outcome              negotiationOutcome
 }
 
 // A negotiationParticipant is the per-request state of a compressor filter that
 // has seen the request.
-type negotiationParticipant struct {
-	filter            *httpFilter
-	codec             *codec
-	responseEnabled   bool   // response compression is enabled
-	acceptEncoding    string // the request's Accept-Encoding value
-	hasAcceptEncoding bool
+type candidateCompressor struct {
+	filter              *httpFilter
+	codec               *codec
+	compressesResponses bool   // response compression is enabled
+	acceptEncoding      string // the request's Accept-Encoding value
+	hasAcceptEncoding   bool
 
 	encoders []*encoder // for the request and the response
 }
@@ -36,29 +36,30 @@ type negotiationParticipant struct {
 type negotiationOutcome uint8
 
 const (
-	outcomeInvalid negotiationOutcome = iota
-	outcomeIdentity
-	outcomeWildcard
+	acceptEncodingInvalid negotiationOutcome = iota
+	acceptEncodingIdentity
+	acceptEncodingWildcard
 	outcomeEncodingChosen
 	outcomeOtherEncodingChosen // another compressor was selected
-	numOutcomes
+	numNegotiationOutcomes
 )
 
 // negotiationCounters holds a compressor's counters for the results of
 // Accept-Encoding negotiation and for responses skipped because of their ETag.
 type negotiationCounters struct {
 	noAcceptHeader, skippedForETag *metrics.Counter
-	byOutcome                      [numOutcomes]*metrics.Counter
+	byOutcome                      [numNegotiationOutcomes]*metrics.Counter
 }
 
 func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounters {
 	c := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
-	return negotiationCounters{c("no_accept_header"), c("not_compressed_etag"), [numOutcomes]*metrics.Counter{
-		outcomeInvalid: c("header_not_valid"), outcomeIdentity: c("header_identity"),
-		outcomeWildcard:            c("header_wildcard"),
-		outcomeEncodingChosen:      c("header_compressor_used"),
-		outcomeOtherEncodingChosen: c("header_compressor_overshadowed"),
-	}}
+	return negotiationCounters{c("no_accept_header"), c("not_compressed_etag"),
+		[numNegotiationOutcomes]*metrics.Counter{
+			acceptEncodingInvalid: c("header_not_valid"), acceptEncodingIdentity: c("header_identity"),
+			acceptEncodingWildcard:     c("header_wildcard"),
+			outcomeEncodingChosen:      c("header_compressor_used"),
+			outcomeOtherEncodingChosen: c("header_compressor_overshadowed"),
+		}}
 }
 
 var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
@@ -68,38 +69,38 @@ var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation
 // compressor filters of the chain share that value.
 type negotiationKey struct{}
 
-func joinNegotiation(x *filter.Exchange, m negotiationParticipant) {
-	c, ok := x.Local(negotiationKey{}).(*encodingNegotiation)
+func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {
+	c, ok := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation)
 	if !ok {
 		c = negotiationPool.Get().(*encodingNegotiation)
-		x.SetLocal(negotiationKey{}, c)
+		x.SetPerFilterValue(negotiationKey{}, c)
 	}
-	c.participants = append(c.participants, m)
+	c.candidateCompressors = append(c.candidateCompressors, m)
 }
 
-func releaseNegotiation(x *filter.Exchange) {
-	if c, ok := x.Local(negotiationKey{}).(*encodingNegotiation); ok {
-		x.SetLocal(negotiationKey{}, nil)
-		for i := range c.participants {
-			m := &c.participants[i]
+func releaseEncodingNegotiation(x *filter.Exchange) {
+	if c, ok := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation); ok {
+		x.SetPerFilterValue(negotiationKey{}, nil)
+		for i := range c.candidateCompressors {
+			m := &c.candidateCompressors[i]
 			for _, e := range m.encoders {
 				m.codec.encoderPool.Put(e)
 			}
 		}
-		clear(c.participants)
-		*c = encodingNegotiation{participants: c.participants[:0]}
+		clear(c.candidateCompressors)
+		*c = encodingNegotiation{candidateCompressors: c.candidateCompressors[:0]}
 		negotiationPool.Put(c)
 	}
 }
 
-func findParticipant(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *negotiationParticipant) {
-	c, ok := x.Local(negotiationKey{}).(*encodingNegotiation)
+func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *candidateCompressor) {
+	c, ok := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation)
 	if !ok {
 		return nil, nil
 	}
-	for i := range c.participants {
-		if c.participants[i].filter == f {
-			return c, &c.participants[i]
+	for i := range c.candidateCompressors {
+		if c.candidateCompressors[i].filter == f {
+			return c, &c.candidateCompressors[i]
 		}
 	}
 	return nil, nil
@@ -108,14 +109,14 @@ func findParticipant(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *
 // isSelected reports whether the compressor m should compress the response. The
 // first call, which is made for the last compressor in the chain, selects the
 // encoding for all compressors.
-func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *negotiationParticipant) bool {
+func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompressor) bool {
 	count := &m.filter.counters
 	if !m.hasAcceptEncoding {
 		count.noAcceptHeader.Inc()
 		return false
 	}
-	if !c.decided {
-		c.decided = true
+	if !c.encodingSelected {
+		c.encodingSelected = true
 		c.encoding, c.outcome = c.selectEncoding(x, m.acceptEncoding)
 	}
 	selected, outcome := c.encoding == m.codec.encoding, c.outcome
@@ -133,9 +134,9 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *negotiationParti
 func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, negotiationOutcome) {
 	var available []string // encodings enabled for this content type
 	var preferred []string
-	for i := range c.participants {
-		m := &c.participants[i]
-		if !m.filter.response.allowsContentType(&x.Response.Fields) {
+	for i := range c.candidateCompressors {
+		m := &c.candidateCompressors[i]
+		if !m.filter.responseConfig.allowsContentType(&x.Response.Fields) {
 			continue
 		}
 		if m.filter.chooseFirst {
@@ -165,7 +166,7 @@ func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 		return slices.Contains(offers, offer{name, 0})
 	}) // weight 0 excludes an encoding
 	if len(candidates) == 0 {
-		return "", outcomeInvalid
+		return "", acceptEncodingInvalid
 	}
 	best := offer{}
 	for _, o := range offers {
@@ -178,11 +179,11 @@ func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 	}
 	switch {
 	case best.weight == 0:
-		return "", outcomeInvalid
+		return "", acceptEncodingInvalid
 	case best.name == "identity":
-		return "", outcomeIdentity
+		return "", acceptEncodingIdentity
 	case best.name == "*":
-		return candidates[0], outcomeWildcard
+		return candidates[0], acceptEncodingWildcard
 	}
 	return best.name, outcomeEncodingChosen
 }

@@ -51,11 +51,12 @@ type Options struct {
 
 // HTTP returns the filter's compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	out := filter.NewStatsCompiler(
+	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
 			return compile(base, name, c, o)
 		})
-	return filter.WithPerRoute(out, func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
+	return filter.WithPerRouteConfig(out,
+		func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 type httpFilter struct {
@@ -64,23 +65,23 @@ type httpFilter struct {
 	codec       *codec
 	chooseFirst bool
 
-	request, response directionConfig
-	counters          negotiationCounters // for responses only
+	requestConfig, responseConfig directionConfig
+	counters                      negotiationCounters // for responses only
 
 	disableOnEtag, weakenEtag, removeAcceptEncoding, statusHeaderEnabled bool
 	// uncompressible_response_codes.
-	uncompressibleCodes []uint32
+	uncompressibleStatusCodes []uint32
 }
 
 // A directionConfig holds the compression settings and counters for either
 // requests or responses.
 type directionConfig struct {
 	enabled             bool
-	minLength           uint64
+	minContentLength    uint64
 	contentTypes        []string // in lowercase
 	contentTypeMatchers route.NameMatcher
 
-	compressed, notCompressed, tooSmallCount, uncompressedBytes, compressedBytes *metrics.Counter
+	compressedCount, notCompressedCount, tooSmallCount, uncompressedBytes, compressedBytes *metrics.Counter
 }
 
 // defaultMinLength is Envoy's default min_content_length, in bytes.
@@ -100,7 +101,7 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 		Named: name, chooseFirst: c.GetChooseFirst(),
 		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(),
 		removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
-		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleCodes: r.GetUncompressibleResponseCodes(),
+		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleStatusCodes: r.GetUncompressibleResponseCodes(),
 	}
 	common := r.GetCommonConfig()
 	if r == nil { // use the deprecated top-level fields
@@ -122,21 +123,21 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 			},
 		}, nil
 	}
-	f.NoteList = f.codec.notes
+	f.NoteList = f.codec.ignoredSettingWarnings
 	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.codec.statName + "."
 	f.counters = newNegotiationCounters(o.Stats, base)
 	responsePrefix := base
 	if r != nil {
 		responsePrefix += "response."
 	}
-	if f.response, err = newDirectionConfig(o.Stats, responsePrefix, common); err != nil {
+	if f.responseConfig, err = newDirectionConfig(o.Stats, responsePrefix, common); err != nil {
 		return nil, fmt.Errorf("response_direction_config.common_config.%w", err)
 	}
 	q := c.GetRequestDirectionConfig()
-	if f.request, err = newDirectionConfig(o.Stats, base+"request.", q.GetCommonConfig()); err != nil {
+	if f.requestConfig, err = newDirectionConfig(o.Stats, base+"request.", q.GetCommonConfig()); err != nil {
 		return nil, fmt.Errorf("request_direction_config.common_config.%w", err)
 	}
-	f.request.enabled = f.request.enabled && q != nil
+	f.requestConfig.enabled = f.requestConfig.enabled && q != nil
 	return f, nil
 }
 
@@ -144,15 +145,16 @@ func newDirectionConfig(
 	stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig,
 ) (d directionConfig, err error) {
 	d = directionConfig{
-		enabled:   xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
-		minLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
-		compressed: stats.EnvoyCounter(base + "compressed"), notCompressed: stats.EnvoyCounter(base + "not_compressed"),
-		tooSmallCount:     stats.EnvoyCounter(base + "content_length_too_small"),
-		uncompressedBytes: stats.EnvoyCounter(base + "total_uncompressed_bytes"),
-		compressedBytes:   stats.EnvoyCounter(base + "total_compressed_bytes"),
+		enabled:          xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
+		minContentLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
+		compressedCount:    stats.EnvoyCounter(base + "compressed"),
+		notCompressedCount: stats.EnvoyCounter(base + "not_compressed"),
+		tooSmallCount:      stats.EnvoyCounter(base + "content_length_too_small"),
+		uncompressedBytes:  stats.EnvoyCounter(base + "total_uncompressed_bytes"),
+		compressedBytes:    stats.EnvoyCounter(base + "total_compressed_bytes"),
 	}
-	if d.minLength == 0 {
-		d.minLength = defaultMinLength
+	if d.minContentLength == 0 {
+		d.minContentLength = defaultMinLength
 	}
 	if list := c.GetContentType(); len(list) > 0 { //nolint:staticcheck // deprecated but still in use
 		d.contentTypes = nil
@@ -167,12 +169,12 @@ func newDirectionConfig(
 	return d, err
 }
 
-func (d *directionConfig) isLongEnough(h *header.Fields) bool {
-	length, ok := h.First(header.ContentLength)
+func (d *directionConfig) meetsMinContentLength(h *header.Fields) bool {
+	length, ok := h.LookupFirstValue(header.ContentLength)
 	if !ok {
 		return true // a body of unknown length may be long
 	}
-	if n, err := strconv.ParseUint(length, 10, 64); err == nil && n >= d.minLength {
+	if n, err := strconv.ParseUint(length, 10, 64); err == nil && n >= d.minContentLength {
 		return true
 	}
 	d.tooSmallCount.Inc()
@@ -180,7 +182,7 @@ func (d *directionConfig) isLongEnough(h *header.Fields) bool {
 }
 
 func (d *directionConfig) allowsContentType(h *header.Fields) bool {
-	t, ok := h.First(header.ContentType)
+	t, ok := h.LookupFirstValue(header.ContentType)
 	if !ok {
 		return true
 	}
@@ -193,7 +195,7 @@ func (d *directionConfig) allowsContentType(h *header.Fields) bool {
 // filter's setting in effect.
 type routeConfig struct {
 	filter.NoteList
-	responseEnabled      *wrapperspb.BoolValue // whether to compress responses
+	compressResponses    *wrapperspb.BoolValue // whether to compress responses
 	removeAcceptEncoding *wrapperspb.BoolValue
 	codec                *codec
 }
@@ -201,11 +203,11 @@ type routeConfig struct {
 func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 	r := &routeConfig{}
 	if c.GetDisabled() {
-		r.responseEnabled = wrapperspb.Bool(false)
+		r.compressResponses = wrapperspb.Bool(false)
 	}
 	if overrides := c.GetOverrides(); overrides != nil {
 		if d := overrides.GetResponseDirectionConfig(); d != nil {
-			r.responseEnabled = wrapperspb.Bool(true)
+			r.compressResponses = wrapperspb.Bool(true)
 			r.removeAcceptEncoding = d.GetRemoveAcceptEncodingHeader()
 		}
 		if l := overrides.GetCompressorLibrary(); l != nil {
@@ -214,7 +216,7 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 				return nil, fmt.Errorf("overrides.compressor_library.typed_config: %w", err)
 			}
 			if r.codec == nil {
-				r.responseEnabled = wrapperspb.Bool(false)
+				r.compressResponses = wrapperspb.Bool(false)
 				r.NoteList = append(r.NoteList,
 					"overrides.compressor_library: this library is not included in this binary; responses are "+
 						"not compressed")
@@ -228,24 +230,24 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 // compresses the request body if that is configured.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
-	m := negotiationParticipant{filter: f, codec: f.codec, responseEnabled: f.response.enabled}
+	m := candidateCompressor{filter: f, codec: f.codec, compressesResponses: f.responseConfig.enabled}
 	remove := f.removeAcceptEncoding
 	if r, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
-		m.responseEnabled = xdsvalue.ValueOr(r.responseEnabled, m.responseEnabled)
+		m.compressesResponses = xdsvalue.ValueOr(r.compressResponses, m.compressesResponses)
 		m.codec = cmp.Or(r.codec, m.codec)
 		remove = xdsvalue.ValueOr(r.removeAcceptEncoding, remove)
 	}
 	m.acceptEncoding, m.hasAcceptEncoding = h.Joined("accept-encoding")
-	if m.responseEnabled && remove {
-		h.DelName("accept-encoding")
+	if m.compressesResponses && remove {
+		h.DelByName("accept-encoding")
 	}
-	if d := &f.request; x.HasBody() && d.shouldCompressRequest(x.Request) && m.startCompression(x, d) {
+	if d := &f.requestConfig; x.HasBody() && d.shouldCompressRequest(x.Request) && m.startCompression(x, d) {
 		h.Del(header.ContentLength)
 		h.Append("content-encoding", m.codec.encoding)
 	} else {
-		d.notCompressed.Inc()
+		d.notCompressedCount.Inc()
 	}
-	joinNegotiation(x, m)
+	addCandidateCompressor(x, m)
 	return filter.Continue
 }
 
@@ -253,22 +255,22 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // should be compressed.
 func (d *directionConfig) shouldCompressRequest(r *message.Head) bool {
 	tunnel := r.Upgrade != "" || r.Method == http.MethodConnect
-	return d.enabled && !tunnel && d.isLongEnough(&r.Fields) && d.allowsContentType(&r.Fields) &&
+	return d.enabled && !tunnel && d.meetsMinContentLength(&r.Fields) && d.allowsContentType(&r.Fields) &&
 		!hasHeader(&r.Fields, "content-encoding")
 }
 
 // Response compresses the response body if it is eligible and negotiation
 // selects this filter's encoding.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	c, m := findParticipant(x, f)
+	c, m := findCandidateCompressor(x, f)
 	if m == nil {
 		return
 	}
-	h, d := &x.Response.Fields, &f.response
-	longEnough, reason := m.responseEnabled && d.isLongEnough(h), unreportedSkipReason
+	h, d := &x.Response.Fields, &f.responseConfig
+	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), unreportedSkipReason
 	if longEnough {
-		reason = f.skipReason(x.Response)
-	} else if m.responseEnabled {
+		reason = f.reasonToSkipCompression(x.Response)
+	} else if m.compressesResponses {
 		reason = "ContentLengthTooSmall"
 	}
 	if reason == "" {
@@ -284,7 +286,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		h.Del(header.ContentLength)
 		h.Append("content-encoding", m.codec.encoding)
 	} else {
-		d.notCompressed.Inc()
+		d.notCompressedCount.Inc()
 	}
 	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unreportedSkipReason {
 		h.Append("x-envoy-compression-status", m.codec.encoding+";"+reason)
@@ -298,12 +300,12 @@ const unreportedSkipReason = "-"
 // skipReason returns the reason why a sufficiently long response must not be
 // compressed, regardless of the client's Accept-Encoding. It returns "" if the
 // response may be compressed.
-func (f *httpFilter) skipReason(response *message.Head) string {
+func (f *httpFilter) reasonToSkipCompression(response *message.Head) string {
 	h := &response.Fields
 	switch {
 	case response.Upgrade != "":
 		return unreportedSkipReason
-	case !f.response.allowsContentType(h):
+	case !f.responseConfig.allowsContentType(h):
 		return "ContentTypeNotAllowed"
 	case hasToken(h, "cache-control", "no-transform"):
 		return unreportedSkipReason
@@ -312,7 +314,7 @@ func (f *httpFilter) skipReason(response *message.Head) string {
 		return "EtagNotAllowed"
 	case hasHeader(h, "content-encoding"):
 		return unreportedSkipReason
-	case slices.Contains(f.uncompressibleCodes, uint32(response.Status)):
+	case slices.Contains(f.uncompressibleStatusCodes, uint32(response.Status)):
 		// A status has three digits.
 		return "StatusCodeNotAllowed"
 	}
@@ -326,9 +328,9 @@ func (f *httpFilter) adjustEtag(h *header.Fields) {
 	switch {
 	case !ok, strings.HasPrefix(tag, "W/"), strings.HasPrefix(tag, "w/"):
 	case f.weakenEtag:
-		h.SetName("etag", "W/"+tag)
+		h.SetByName("etag", "W/"+tag)
 	default:
-		h.DelName("etag")
+		h.DelByName("etag")
 	}
 }
 
@@ -341,7 +343,7 @@ func addVaryHeader(h *header.Fields) {
 	case !ok:
 		h.Append("vary", name)
 	case !listContains(list, func(w string) bool { return w == name }):
-		h.SetName("vary", list+", "+name)
+		h.SetByName("vary", list+", "+name)
 	}
 }
 
@@ -365,4 +367,4 @@ func listContains(list string, matches func(string) bool) bool {
 }
 
 // Finish returns the request's encoders and negotiation state to their pools.
-func (f *httpFilter) Finish(x *filter.Exchange) { releaseNegotiation(x) }
+func (f *httpFilter) Finish(x *filter.Exchange) { releaseEncodingNegotiation(x) }

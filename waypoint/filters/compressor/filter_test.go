@@ -20,13 +20,14 @@ import (
 	compressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/compressor/v3"
 )
 
-const libraryTemplate = `"compressor_library":{"name":"l","typed_config":{"@type":"type.googleapis.com/envoy.extensions.compression.%[1]s.compressor.v3.%[2]s"}}`
+const compressorLibraryJSONTemplate = `"compressor_library":{"name":"l","typed_config":{"@type":"type.googleapis.com/envoy.extensions.compression.%[1]s.compressor.v3.%[2]s"}}`
 
 func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTP {
 	t.Helper()
 	title := strings.ToUpper(library[:1]) + library[1:]
 	return MustCompile(t, HTTP(Options{Stats: stats}), library,
-		ParseJSON(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryTemplate, library, title)+config+"}"))
+		ParseJSON(t, &compressorv3.Compressor{},
+			"{"+fmt.Sprintf(compressorLibraryJSONTemplate, library, title)+config+"}"))
 }
 
 // roundTrip passes a request with the Accept-Encoding value accept, and then a
@@ -52,7 +53,7 @@ func roundTrip(
 		h.Append("content-length", fmt.Sprint(length))
 	}
 	for i := 0; i < len(headers); i += 2 {
-		h.SetName(headers[i], headers[i+1])
+		h.SetByName(headers[i], headers[i+1])
 	}
 	CallbacksOf(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
@@ -63,7 +64,7 @@ func roundTrip(
 	return x, h
 }
 
-func finishChain(chain []filter.HTTP, x *filter.Exchange) {
+func callFinishOnFilters(chain []filter.HTTP, x *filter.Exchange) {
 	for _, f := range chain {
 		f.(filter.Finisher).Finish(x)
 	}
@@ -76,12 +77,12 @@ func TestPooledNegotiationIsReset(t *testing.T) {
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
 	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
-	c := x.Local(negotiationKey{}).(*encodingNegotiation)
+	c := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}
-	finishChain(chain, x)
-	if dirty := DirtyFields(c); len(dirty) > 0 || x.Local(negotiationKey{}) != nil {
+	callFinishOnFilters(chain, x)
+	if dirty := UnclearedFields(c); len(dirty) > 0 || x.PerFilterValue(negotiationKey{}) != nil {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -138,7 +139,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 			if err := <-read; err != "<nil>" {
 				t.Errorf("%s: the end: %s", library, err)
 			}
-			finishChain(chain, x)
+			callFinishOnFilters(chain, x)
 		}
 	}
 }
@@ -160,7 +161,7 @@ func TestAcceptEncoding(t *testing.T) {
 		if _, length := h.Get("content-length"); got != want || vary != "Accept-Encoding" || length != (want == "") {
 			t.Errorf("%q: %q, want %q; vary %q, content-length is there: %v", accept, got, want, vary, length)
 		}
-		finishChain(chain, x)
+		callFinishOnFilters(chain, x)
 	}
 	both := []filter.HTTP{
 		buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`),
@@ -203,7 +204,7 @@ func TestStatusHeader(t *testing.T) {
 		if got := headerValue(h, "x-envoy-compression-status"); got != c.want {
 			t.Errorf("%v: %q, want %q", c, got, c.want)
 		}
-		finishChain(chain, x)
+		callFinishOnFilters(chain, x)
 	}
 }
 
@@ -213,13 +214,13 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	c := HTTP(Options{Stats: metrics.NewStats()})
 	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
 	x := New("POST", "/", "content-type: text/plain")
-	CallbacksOf(x).Body, CallbacksOf(x).BudgetExhausted = []byte("some"), true
+	CallbacksOf(x).Body, CallbacksOf(x).MemoryBudgetExhausted = []byte("some"), true
 	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("without memory")
 	}
-	finishChain([]filter.HTTP{f}, x)
+	callFinishOnFilters([]filter.HTTP{f}, x)
 
-	off, err := c.NewRoute(ParseJSON(t, &compressorv3.CompressorPerRoute{}, `{"disabled":true}`))
+	off, err := c.NewPerRouteConfig(ParseJSON(t, &compressorv3.CompressorPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,8 +233,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
-	if x, h := roundTrip(t, []filter.HTTP{f}, "br", 1000); len(Notes(f)) != 1 || h.Len() != 2 ||
+	if x, h := roundTrip(t, []filter.HTTP{f}, "br", 1000); len(IgnoredSettingWarnings(f)) != 1 || h.Len() != 2 ||
 		len(CallbacksOf(x).BodyFilters) > 0 {
-		t.Errorf("without the library: notes %q, %v", Notes(f), h.All())
+		t.Errorf("without the library: notes %q, %v", IgnoredSettingWarnings(f), h.All())
 	}
 }

@@ -43,7 +43,7 @@ func compileGzip(config proto.Message) (Settings, error) {
 		}
 		return z
 	}}
-	return Settings{New: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
+	return Settings{NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
 }
 
 // A gzipWriter writes the gzip format (RFC 1952). It holds the deflate state,
@@ -122,8 +122,8 @@ func (g *gzipWriter) Close() error {
 // zstdWindow is the zstd window size in bytes. With this window, a Writer
 // retains less than zstdMemory bytes.
 const (
-	zstdWindow = 128 << 10
-	zstdMemory = 2 << 20
+	zstdWindowBytes        = 128 << 10
+	zstdEncoderMemoryBytes = 2 << 20
 )
 
 func compileZstd(config proto.Message) (Settings, error) {
@@ -137,10 +137,10 @@ func compileZstd(config proto.Message) (Settings, error) {
 	}
 	options := []zstd.EOption{
 		zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)), zstd.WithEncoderCRC(c.GetEnableChecksum()),
-		zstd.WithWindowSize(zstdWindow),
+		zstd.WithWindowSize(zstdWindowBytes),
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
 	}
-	s := Settings{Memory: zstdMemory, New: func(w io.Writer) Writer {
+	s := Settings{WriterMemoryBytes: zstdEncoderMemoryBytes, NewWriter: func(w io.Writer) Writer {
 		z, err := zstd.NewWriter(w, options...)
 		if err != nil {
 			panic(err) // the options are validated below
@@ -148,7 +148,8 @@ func compileZstd(config proto.Message) (Settings, error) {
 		return z
 	}}
 	if c.GetDictionary() != nil {
-		s.Notes = append(s.Notes, "compressor_library: dictionary: not supported; compressing without a dictionary")
+		s.IgnoredSettingWarnings = append(s.IgnoredSettingWarnings,
+			"compressor_library: dictionary: not supported; compressing without a dictionary")
 	}
 	_, err := zstd.NewWriter(nil, options...)
 	return s, err

@@ -35,7 +35,7 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
 			Named: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
-			disabled:     !callout.IsEnabled(c.GetRuntimeEnabled()),
+			disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
 			limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
 			openConns:    map[uint64]bool{},
 		}, nil
@@ -57,7 +57,7 @@ type networkFilter struct {
 func (f *networkFilter) TCPOnly() {}
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.CountOnce(f) {
+	if f.disabled || !c.MarkCountedByFilter(f) {
 		return nil
 	}
 	f.mu.Lock()
@@ -69,7 +69,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		return nil
 	}
 	f.limitedConns.Inc()
-	return &filter.Denial{Details: "over_connection_limit", Delay: f.closeDelay, Cause: failures.RateLimited,
+	return &filter.Denial{TerminationDetails: "over_connection_limit", CloseDelay: f.closeDelay,
+		Cause:  failures.RateLimited,
 		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
 }
 

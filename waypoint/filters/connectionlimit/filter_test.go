@@ -20,7 +20,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 		t.Fatal("two may be open")
 	}
 	d := connect(3)
-	if d == nil || d.Details != "over_connection_limit" || d.Delay.Seconds() != 1 {
+	if d == nil || d.TerminationDetails != "over_connection_limit" || d.CloseDelay.Seconds() != 1 {
 		t.Fatalf("the third: %+v", d)
 	}
 	end(1)
@@ -32,7 +32,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	if connect(5) != nil {
 		t.Error("there is room again")
 	}
-	if f.Connect(&filter.Conn{ID: 6, Admitted: true}) != nil || len(f.openConns) != 2 {
+	if f.Connect(&filter.Conn{ID: 6, PassedNetworkFilters: true}) != nil || len(f.openConns) != 2 {
 		t.Error("a session that was open before the filter came is left alone, and not counted")
 	}
 	rechecked := &filter.Conn{ID: 7}

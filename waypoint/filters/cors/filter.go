@@ -45,24 +45,24 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompile
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, _ *corsv3.Cors) (filter.HTTP, error) {
 		return &httpFilter{Named: name, randN: randN,
-			originValid:   stats.Counter("http.cors.origin_valid"),
-			originInvalid: stats.Counter("http.cors.origin_invalid")}, nil
+			validOriginCount:   stats.Counter("http.cors.origin_valid"),
+			invalidOriginCount: stats.Counter("http.cors.origin_invalid")}, nil
 	})
-	return filter.WithPerRoute(out, compile)
+	return filter.WithPerRouteConfig(out, compile)
 }
 
 // A policy is a compiled CorsPolicy.
 type policy struct {
 	filter.NoteList
-	origins                    route.NameMatcher
+	allowedOrigins             route.NameMatcher
 	allowMethods, allowHeaders string // "*" echoes the requested values
 	exposeHeaders, maxAge      string
 	allowCredentials           bool
 	allowPrivateNetwork        bool
 	// forwardUnmatched makes the filter forward preflight requests from
 	// disallowed origins upstream.
-	forwardUnmatched       bool
-	enabled, shadowEnabled callout.Fraction
+	forwardUnmatchedPreflights             bool
+	enabledFraction, shadowEnabledFraction callout.Fraction
 }
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
@@ -72,12 +72,13 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 		allowCredentials:    c.GetAllowCredentials().GetValue(),
 		allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
 		// Envoy's default.
-		forwardUnmatched: xdsvalue.ValueOr(c.GetForwardNotMatchingPreflights(), true),
+		forwardUnmatchedPreflights: xdsvalue.ValueOr(c.GetForwardNotMatchingPreflights(), true),
 	}
-	p.enabled, p.shadowEnabled = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests),
+	p.enabledFraction, p.shadowEnabledFraction = p.compileFraction("filter_enabled", c.GetFilterEnabled(),
+		callout.AllRequests),
 		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
 	var err error
-	if p.origins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
+	if p.allowedOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
 		Patterns: c.GetAllowOriginStringMatch(),
 	}); err != nil {
 		return nil, fmt.Errorf("allow_origin_string_match: %w", err)
@@ -96,12 +97,14 @@ func (p *policy) compileFraction(
 
 // allowsOrigin reports whether origin o may read responses. A matcher that
 // matches "*" allows every origin.
-func (p *policy) allowsOrigin(o string) bool { return p.origins.Match("*") || p.origins.Match(o) }
+func (p *policy) allowsOrigin(o string) bool {
+	return p.allowedOrigins.Match("*") || p.allowedOrigins.Match(o)
+}
 
 type httpFilter struct {
 	filter.Named
-	randN                      func(n uint64) uint64
-	originValid, originInvalid *metrics.Counter
+	randN                                func(n uint64) uint64
+	validOriginCount, invalidOriginCount *metrics.Counter
 }
 
 // An allowedOrigin is the state that the filter keeps from a request with an
@@ -118,8 +121,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !ok {
 		return filter.Continue
 	}
-	enabled := p.enabled.SampleWith(f.randN)
-	if !enabled && !p.shadowEnabled.SampleWith(f.randN) {
+	enabled := p.enabledFraction.SampleWithRand(f.randN)
+	if !enabled && !p.shadowEnabledFraction.SampleWithRand(f.randN) {
 		return filter.Continue
 	}
 	o, _ := x.Request.Get("origin")
@@ -128,22 +131,23 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	ok = p.allowsOrigin(o)
 	if ok {
-		f.originValid.Inc()
+		f.validOriginCount.Inc()
 	} else {
-		f.originInvalid.Inc()
+		f.invalidOriginCount.Inc()
 	}
 	if !enabled {
 		return filter.Continue
 	}
 	if ok {
-		x.SetLocal(f, &allowedOrigin{p, o})
+		x.SetPerFilterValue(f, &allowedOrigin{p, o})
 	}
 	requestedMethod, _ := x.Request.Get("access-control-request-method")
-	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatched {
+	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatchedPreflights {
 		return filter.Continue
 	}
 	return x.Reply(filter.Reply{
-		Status: http.StatusOK, Details: "cors_response", Headers: p.preflightHeaders(x, o, ok, requestedMethod),
+		Status: http.StatusOK, ResponseCodeDetails: "cors_response",
+		Headers: p.preflightHeaders(x, o, ok, requestedMethod),
 	})
 }
 
@@ -182,16 +186,16 @@ func (p *policy) preflightHeaders(x *filter.Exchange, origin string, ok bool, me
 // Response adds the CORS headers to the response for an allowed origin. As in
 // Envoy, this includes preflight responses.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.Local(f).(*allowedOrigin)
+	a, ok := x.PerFilterValue(f).(*allowedOrigin)
 	if !ok {
 		return
 	}
 	h := &x.Response.Fields
-	h.SetName("access-control-allow-origin", a.origin)
+	h.SetByName("access-control-allow-origin", a.origin)
 	if a.policy.allowCredentials {
-		h.SetName("access-control-allow-credentials", "true")
+		h.SetByName("access-control-allow-credentials", "true")
 	}
 	if a.policy.exposeHeaders != "" {
-		h.SetName("access-control-expose-headers", a.policy.exposeHeaders)
+		h.SetByName("access-control-expose-headers", a.policy.exposeHeaders)
 	}
 }

@@ -24,7 +24,7 @@ func roundTrip(
 	f := MustCompile(t, c, "envoy.filters.http.cors", &corsv3.Cors{}).(*httpFilter)
 	x := New(method, "/", headers...)
 	if policy != "" {
-		p, err := c.NewRoute(ParseJSON(t, &corsv3.CorsPolicy{}, policy))
+		p, err := c.NewPerRouteConfig(ParseJSON(t, &corsv3.CorsPolicy{}, policy))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,7 @@ func roundTrip(
 	preflight = f.Request(x) == filter.Stop
 	if preflight {
 		r := x.TakeReply()
-		if r.Status != 200 || r.Body != "" || r.Details != "cors_response" {
+		if r.Status != 200 || r.Body != "" || r.ResponseCodeDetails != "cors_response" {
 			t.Errorf("%+v", r)
 		}
 		for i := 0; i < len(r.Headers); i += 2 {

@@ -32,25 +32,26 @@ import (
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
-		p, err := compile(c)
-		counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
-		return &httpFilter{
-			name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid"),
-		}, err
-	})
-	return filter.WithPerRoute(out, compile)
+	out := filter.NewCompilerWithStatPrefix(
+		func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
+			p, err := compile(c)
+			counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
+			return &httpFilter{
+				name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid"),
+			}, err
+		})
+	return filter.WithPerRouteConfig(out, compile)
 }
 
 type policy struct {
-	enabled, shadowEnabled callout.Fraction
-	additionalOrigins      route.NameMatcher // other hosts that may send requests
+	enabledFraction, shadowEnabledFraction callout.Fraction
+	additionalOrigins                      route.NameMatcher // other hosts that may send requests
 }
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 	p := &policy{
-		enabled:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
-		shadowEnabled: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
+		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		shadowEnabledFraction: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
 	}
 	var err error
 	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -63,8 +64,8 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 
 type httpFilter struct {
 	filter.Named
-	policy                                        *policy
-	missingOrigin, invalidRequests, validRequests *metrics.Counter
+	policy                                             *policy
+	missingOriginCount, invalidRequests, validRequests *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -73,9 +74,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	default:
 		return filter.Continue
 	}
-	p := filter.PerRouteOr(x, f.Name(), f.policy)
-	enforced := p.enabled.Sample()
-	if !enforced && !p.shadowEnabled.Sample() {
+	p := filter.PerRouteConfigOr(x, f.Name(), f.policy)
+	enforced := p.enabledFraction.Sample()
+	if !enforced && !p.shadowEnabledFraction.Sample() {
 		return filter.Continue
 	}
 	source, present := x.Request.Get("origin")
@@ -84,7 +85,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	switch from := hostFromURL(source); {
 	case from == "":
-		f.missingOrigin.Inc()
+		f.missingOriginCount.Inc()
 	case from == hostFromURL(x.Request.Scheme+"://"+x.Request.Authority), p.additionalOrigins.Match(from):
 		f.validRequests.Inc()
 		return filter.Continue
@@ -95,7 +96,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	return x.Reply(filter.Reply{
-		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch",
+		Status: http.StatusForbidden, Body: "Invalid origin", ResponseCodeDetails: "csrf_origin_mismatch",
 		Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})
 }

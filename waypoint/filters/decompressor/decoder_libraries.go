@@ -25,7 +25,7 @@ const (
 	// defaultChunkSize is Envoy's default chunk_size.
 	defaultChunkSize = 4096
 	// gzipMemory covers the 32 KiB window and the Huffman tables.
-	gzipMemory = 48 << 10
+	gzipDecoderMemoryBytes = 48 << 10
 	// maxZstdWindow is the largest window that RFC 9659 allows in HTTP.
 	maxZstdWindow = 8 << 20
 	// zstdBufferBytes covers the block buffers and tables of a zstd decoder.
@@ -36,10 +36,10 @@ const (
 // Content-Encoding.
 type decoderLibrary struct {
 	encoding, statName string
-	open               compressor.DecoderOpener
+	openDecoder        compressor.DecoderOpener
 	// The output may be at most maxRatio times the input plus chunkSize bytes.
 	// Envoy checks the ratio once per chunk, so it never limits a small body.
-	maxRatio, chunkSize uint64
+	maxInflateRatio, chunkSize uint64
 }
 
 // compileLibrary compiles the configuration of a decompressor library.
@@ -51,22 +51,23 @@ func (o Options) compileLibrary(config *anypb.Any) (decoderLibrary, error) {
 	switch c := m.(type) {
 	case *gzipv3.Gzip:
 		return decoderLibrary{
-			encoding: "gzip", statName: "gzip", open: openGzip,
-			maxRatio:  uint64(xdsvalue.ValueOr(c.GetMaxInflateRatio(), defaultMaxInflateRatio)),
-			chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
+			encoding: "gzip", statName: "gzip", openDecoder: openGzip,
+			maxInflateRatio: uint64(xdsvalue.ValueOr(c.GetMaxInflateRatio(), defaultMaxInflateRatio)),
+			chunkSize:       uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *zstdv3.Zstd:
 		return decoderLibrary{
-			encoding: "zstd", statName: "zstd", open: openZstd,
-			maxRatio: defaultMaxInflateRatio, chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
+			encoding: "zstd", statName: "zstd", openDecoder: openZstd,
+			maxInflateRatio: defaultMaxInflateRatio,
+			chunkSize:       uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *brotliv3.Brotli:
 		for _, l := range o.Libraries {
-			if l.Encoding == "br" && l.Open != nil {
+			if l.Encoding == "br" && l.OpenDecoder != nil {
 				return decoderLibrary{
-					encoding: l.Encoding, statName: l.StatName, open: l.Open,
-					maxRatio:  defaultMaxInflateRatio,
-					chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
+					encoding: l.Encoding, statName: l.StatName, openDecoder: l.OpenDecoder,
+					maxInflateRatio: defaultMaxInflateRatio,
+					chunkSize:       uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 				}, c.Validate()
 			}
 		}
@@ -76,7 +77,7 @@ func (o Options) compileLibrary(config *anypb.Any) (decoderLibrary, error) {
 }
 
 func openGzip(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
-	if err := reserve(gzipMemory); err != nil {
+	if err := reserve(gzipDecoderMemoryBytes); err != nil {
 		return nil, err
 	}
 	return gzip.NewReader(r)

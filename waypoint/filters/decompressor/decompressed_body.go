@@ -42,13 +42,13 @@ func (in *countingReader) Read(p []byte) (int, error) {
 // A decompressedBody is the decompressed body of one message. It implements
 // [filter.BodySource].
 type decompressedBody struct {
-	filter      *httpFilter
-	direction   *directionConfig
-	input       countingReader
-	decoder     io.Reader // nil until the first Read
-	outputBytes uint64
-	err         error // returned by all further reads
-	trailers    header.Fields
+	filter          *httpFilter
+	directionConfig *directionConfig
+	compressedInput countingReader
+	decoder         io.Reader // nil until the first Read
+	outputBytes     uint64
+	err             error // returned by all further reads
+	trailers        header.Fields
 
 	// mu guards the reservation, because the request can end during a Read.
 	mu             sync.Mutex
@@ -60,19 +60,19 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
 	}
-	before := b.input.bytesRead
+	before := b.compressedInput.bytesRead
 	n, err := b.decode(p)
 	b.outputBytes += uint64(n) // Never negative.
-	b.direction.compressedBytes.Add(b.input.bytesRead - before)
-	b.direction.uncompressedBytes.Add(uint64(n)) // Never negative.
+	b.directionConfig.compressedBytes.Add(b.compressedInput.bytesRead - before)
+	b.directionConfig.uncompressedBytes.Add(uint64(n)) // Never negative.
 	switch lib := &b.filter.library; {
-	case b.input.err != nil:
-		n, b.err = 0, b.input.err
-	case b.outputBytes > lib.maxRatio*b.input.bytesRead+lib.chunkSize:
+	case b.compressedInput.err != nil:
+		n, b.err = 0, b.compressedInput.err
+	case b.outputBytes > lib.maxInflateRatio*b.compressedInput.bytesRead+lib.chunkSize:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded",
+			Status: http.StatusRequestEntityTooLarge, ResponseCodeDetails: "decompressor_ratio_exceeded",
 			Cause:  failures.FilterFailed,
-			Reason: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxRatio),
+			Reason: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxInflateRatio),
 		}
 	case err == nil:
 		return n, nil
@@ -81,12 +81,13 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		b.addTrailers()
 	case errors.Is(err, errNoMemory):
 		b.err = &filter.Reply{
-			Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
-			Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload,
+			Status: http.StatusServiceUnavailable, Body: "overload", ResponseCodeDetails: "overload",
+			ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload,
 		}
 	default:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusBadRequest, Details: "decompressor_invalid_body", Cause: failures.FilterFailed,
+			Status: http.StatusBadRequest, ResponseCodeDetails: "decompressor_invalid_body",
+			Cause:  failures.FilterFailed,
 			Reason: fmt.Sprintf("the body is not valid %s data: %v", lib.encoding, err),
 		}
 	}
@@ -101,11 +102,11 @@ func (b *decompressedBody) decode(p []byte) (int, error) {
 		if err := b.reserveMemory(inputBufferSize); err != nil {
 			return 0, err
 		}
-		r := bufio.NewReaderSize(&b.input, inputBufferSize)
+		r := bufio.NewReaderSize(&b.compressedInput, inputBufferSize)
 		if _, err := r.Peek(1); err != nil {
 			return 0, err // An empty body stays empty.
 		}
-		decoder, err := b.filter.library.open(r, b.reserveMemory)
+		decoder, err := b.filter.library.openDecoder(r, b.reserveMemory)
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
@@ -118,11 +119,12 @@ func (b *decompressedBody) decode(p []byte) (int, error) {
 }
 
 func (b *decompressedBody) addTrailers() {
-	if received := b.input.source.Trailer(); received != nil {
+	if received := b.compressedInput.source.Trailer(); received != nil {
 		b.trailers = received.Clone()
 	}
-	b.trailers.SetName(b.filter.trailerPrefix+"-compressed-bytes", strconv.FormatUint(b.input.bytesRead, 10))
-	b.trailers.SetName(b.filter.trailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
+	b.trailers.SetByName(b.filter.byteCountTrailerPrefix+"-compressed-bytes",
+		strconv.FormatUint(b.compressedInput.bytesRead, 10))
+	b.trailers.SetByName(b.filter.byteCountTrailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
 // reserveMemory charges the given number of bytes to the memory budget until
@@ -130,7 +132,7 @@ func (b *decompressedBody) addTrailers() {
 func (b *decompressedBody) reserveMemory(bytes int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.memoryReleased || !b.filter.budget.Hold(int64(bytes)) {
+	if b.memoryReleased || !b.filter.memoryBudget.Hold(int64(bytes)) {
 		return errNoMemory
 	}
 	b.reservedBytes += int64(bytes)
@@ -140,7 +142,7 @@ func (b *decompressedBody) reserveMemory(bytes int) error {
 func (b *decompressedBody) releaseMemory() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.filter.budget.Release(b.reservedBytes)
+	b.filter.memoryBudget.Release(b.reservedBytes)
 	b.reservedBytes, b.memoryReleased = 0, true
 }
 
@@ -155,4 +157,4 @@ func (b *decompressedBody) Trailer() *header.Fields {
 	return &b.trailers
 }
 
-func (b *decompressedBody) Close() { b.input.source.Close() }
+func (b *decompressedBody) Close() { b.compressedInput.source.Close() }

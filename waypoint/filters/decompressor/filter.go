@@ -31,22 +31,22 @@ import (
 type Options struct {
 	Stats *metrics.Stats
 	// Budget limits the memory of all decoders. A nil Budget is unlimited.
-	Budget *h2.Budget
+	MemoryBudget *h2.Budget
 	// Libraries are the optional compression libraries; see
 	// [compressor.Options].
 	Libraries map[string]compressor.Library
 }
 
 // HTTP returns the filter's compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.NewStatsCompiler(o.compile) }
+func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.NewCompilerWithStatPrefix(o.compile) }
 
 type httpFilter struct {
 	filter.Named
-	library           decoderLibrary
-	budget            *h2.Budget
-	request, response directionConfig
-	advertiseEncoding bool   // add the coding to the request's Accept-Encoding
-	trailerPrefix     string // of the trailers with the byte counts
+	library                       decoderLibrary
+	memoryBudget                  *h2.Budget
+	requestConfig, responseConfig directionConfig
+	advertiseEncoding             bool   // add the coding to the request's Accept-Encoding
+	byteCountTrailerPrefix        string // of the trailers with the byte counts
 }
 
 // directionConfig holds the settings and counters for requests or for
@@ -54,7 +54,7 @@ type httpFilter struct {
 type directionConfig struct {
 	enabled, ignoreNoTransform bool
 
-	decompressed, notDecompressed, compressedBytes, uncompressedBytes *metrics.Counter
+	decompressedCount, notDecompressedCount, compressedBytes, uncompressedBytes *metrics.Counter
 }
 
 func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Decompressor) (filter.HTTP, error) {
@@ -65,15 +65,16 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	libraryName := c.GetDecompressorLibrary().GetName()
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
-		Named: name, library: lib, budget: o.Budget,
-		request:       o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
-		response:      o.newDirectionConfig(stats+"response.", c.GetResponseDirectionConfig().GetCommonConfig()),
-		trailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
+		Named: name, library: lib, memoryBudget: o.MemoryBudget,
+		requestConfig: o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
+		responseConfig: o.newDirectionConfig(stats+"response.",
+			c.GetResponseDirectionConfig().GetCommonConfig()),
+		byteCountTrailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
 	}
-	if !header.ValidToken(f.trailerPrefix) {
+	if !header.ValidToken(f.byteCountTrailerPrefix) {
 		return nil, fmt.Errorf("decompressor_library: name %q cannot be part of a trailer name", libraryName)
 	}
-	f.advertiseEncoding = f.response.enabled &&
+	f.advertiseEncoding = f.responseConfig.enabled &&
 		xdsvalue.ValueOr(c.GetRequestDirectionConfig().GetAdvertiseAcceptEncoding(), true)
 	return f, nil
 }
@@ -82,12 +83,12 @@ func (o Options) newDirectionConfig(
 	stats string, c *decompressorv3.Decompressor_CommonDirectionConfig,
 ) directionConfig {
 	return directionConfig{
-		enabled:           xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
-		ignoreNoTransform: c.GetIgnoreNoTransformHeader(),
-		decompressed:      o.Stats.EnvoyCounter(stats + "decompressed"),
-		notDecompressed:   o.Stats.EnvoyCounter(stats + "not_decompressed"),
-		compressedBytes:   o.Stats.EnvoyCounter(stats + "total_compressed_bytes"),
-		uncompressedBytes: o.Stats.EnvoyCounter(stats + "total_uncompressed_bytes"),
+		enabled:              xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
+		ignoreNoTransform:    c.GetIgnoreNoTransformHeader(),
+		decompressedCount:    o.Stats.EnvoyCounter(stats + "decompressed"),
+		notDecompressedCount: o.Stats.EnvoyCounter(stats + "not_decompressed"),
+		compressedBytes:      o.Stats.EnvoyCounter(stats + "total_compressed_bytes"),
+		uncompressedBytes:    o.Stats.EnvoyCounter(stats + "total_uncompressed_bytes"),
 	}
 }
 
@@ -100,14 +101,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 			coding, _, _ := strings.Cut(t, ";")
 			return strings.EqualFold(strings.TrimSpace(coding), f.library.encoding)
 		})
-		fields.SetName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
+		fields.SetByName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
 	}
-	f.decompress(x, fields, &f.request)
+	f.decompress(x, fields, &f.requestConfig)
 	return filter.Continue
 }
 
 // Response implements [filter.Responder].
-func (f *httpFilter) Response(x *filter.Exchange) { f.decompress(x, &x.Response.Fields, &f.response) }
+func (f *httpFilter) Response(x *filter.Exchange) {
+	f.decompress(x, &x.Response.Fields, &f.responseConfig)
+}
 
 // decompress replaces the body of the current request or response with its
 // decompressed form, if the filter applies to that message. The argument fields
@@ -119,21 +122,21 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	codings := headerTokens(fields, "content-encoding")
 	if !d.enabled || len(codings) == 0 || !strings.EqualFold(codings[0], f.library.encoding) ||
 		!d.ignoreNoTransform && hasNoTransform(fields) {
-		d.notDecompressed.Inc()
+		d.notDecompressedCount.Inc()
 		return
 	}
 	source := x.TakeBody()
 	if source == nil {
 		return
 	}
-	d.decompressed.Inc()
+	d.decompressedCount.Inc()
 	fields.Del(header.ContentLength)
 	if len(codings) > 1 {
-		fields.SetName("content-encoding", strings.Join(codings[1:], ","))
+		fields.SetByName("content-encoding", strings.Join(codings[1:], ","))
 	} else {
-		fields.DelName("content-encoding")
+		fields.DelByName("content-encoding")
 	}
-	b := &decompressedBody{filter: f, direction: d, input: countingReader{source: source}}
+	b := &decompressedBody{filter: f, directionConfig: d, compressedInput: countingReader{source: source}}
 	x.OnEnd(b.releaseMemory)
 	x.SetBodySource(b)
 }

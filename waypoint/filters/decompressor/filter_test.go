@@ -59,7 +59,7 @@ func (c testEncoding) buildFilter(t *testing.T, budget *h2.Budget, settings stri
 		`{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
 	return filtertest.MustCompile(t, HTTP(Options{
-		Stats: metrics.NewStats(), Budget: budget, Libraries: brotli.Libraries(),
+		Stats: metrics.NewStats(), MemoryBudget: budget, Libraries: brotli.Libraries(),
 	}), "f", config)
 }
 
@@ -80,7 +80,7 @@ func (c testEncoding) startRequest(
 	callbacks := filtertest.CallbacksOf(x)
 	callbacks.Body = []byte{}
 	c.buildFilter(t, budget, "").Request(x)
-	callbacks.BodySource.(*decompressedBody).input.source = readerSource{compressed}
+	callbacks.BodySource.(*decompressedBody).compressedInput.source = readerSource{compressed}
 	return callbacks.BodySource, callbacks
 }
 

@@ -19,19 +19,19 @@ type Deps struct {
 	Stats *metrics.Stats
 	// Routes holds the options for settings that filters have in common with
 	// routes: format strings, expressions and the node's name.
-	Routes route.Options
+	RouteOptions route.Options
 	// Clusters provides connections to the external services that filters call.
 	// Outages tracks when those services fail and recover, and may be nil.
-	Clusters *cluster.Manager
-	Outages  *callout.OutageTracker
+	Clusters      *cluster.Manager
+	OutageTracker *callout.OutageTracker
 	// Decisions and Denials record the decisions of authorization services.
 	// Both may be nil.
-	Decisions *metrics.Decisions
-	Denials   *rbac.DenialLogger
+	AuthzDecisionMetrics *metrics.Decisions
+	DenialLogger         *rbac.DenialLogger
 	// Budget accounts for memory that outlives a request, such as the state of
 	// a script. Memory of a single request is reserved with Exchange.Hold,
 	// which draws on the same budget. A nil Budget is unlimited.
-	Budget *h2.Budget
+	MemoryBudget *h2.Budget
 	// Log receives script output, script errors and other rarely needed
 	// messages. If it is nil, they are discarded.
 	Log *slog.Logger
@@ -43,8 +43,8 @@ func (p Deps) WithDefaults() *Deps {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)
 	}
-	if p.Denials == nil {
-		p.Denials = rbac.NewDenialLogger(nil)
+	if p.DenialLogger == nil {
+		p.DenialLogger = rbac.NewDenialLogger(nil)
 	}
 	return &p
 }

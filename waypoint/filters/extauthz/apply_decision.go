@@ -19,9 +19,9 @@ import (
 
 // These are the response code details of the filter's local replies.
 const (
-	detailsDenied  = "ext_authz_denied"
-	detailsError   = "ext_authz_error"
-	detailsInvalid = "ext_authz_invalid"
+	responseCodeDetailsDenied  = "ext_authz_denied"
+	responseCodeDetailsError   = "ext_authz_error"
+	responseCodeDetailsInvalid = "ext_authz_invalid"
 )
 
 // Request implements [filter.HTTP]. If the filter is enabled for the request,
@@ -32,10 +32,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	if enabled := f.enabledFraction.Sample(); !enabled ||
-		f.enabledMatcher != nil && !f.enabledMatcher.Match(x.Metadata.Get) {
-		f.counters.disabled.Inc()
-		if f.denyAtDisable {
-			return f.failClosed(x, f.errorStatus, detailsError, "the filter is disabled and deny_at_disable is set")
+		f.enabledMetadataMatcher != nil && !f.enabledMetadataMatcher.Match(x.Metadata.Get) {
+		f.counters.disabledRequestCount.Inc()
+		if f.denyWhenDisabled {
+			return f.failClosed(x, f.errorStatus, responseCodeDetailsError,
+				"the filter is disabled and deny_at_disable is set")
 		}
 		return filter.Continue
 	}
@@ -53,25 +54,25 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) f
 	settings := f.requestBodySettings
 	if routeConfig != nil {
 		q.service = cmp.Or(routeConfig.service, q.service)
-		if routeConfig.body != nil {
-			settings = *routeConfig.body
+		if routeConfig.requestBodySettings != nil {
+			settings = *routeConfig.requestBodySettings
 		}
 		if routeConfig.disableBody {
-			settings.limit = 0
+			settings.maxBytes = 0
 		}
 	}
 	r, routeCluster := x.Route()
 	if r, _ := r.(*route.Route); r != nil {
 		q.routeMetadata = r.Metadata
 	}
-	if settings.limit > 0 && x.Request.Upgrade == "" && x.Request.Method != http.MethodConnect {
+	if settings.maxBytes > 0 && x.Request.Upgrade == "" && x.Request.Method != http.MethodConnect {
 		tooLong, err := q.readBody(x, settings)
 		switch {
 		case err != nil:
 			return filter.Abandon
 		case tooLong:
 			// As in Envoy, failure_mode_allow does not apply here.
-			reply := callout.PayloadTooLargeReply(strconv.Itoa(settings.limit))
+			reply := callout.PayloadTooLargeReply(strconv.Itoa(settings.maxBytes))
 			reply.Cause = failures.AuthorizationLimit
 			return x.Reply(reply)
 		}
@@ -110,7 +111,7 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSet
 func (f *httpFilter) applyResult(
 	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
 ) filter.Action {
-	if a.hasUnknownAction && f.validateMutations {
+	if a.hasUnknownAppendAction && f.validateMutations {
 		return f.rejectInvalidResponse(x, routeCluster, "a header has an unknown append_action")
 	}
 	f.storeMetadata(x, a, elapsed)
@@ -128,12 +129,12 @@ func (f *httpFilter) applyResult(
 			f.storeShadowDecision(x, shadowDecision{Result: "OK", Status: http.StatusOK})
 		}
 		if len(a.responseHeaders) > 0 {
-			x.SetLocal(f, a.responseHeaders)
+			x.SetPerFilterValue(f, a.responseHeaders)
 		}
 		return filter.Continue
 	case outcomeDenied:
 		f.counters.inc("denied", routeCluster)
-		if err := f.validateHeaders("header", a.replyMutations); err != nil {
+		if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
 			return f.rejectInvalidResponse(x, routeCluster, err.Error())
 		}
 		body := a.body
@@ -143,25 +144,27 @@ func (f *httpFilter) applyResult(
 		status := validStatusOr(a.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
 		return x.Reply(filter.Reply{
-			Status: status, Body: body, Details: detailsDenied, Flag: telemetry.FlagUnauthorizedExternalService,
-			Headers: a.replyHeaders(),
+			Status: status, Body: body, ResponseCodeDetails: responseCodeDetailsDenied,
+			ResponseFlag: telemetry.FlagUnauthorizedExternalService,
+			Headers:      a.replyHeaders(),
 		})
 	}
 	f.counters.inc("error", routeCluster)
 	if f.failOpen {
 		f.counters.inc("failure_mode_allowed", routeCluster)
-		if f.addFailureHeader {
+		if f.addFailOpenHeader {
 			x.Request.Fields.Append("x-envoy-auth-failure-mode-allowed", "true")
 		}
 		f.recordDecision(x, true, "the authorization service failed, and failure_mode_allow is set: "+a.errorReason)
 		return filter.Continue
 	}
-	if err := f.validateHeaders("header", a.replyMutations); err != nil {
+	if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
 		return f.rejectInvalidResponse(x, routeCluster, err.Error())
 	}
 	f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
-	return x.Reply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body, Details: detailsError,
-		Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
+	return x.Reply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body,
+		ResponseCodeDetails: responseCodeDetailsError,
+		ResponseFlag:        telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
 		Cause: failures.AuthorizationService, Reason: a.errorReason})
 }
 
@@ -169,16 +172,17 @@ func (f *httpFilter) applyResult(
 // response cannot be applied.
 func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.Action {
 	f.counters.inc("invalid", routeCluster)
-	return f.failClosed(x, http.StatusInternalServerError, detailsInvalid,
+	return f.failClosed(x, http.StatusInternalServerError, responseCodeDetailsInvalid,
 		"invalid response from the authorization service: "+reason)
 }
 
 // failClosed ends the request with a local reply regardless of the service's
 // decision, even in shadow_mode.
 func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.Action {
-	f.recordDecisionAs(x, false, false, reason)
-	return x.Reply(filter.Reply{Status: status, Details: details, Flag: telemetry.FlagUnauthorizedExternalService,
-		Cause: failures.AuthorizationService, Reason: reason})
+	f.recordDecisionWithDryRun(x, false, false, reason)
+	return x.Reply(filter.Reply{Status: status, ResponseCodeDetails: details,
+		ResponseFlag: telemetry.FlagUnauthorizedExternalService,
+		Cause:        failures.AuthorizationService, Reason: reason})
 }
 
 // storeMetadata stores the dynamic metadata that the service has returned. If
@@ -188,7 +192,7 @@ func (f *httpFilter) storeMetadata(x *filter.Exchange, a *checkResult, elapsed t
 	if len(a.metadata.GetFields()) == 0 {
 		return
 	}
-	if f.ignoreMetadata {
+	if f.ignoreServiceMetadata {
 		f.counters.inc("ignored_dynamic_metadata", "")
 		return
 	}
@@ -208,18 +212,18 @@ func deniedReason(status int) string {
 // recordDecision records the decision for the request in its telemetry record,
 // the metrics and the denial log. In shadow_mode, it is recorded as a dry run.
 func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason string) {
-	f.recordDecisionAs(x, allowed, f.shadowMode, reason)
+	f.recordDecisionWithDryRun(x, allowed, f.shadowMode, reason)
 }
 
-func (f *httpFilter) recordDecisionAs(x *filter.Exchange, allowed, dryRun bool, reason string) {
-	policy := f.matchedPolicy(&x.Metadata)
+func (f *httpFilter) recordDecisionWithDryRun(x *filter.Exchange, allowed, dryRun bool, reason string) {
+	policy := f.matchedCustomPolicyID(&x.Metadata)
 	r := f.cachedPolicyOutcome(policy, allowed, dryRun)
 	if allowed && x.Record.Wanted&telemetry.WantReasons == 0 {
 		reason = ""
 	} else {
 		reason = r.Reason() + ": " + reason
 	}
-	f.Denials.RecordRequest(x, r, reason)
+	f.DenialLogger.RecordRequest(x, r, reason)
 	if !dryRun {
 		x.Record.Policy = policy
 	}
@@ -228,7 +232,7 @@ func (f *httpFilter) recordDecisionAs(x *filter.Exchange, allowed, dryRun bool, 
 // Response implements [filter.Responder]. It applies the response header
 // mutations that the service returned when it allowed the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if list, ok := x.Local(f).([]headerMutation); ok {
+	if list, ok := x.PerFilterValue(f).([]headerMutation); ok {
 		for i := range list {
 			list[i].apply(&x.Response.Fields)
 		}

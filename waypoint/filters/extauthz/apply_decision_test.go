@@ -108,10 +108,10 @@ func TestAllowedQueryCharacters(t *testing.T) {
 		if isQuerySafe(s) && isQuerySafe("a"+s) {
 			plain.WriteString(s)
 		}
-		if isUnreserved(s) && isUnreserved("a"+s) {
+		if needsNoURLEncoding(s) && needsNoURLEncoding("a"+s) {
 			strict.WriteString(s)
 		}
-		if isQuerySafe(s) != isQuerySafe("a"+s) || isUnreserved(s) != isUnreserved("a"+s) {
+		if isQuerySafe(s) != isQuerySafe("a"+s) || needsNoURLEncoding(s) != needsNoURLEncoding("a"+s) {
 			t.Errorf("it matters where %q stands", s)
 		}
 	}

@@ -57,10 +57,10 @@ func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, 
 	f := MustCompile(w.t, Network(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"`+timeout+`"}`+config+`}`))
-	if d := f.Connect(c); d != nil || len(c.PendingChecks) == 0 {
+	if d := f.Connect(c); d != nil || len(c.PendingExternalChecks) == 0 {
 		return d
 	}
-	return c.PendingChecks[0].Run(ctx)
+	return c.PendingExternalChecks[0].Run(ctx)
 }
 
 // TestServiceFailureIsReportedAsProblem verifies that a failing service is
@@ -75,10 +75,10 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 			"HTTP":         func() { w.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
 			"a connection": func() { w.checkConnection(t.Context(), New("GET", "/").Conn, "http", "60s", config) },
 		} {
-			w.deps.Outages = &callout.OutageTracker{}
+			w.deps.OutageTracker = &callout.OutageTracker{}
 			runCheck()
-			if p := w.deps.Outages.Problems(); len(p) != 1 || p[0].Affects != "cluster http" ||
-				(p[0].Serves == problems.ServesAll) != open {
+			if p := w.deps.OutageTracker.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
+				(p[0].ServingState == problems.ServesAll) != open {
 				t.Errorf("%s%s: %+v", name, config, p)
 			}
 		}
@@ -145,7 +145,7 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	if d := w.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
-		d.CodeDetails != detailsError || ctx.Err() != nil {
+		d.ResponseCodeDetails != responseCodeDetailsError || ctx.Err() != nil {
 		t.Errorf("%+v", d)
 	}
 }
@@ -168,10 +168,10 @@ func TestCountersForUndeniedConnections(t *testing.T) {
 	} {
 		w := newTestEnv(t)
 		w.setResponse(`{}`)
-		w.deps.Decisions = metrics.NewDecisions(time.Now)
+		w.deps.AuthzDecisionMetrics = metrics.NewDecisions(time.Now)
 		w.checkConnection(c.ctx, New("GET", "/").Conn, "grpc", "60s", c.config)
 		decided := ""
-		for l, n := range w.deps.Decisions.All {
+		for l, n := range w.deps.AuthzDecisionMetrics.All {
 			decided += fmt.Sprint(l.Policy, " ", l.Result(), " ", n)
 		}
 		if got := w.countersWithValueOne(); got != c.counted || decided != c.decided {
@@ -190,7 +190,9 @@ func TestPrincipalsFromTLS(t *testing.T) {
 	for config, want := range map[string]string{``: "", `,"include_peer_certificate":true`: telemetry.PEMText(cert)} {
 		x := New("GET", "/")
 		x.Conn.PeerURISAN, x.Conn.LocalURISAN = "spiffe://client", "spiffe://server"
-		x.Conn.Handshake = &telemetry.TLS{State: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}}}
+		x.Conn.TLSHandshakeInfo = &telemetry.TLS{
+			State: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}},
+		}
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue ||
 			w.checkConnection(t.Context(), x.Conn, "grpc", "60s", config) != nil {
 			t.Fatal("refused")
@@ -273,7 +275,8 @@ func TestMetadataFromHeaders(t *testing.T) {
 // body.
 func TestTruncatedHTTPResponse(t *testing.T) {
 	for status, want := range map[int]string{
-		200: detailsError, 201: detailsDenied, 499: detailsDenied, 500: detailsError,
+		200: responseCodeDetailsError, 201: responseCodeDetailsDenied, 499: responseCodeDetailsDenied,
+		500: responseCodeDetailsError,
 	} {
 		w := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("content-length", "100")
@@ -282,7 +285,7 @@ func TestTruncatedHTTPResponse(t *testing.T) {
 		})
 		x := New("GET", "/")
 		w.httpServiceFilter("60s", "", "").Request(x)
-		if r := x.TakeReply(); r.Details != want || r.Body != "" {
+		if r := x.TakeReply(); r.ResponseCodeDetails != want || r.Body != "" {
 			t.Errorf("%d: %+v", status, r)
 		}
 	}
@@ -291,7 +294,7 @@ func TestTruncatedHTTPResponse(t *testing.T) {
 func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	w := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) { t.Error("the service is asked") })
 	x := New("GET", "/")
-	CallbacksOf(x).Aborted = true
+	CallbacksOf(x).ClientAborted = true
 	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
 		t.Errorf("%v: %+v", a, x.TakeReply())
 	}
@@ -303,7 +306,7 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 func TestContextExtensionsWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
-	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"context_extensions":{"a":"b"}}}`))
 	if err != nil {
 		t.Fatal(err)

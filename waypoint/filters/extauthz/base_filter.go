@@ -24,9 +24,9 @@ import (
 type baseFilter struct {
 	*deps.Deps
 	filter.Named
-	enabledMatcher *route.MetadataMatch // filter_enabled_metadata; may be nil
-	failOpen       bool
-	shadowMode     bool // shadow_mode: denials are not enforced
+	enabledMetadataMatcher *route.MetadataMatch // filter_enabled_metadata; may be nil
+	failOpen               bool
+	shadowMode             bool // shadow_mode: denials are not enforced
 
 	// These fields select the optional information that is sent to the service.
 	includeCertificate, includeTLSSession bool
@@ -58,7 +58,7 @@ func newBaseFilter(name filter.Named, c baseConfig, o *deps.Deps) (f *baseFilter
 		metadataNamespaces: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {
-		f.enabledMatcher, err = route.CompileMetadataMatch(m)
+		f.enabledMetadataMatcher, err = route.CompileMetadataMatch(m)
 	}
 	return f, wrapFieldError("filter_enabled_metadata", err)
 }
@@ -66,17 +66,17 @@ func newBaseFilter(name filter.Named, c baseConfig, o *deps.Deps) (f *baseFilter
 // recordCallResult records whether a call to the service in cluster failed, for
 // the log and the list of problems.
 func (f *baseFilter) recordCallResult(cluster string, err error) {
-	f.Outages.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
+	f.OutageTracker.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
 }
 
 // matchedPolicy returns the ID of the CUSTOM policy that triggered the check,
 // or "" if there is none. The preceding RBAC filter has stored the ID in the
 // dynamic metadata m.
-func (f *baseFilter) matchedPolicy(m *filter.Metadata) string {
-	if f.enabledMatcher == nil {
+func (f *baseFilter) matchedCustomPolicyID(m *filter.Metadata) string {
+	if f.enabledMetadataMatcher == nil {
 		return ""
 	}
-	return m.Get(f.enabledMatcher.Namespace, f.enabledMatcher.Path...).GetStringValue()
+	return m.Get(f.enabledMetadataMatcher.Namespace, f.enabledMetadataMatcher.Path...).GetStringValue()
 }
 
 type decisionKey struct {
@@ -96,7 +96,7 @@ func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *r
 	if s, ok := authz.ParseSource(policy); ok {
 		v.Policy, v.Rule = s.Namespace+"/"+s.Name, strconv.Itoa(s.Rule)
 	}
-	stored, _ := f.decisionCache.LoadOrStore(k, rbac.NewCustomOutcome(v, dryRun, f.Decisions))
+	stored, _ := f.decisionCache.LoadOrStore(k, rbac.NewCustomPolicyOutcome(v, dryRun, f.AuthzDecisionMetrics))
 	return stored.(*rbac.PolicyOutcome)
 }
 
@@ -114,11 +114,11 @@ func (f *baseFilter) attributeContext(
 		return &servicev3.AttributeContext_Peer{Address: socketAddress(at), Principal: callout.SanitizeUTF8(principal)}
 	}
 	a := &servicev3.AttributeContext{
-		Source:          peer(c.Remote, c.PeerURISAN, filter.PeerPrincipalKey),
-		Destination:     peer(c.Local, c.LocalURISAN, filter.LocalPrincipalKey),
+		Source:          peer(c.RemoteAddr, c.PeerURISAN, filter.PeerPrincipalKey),
+		Destination:     peer(c.LocalAddr, c.LocalURISAN, filter.LocalPrincipalKey),
 		MetadataContext: callout.SelectMetadata(f.metadataNamespaces, m.Struct),
 	}
-	if cert := c.Handshake.Peer(); f.includeCertificate && cert != nil {
+	if cert := c.TLSHandshakeInfo.Peer(); f.includeCertificate && cert != nil {
 		a.Source.Certificate = telemetry.PEMText(cert)
 	}
 	if f.includeTLSSession {

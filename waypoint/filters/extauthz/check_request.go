@@ -32,17 +32,17 @@ type checkInput struct {
 	routeMetadata     *corev3.Metadata // nil without a route or route metadata
 	contextExtensions map[string]string
 
-	hasBody       bool // the body is sent to the service
-	body          []byte
-	bodyIsPartial bool // body is only a prefix
-	packAsBytes   bool
+	hasBody         bool // the body is sent to the service
+	body            []byte
+	bodyIsPartial   bool // body is only a prefix
+	packBodyAsBytes bool
 }
 
 // readBody reads the part of the request body that is sent to the authorization
 // service, and stores it in q. It waits until that part has arrived. tooLong is
 // true if the body exceeds the limit and partial bodies are not allowed.
 func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
-	limit := s.limit
+	limit := s.maxBytes
 	if !s.allowPartial {
 		if n, ok := header.ParseContentLength(x.Request.Fields.Value(header.ContentLength)); ok && n > int64(limit) {
 			return true, nil
@@ -53,10 +53,10 @@ func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool,
 	if err != nil {
 		return false, err
 	}
-	if !s.allowPartial && len(body) > s.limit {
+	if !s.allowPartial && len(body) > s.maxBytes {
 		return true, nil
 	}
-	q.hasBody, q.body, q.bodyIsPartial, q.packAsBytes = len(body) > 0, body, !complete, s.packAsBytes
+	q.hasBody, q.body, q.bodyIsPartial, q.packBodyAsBytes = len(body) > 0, body, !complete, s.packAsBytes
 	return false, nil
 }
 
@@ -65,16 +65,16 @@ func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool,
 type attributeConfig struct {
 	allowAllHeaders                   bool // a gRPC service without allowed_headers
 	allowedHeaders, disallowedHeaders route.NameMatcher
-	rawHeaders                        bool // encode_raw_headers
+	encodeRawHeaders                  bool // encode_raw_headers
 	// route_metadata_context_namespaces,
 	// route_typed_metadata_context_namespaces.
-	routeNamespaces, typedRouteNamespaces []string
+	routeMetadataNamespaces, typedRouteMetadataNamespaces []string
 }
 
 func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
 	a = attributeConfig{
-		rawHeaders: c.GetEncodeRawHeaders(), routeNamespaces: c.GetRouteMetadataContextNamespaces(),
-		typedRouteNamespaces: c.GetRouteTypedMetadataContextNamespaces(),
+		encodeRawHeaders: c.GetEncodeRawHeaders(), routeMetadataNamespaces: c.GetRouteMetadataContextNamespaces(),
+		typedRouteMetadataNamespaces: c.GetRouteTypedMetadataContextNamespaces(),
 	}
 	list, older := c.GetAllowedHeaders(), c.GetHttpService().GetAuthorizationRequest().GetAllowedHeaders()
 	if list != nil && older != nil {
@@ -100,7 +100,7 @@ func (a *attributeConfig) shouldSendHeader(name string, always bool) bool {
 // buildCheckRequest returns the CheckRequest that describes the request x to a
 // gRPC service.
 func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servicev3.CheckRequest {
-	a, h, r := &f.attributes, x.Request, x.Record
+	a, h, r := &f.checkAttributeConfig, x.Request, x.Record
 	out := f.attributeContext(x.Conn, x.FilterState, &x.Metadata)
 	if s, ok := h.Get("x-envoy-downstream-service-cluster"); ok {
 		out.Source.Service = callout.SanitizeUTF8(s)
@@ -115,17 +115,17 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 		http.Size = n
 	}
 	a.addHeaders(http, h, q)
-	if q.packAsBytes {
+	if q.packBodyAsBytes {
 		http.RawBody = q.body
 	} else {
 		http.Body = callout.SanitizeUTF8(string(q.body))
 	}
 	out.ContextExtensions, out.Request = q.contextExtensions,
 		&servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
-	out.RouteMetadataContext = callout.SelectMetadata(a.routeNamespaces, func(name string) *structpb.Struct {
+	out.RouteMetadataContext = callout.SelectMetadata(a.routeMetadataNamespaces, func(name string) *structpb.Struct {
 		return q.routeMetadata.GetFilterMetadata()[name]
 	})
-	for _, name := range a.typedRouteNamespaces {
+	for _, name := range a.typedRouteMetadataNamespaces {
 		if s := q.routeMetadata.GetTypedFilterMetadata()[name]; s != nil {
 			if out.RouteMetadataContext.TypedFilterMetadata == nil {
 				out.RouteMetadataContext.TypedFilterMetadata = map[string]*anypb.Any{}
@@ -141,7 +141,7 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 // set.
 func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
 	add := func(name, value string) {
-		if a.rawHeaders {
+		if a.encodeRawHeaders {
 			http.HeaderMap.Headers = append(http.HeaderMap.Headers,
 				&corev3.HeaderValue{Key: name, RawValue: []byte(value)})
 			return
@@ -152,12 +152,12 @@ func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpReques
 		}
 		http.Headers[name] = value
 	}
-	if a.rawHeaders {
+	if a.encodeRawHeaders {
 		http.HeaderMap = &corev3.HeaderMap{}
 	} else {
 		http.Headers = map[string]string{}
 	}
-	callout.NewHeaderView(h).Lines(func(name, value string) {
+	callout.NewHeaderView(h).ForEachHeader(func(name, value string) {
 		if a.shouldSendHeader(name, false) {
 			add(callout.SanitizeUTF8(name), value)
 		}

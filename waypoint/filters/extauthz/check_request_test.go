@@ -89,9 +89,10 @@ func TestConnectionCheckAttributes(t *testing.T) {
 			t.Error("the service would not be told the name")
 		}
 		c := New("GET", "/").Conn
-		c.RequestedServerName, c.Remote = "shop.example", netip.AddrPort{}
+		c.RequestedServerName, c.RemoteAddr = "shop.example", netip.AddrPort{}
 		c.Metadata.SetString("mine", "key", "value")
-		if f.Connect(c) != nil || len(c.PendingChecks) != 1 || c.PendingChecks[0].Run(t.Context()) != nil {
+		if f.Connect(c) != nil || len(c.PendingExternalChecks) != 1 ||
+			c.PendingExternalChecks[0].Run(t.Context()) != nil {
 			t.Fatal("refused")
 		}
 		checks := w.requests()
@@ -132,7 +133,7 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 				`"},"timeout":"60s"}`+c.config+`}`))
 		conn := New("GET", "/").Conn
 		f.Connect(conn)
-		if passes := conn.PendingChecks[0].Run(t.Context()) == nil; passes != c.passes {
+		if passes := conn.PendingExternalChecks[0].Run(t.Context()) == nil; passes != c.passes {
 			t.Errorf("%s%s %s: passes %t", c.cluster, c.config, c.response, passes)
 		}
 		var got []string
@@ -226,11 +227,11 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 		if _, err := Network(o).New("authz", other); err == nil {
 			t.Errorf("%T makes a filter of connections", other)
 		}
-		if _, err := HTTP(o).NewRoute(other); err == nil {
+		if _, err := HTTP(o).NewPerRouteConfig(other); err == nil {
 			t.Errorf("%T is taken at a route", other)
 		}
 	}
-	if _, err := HTTP(o).NewRoute(&authzv3.ExtAuthzPerRoute{}); err == nil {
+	if _, err := HTTP(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {
 		t.Error("an empty configuration is taken at a route")
 	}
 }

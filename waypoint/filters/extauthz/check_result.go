@@ -30,16 +30,16 @@ type checkResult struct {
 	errorReason string // set for outcomeError
 
 	requestHeaders, responseHeaders []headerMutation // applied if the request is allowed
-	removeHeaders                   []string         // removed from the request
-	setQuery                        []*corev3.QueryParameter
-	removeQuery                     []string
+	requestHeadersToRemove          []string         // removed from the request
+	queryParamsToSet                []*corev3.QueryParameter
+	queryParamsToRemove             []string
 
-	replyMutations []headerMutation // headers of the local reply
-	status         int              // 0 selects the default status
-	body           string
+	localReplyHeaders []headerMutation // headers of the local reply
+	status            int              // 0 selects the default status
+	body              string
 
-	metadata         *structpb.Struct
-	hasUnknownAction bool
+	metadata               *structpb.Struct
+	hasUnknownAppendAction bool
 }
 
 // A headerMutation sets or adds a header. Its name is in lower case.
@@ -49,13 +49,13 @@ type headerMutation struct {
 	// joinExisting implements the deprecated append field. The value is
 	// appended, after a comma, to the first existing header with this name.
 	// Nothing is added if there is no such header.
-	joinExisting bool
+	appendToExistingValue bool
 }
 
 func (m *headerMutation) apply(h *header.Fields) {
 	_, exists := h.Get(m.name)
 	switch {
-	case m.joinExisting:
+	case m.appendToExistingValue:
 		for i := range h.All() {
 			if l := h.At(i); l.Name == m.name {
 				l.Value += "," + m.value
@@ -66,7 +66,7 @@ func (m *headerMutation) apply(h *header.Fields) {
 		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS && !exists:
 	case m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS,
 		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD:
-		h.SetName(m.name, m.value)
+		h.SetByName(m.name, m.value)
 	default:
 		h.Append(m.name, m.value)
 	}
@@ -104,23 +104,23 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 		m.apply(&x.Request.Fields)
 		touch(m.name)
 	}
-	for _, name := range a.removeHeaders {
+	for _, name := range a.requestHeadersToRemove {
 		name = strings.ToLower(name)
 		if ok, err := f.mutationRules.Allow(name, true); err != nil {
 			return err
 		} else if !ok || !callout.CanSendHeader(name, "") {
 			continue
 		}
-		x.Request.Fields.DelName(name)
+		x.Request.Fields.DelByName(name)
 		touch(name)
 	}
-	if len(a.setQuery)+len(a.removeQuery) > 0 {
-		for _, p := range a.setQuery {
-			if f.validateMutations && !isUnreserved(p.GetKey()+p.GetValue()) {
+	if len(a.queryParamsToSet)+len(a.queryParamsToRemove) > 0 {
+		for _, p := range a.queryParamsToSet {
+			if f.validateMutations && !needsNoURLEncoding(p.GetKey()+p.GetValue()) {
 				return fmt.Errorf("query parameter %q contains reserved characters", p.GetKey())
 			}
 		}
-		path, err := mutateQuery(x.Request.Path, a.setQuery, a.removeQuery)
+		path, err := mutateQuery(x.Request.Path, a.queryParamsToSet, a.queryParamsToRemove)
 		if err != nil {
 			return err
 		}
@@ -149,8 +149,8 @@ func (f *httpFilter) validateHeaders(kind string, list []headerMutation) error {
 // values. It omits headers that cannot be sent.
 func (a *checkResult) replyHeaders() (list []string) {
 	var h header.Fields
-	for i := range a.replyMutations {
-		if m := &a.replyMutations[i]; callout.CanSendHeader(m.name, m.value) {
+	for i := range a.localReplyHeaders {
+		if m := &a.localReplyHeaders[i]; callout.CanSendHeader(m.name, m.value) {
 			m.apply(&h)
 		}
 	}
@@ -204,6 +204,6 @@ func isQuerySafe(s string) bool {
 // encoding in application/x-www-form-urlencoded. With validate_mutations, Envoy
 // accepts only such query parameters from the authorization service, and
 // rejects even "%20".
-func isUnreserved(s string) bool {
+func needsNoURLEncoding(s string) bool {
 	return strings.TrimLeft(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.*") == ""
 }

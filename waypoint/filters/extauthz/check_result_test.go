@@ -42,19 +42,20 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		passesOpen bool
 	}{
 		200: {"", 0, true},
-		201: {detailsDenied, 201, false},
-		302: {detailsDenied, 302, false},
-		401: {detailsDenied, 401, false},
-		499: {detailsDenied, 499, false},
-		500: {detailsError, 403, true},
-		501: {detailsError, 403, true},
-		503: {detailsError, 403, true},
-		599: {detailsError, 403, true},
+		201: {responseCodeDetailsDenied, 201, false},
+		302: {responseCodeDetailsDenied, 302, false},
+		401: {responseCodeDetailsDenied, 401, false},
+		499: {responseCodeDetailsDenied, 499, false},
+		500: {responseCodeDetailsError, 403, true},
+		501: {responseCodeDetailsError, 403, true},
+		503: {responseCodeDetailsError, 403, true},
+		599: {responseCodeDetailsError, 403, true},
 	} {
 		service := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 		x := New("GET", "/")
 		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
-		if r := x.TakeReply(); passed != (want.details == "") || r.Details != want.details || r.Status != want.client {
+		if r := x.TakeReply(); passed != (want.details == "") || r.ResponseCodeDetails != want.details ||
+			r.Status != want.client {
 			t.Errorf("%d: passed %v, %+v", status, passed, r)
 		}
 		if got := filterWithHTTPService(t, service,
@@ -142,7 +143,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		cookie := func() string {
 			x.Response = &message.Head{Status: 200}
 			f.(filter.Responder).Response(x)
-			x.ResetLocals()
+			x.ResetPerFilterValues()
 			v, _ := x.Response.Get("set-cookie")
 			return v
 		}
@@ -154,7 +155,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		if f.Request(x) != filter.Continue || cookie() != "" {
 			t.Errorf("%s: the second client gets the first one's cookie", name)
 		}
-		if x.Local(f) != nil {
+		if x.PerFilterValue(f) != nil {
 			t.Errorf("%s: something is left of the request", name)
 		}
 	}
@@ -179,7 +180,7 @@ func TestUnknownAppendAction(t *testing.T) {
 		t.Error("the other header is missing")
 	}
 	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
-		x.TakeReply().Details != detailsInvalid {
+		x.TakeReply().ResponseCodeDetails != responseCodeDetailsInvalid {
 		t.Error("it passes although mutations are validated")
 	}
 }
@@ -190,7 +191,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
 	f := w.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
-	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"disable_request_body_buffering":true}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -213,7 +214,7 @@ func TestRouteDisablesFilter(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"status":{"code":7}}`)
 	f := w.grpcFilter("grpc", "")
-	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
+	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,7 +237,7 @@ func TestInvalidResponseHeaders(t *testing.T) {
 		x := New("GET", "/")
 		if got := w.grpcFilter("grpc", config).Request(x); got != want {
 			t.Errorf("%s: %v", config, got)
-		} else if got == filter.Stop && x.TakeReply().Details != detailsInvalid {
+		} else if got == filter.Stop && x.TakeReply().ResponseCodeDetails != responseCodeDetailsInvalid {
 			t.Errorf("%s: refused for another reason", config)
 		}
 	}

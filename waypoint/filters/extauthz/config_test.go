@@ -68,7 +68,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}}`:     "check_settings.",
 		`{"check_settings":{"http_service":{"path_prefix":"/a"}}}`:                                               "check_settings.http_service",
 	} {
-		if _, err := HTTP(o).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, config)); err == nil ||
+		if _, err := HTTP(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}

@@ -193,7 +193,7 @@ func runParityCases(t *testing.T) {
 			if of == nil {
 				return nil
 			}
-			config, err := compiler.NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, asJSON(t, of)))
+			config, err := compiler.NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, asJSON(t, of)))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -306,8 +306,8 @@ func runAndDescribe(f filter.HTTP, x *filter.Exchange) string {
 	switch f.Request(x) {
 	case filter.Stop:
 		r := x.TakeReply()
-		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, formatHeaders(r.Headers),
-			r.GRPCStatus, telemetry.FlagsOf(r.Flag), r.Body)
+		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.ResponseCodeDetails, formatHeaders(r.Headers),
+			r.GRPCStatus, telemetry.FlagsOf(r.ResponseFlag), r.Body)
 	case filter.Abandon:
 		return "client is no longer waiting for the response"
 	}
@@ -315,7 +315,7 @@ func runAndDescribe(f filter.HTTP, x *filter.Exchange) string {
 	x.Response.Fields.Append("x-pod", "1")
 	out := "passes " + x.Request.Method + " " + x.Request.Path + " " + x.Request.Authority + lines(&x.Request.Fields)
 	f.(interface{ Response(*filter.Exchange) }).Response(x)
-	x.ResetLocals()
+	x.ResetPerFilterValues()
 	out += ", and back" + lines(&x.Response.Fields)
 	if CallbacksOf(x).ClearRouteCalls > 0 {
 		out += ", by another route"

@@ -71,16 +71,17 @@ const defaultTimeout = 200 * time.Millisecond
 // HTTP returns the compiler for the ext_authz HTTP filter.
 func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
-		return compile(base, name, c, o)
-	})
-	return filter.WithPerRoute(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
+	out := filter.NewCompilerWithStatPrefix(
+		func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
+			return compile(base, name, c, o)
+		})
+	return filter.WithPerRouteConfig(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // bodySettings determines how much of a request body is sent to the
 // authorization service.
 type bodySettings struct {
-	limit        int // in bytes; 0 sends no body
+	maxBytes     int // in bytes; 0 sends no body
 	allowPartial bool
 	packAsBytes  bool
 }
@@ -95,18 +96,18 @@ type httpFilter struct {
 	service             authzService
 	requestBodySettings bodySettings
 
-	enabledFraction  callout.Fraction
-	denyAtDisable    bool
-	errorStatus      int
-	addFailureHeader bool // failure_mode_allow_header_add
+	enabledFraction   callout.Fraction
+	denyWhenDisabled  bool
+	errorStatus       int
+	addFailOpenHeader bool // failure_mode_allow_header_add
 
-	attributes         attributeConfig
-	validateMutations  bool
-	mutationRules      *callout.MutationRules
-	clearRouteCache    bool
-	clearRouteHeaders  map[string]bool
-	ignoreMetadata     bool // enable_dynamic_metadata_ingestion is false
-	maxDeniedBodyBytes int  // 0 means no limit
+	checkAttributeConfig  attributeConfig
+	validateMutations     bool
+	mutationRules         *callout.MutationRules
+	clearRouteCache       bool
+	clearRouteHeaders     map[string]bool
+	ignoreServiceMetadata bool // enable_dynamic_metadata_ingestion is false
+	maxDeniedBodyBytes    int  // 0 means no limit
 
 	counters filterCounters
 }
@@ -118,20 +119,20 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	f := &httpFilter{
 		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
 		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
-		denyAtDisable:       c.GetDenyAtDisable().GetDefaultValue().GetValue(),
+		denyWhenDisabled:    c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
-		addFailureHeader:    c.GetFailureModeAllowHeaderAdd(),
+		addFailOpenHeader:   c.GetFailureModeAllowHeaderAdd(),
 		validateMutations:   c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
-		clearRouteHeaders:  lowercaseSet(c.GetClearRouteCacheHeaders()),
-		ignoreMetadata:     !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
-		maxDeniedBodyBytes: int(c.GetMaxDeniedResponseBodyBytes()),
-		counters:           newCounters(o.Stats, base, c.GetStatPrefix()),
+		clearRouteHeaders:     lowercaseSet(c.GetClearRouteCacheHeaders()),
+		ignoreServiceMetadata: !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
+		maxDeniedBodyBytes:    int(c.GetMaxDeniedResponseBodyBytes()),
+		counters:              newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
 	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
-	if f.attributes, err = newAttributeConfig(c); err != nil {
+	if f.checkAttributeConfig, err = newAttributeConfig(c); err != nil {
 		return nil, err
 	}
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
@@ -147,11 +148,11 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 // routeSettings is a compiled ExtAuthzPerRoute.
 type routeSettings struct {
 	filter.NoteList
-	disabled          bool
-	contextExtensions map[string]string
-	disableBody       bool
-	body              *bodySettings // nil selects the filter's settings
-	service           authzService  // nil selects the filter's service
+	disabled            bool
+	contextExtensions   map[string]string
+	disableBody         bool
+	requestBodySettings *bodySettings // nil selects the filter's settings
+	service             authzService  // nil selects the filter's service
 }
 
 func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
@@ -166,7 +167,7 @@ func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 				"check_settings: disable_request_body_buffering and with_request_body may not both be set")
 		}
 		settings := newBodySettings(b)
-		r.body = &settings
+		r.requestBodySettings = &settings
 	}
 	var err error
 	r.service, r.NoteList, err = newAuthzService(s.GetGrpcService(), s.GetHttpService(), o)
@@ -191,7 +192,7 @@ func newAuthzService(
 	if g != nil {
 		s, err = newGRPCService(g)
 	} else if h != nil {
-		s, notes, err = newHTTPService(h, o.Routes)
+		s, notes, err = newHTTPService(h, o.RouteOptions)
 	}
 	return s, notes, err
 }
@@ -228,27 +229,27 @@ func wrapFieldError(field string, err error) error {
 // filterCounters increments the filter's counters under Envoy's names, both for
 // the connection manager and for the cluster of the request's route.
 type filterCounters struct {
-	stats                 *metrics.Stats
-	managerPrefix, prefix string
+	stats                           *metrics.Stats
+	hcmStatPrefix, filterStatPrefix string
 	// disabled is looked up in advance, because it counts every request that no
 	// CUSTOM policy matches.
-	disabled *metrics.Counter
+	disabledRequestCount *metrics.Counter
 }
 
 func newCounters(stats *metrics.Stats, base, prefix string) filterCounters {
-	c := filterCounters{stats: stats, managerPrefix: base, prefix: "ext_authz."}
+	c := filterCounters{stats: stats, hcmStatPrefix: base, filterStatPrefix: "ext_authz."}
 	if prefix != "" {
-		c.prefix += prefix + "."
+		c.filterStatPrefix += prefix + "."
 	}
-	c.disabled = stats.EnvoyCounter(c.managerPrefix + c.prefix + "disabled")
+	c.disabledRequestCount = stats.EnvoyCounter(c.hcmStatPrefix + c.filterStatPrefix + "disabled")
 	return c
 }
 
 // inc increments the named counter. Unless cluster is "", it also increments
 // that cluster's counter.
 func (c *filterCounters) inc(name, cluster string) {
-	c.stats.EnvoyCounter(c.managerPrefix + c.prefix + name).Inc()
+	c.stats.EnvoyCounter(c.hcmStatPrefix + c.filterStatPrefix + name).Inc()
 	if cluster != "" {
-		c.stats.Counter("cluster.{cluster_name}."+c.prefix+name, cluster).Inc()
+		c.stats.Counter("cluster.{cluster_name}."+c.filterStatPrefix+name, cluster).Inc()
 	}
 }

@@ -145,27 +145,36 @@ func TestFailsClosed(t *testing.T) {
 		status                     int
 		passesOpen                 bool
 	}{
-		{"grpc", `{"status":{"code":7}}`, detailsDenied, 403, false},
-		{"grpc", `{"status":{"code":99}}`, detailsDenied, 403, false},
-		{"grpc", `{"status":{"code":7},"ok_response":{}}`, detailsDenied, 403, false},
-		{"grpc", `{"status":{"code":7},"denied_response":{"status":{"code":"Continue"}}}`, detailsDenied, 403, false},
-		{"grpc", `not JSON`, detailsError, 403, true},
-		{"closed", ``, detailsError, 403, true},
-		{"http1", ``, detailsError, 403, true},
-		{"not there", ``, detailsError, 403, true},
+		{"grpc", `{"status":{"code":7}}`, responseCodeDetailsDenied, 403, false},
+		{"grpc", `{"status":{"code":99}}`, responseCodeDetailsDenied, 403, false},
+		{"grpc", `{"status":{"code":7},"ok_response":{}}`, responseCodeDetailsDenied, 403, false},
+		{
+			"grpc", `{"status":{"code":7},"denied_response":{"status":{"code":"Continue"}}}`,
+			responseCodeDetailsDenied, 403, false,
+		},
+		{"grpc", `not JSON`, responseCodeDetailsError, 403, true},
+		{"closed", ``, responseCodeDetailsError, 403, true},
+		{"http1", ``, responseCodeDetailsError, 403, true},
+		{"not there", ``, responseCodeDetailsError, 403, true},
 		{
 			"grpc", `{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`,
-			detailsInvalid, 500, false,
+			responseCodeDetailsInvalid, 500, false,
 		},
-		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"Host","value":"other"}}]}}`, detailsInvalid, 500, false},
+		{
+			"grpc", `{"ok_response":{"headers":[{"header":{"key":"Host","value":"other"}}]}}`,
+			responseCodeDetailsInvalid, 500, false,
+		},
 		{
 			"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"a\r\nx-admin: 1"}}]}}`,
-			detailsInvalid, 500, false,
+			responseCodeDetailsInvalid, 500, false,
 		},
-		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user:","value":"a"}}]}}`, detailsInvalid, 500, false},
+		{
+			"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user:","value":"a"}}]}}`,
+			responseCodeDetailsInvalid, 500, false,
+		},
 		{
 			"grpc", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"b HTTP/1.1\r\n"}]}}`,
-			detailsInvalid, 500, false,
+			responseCodeDetailsInvalid, 500, false,
 		},
 	} {
 		w.setResponse(c.response)
@@ -173,8 +182,8 @@ func TestFailsClosed(t *testing.T) {
 		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
 			t.Fatalf("%s %s: it passes", c.cluster, c.response)
 		}
-		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details ||
-			r.Flag != telemetry.FlagUnauthorizedExternalService {
+		if r := x.TakeReply(); r.Status != c.status || r.ResponseCodeDetails != c.details ||
+			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
 			t.Errorf("%s %s: %+v", c.cluster, c.response, r)
 		}
 		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" ||
@@ -194,8 +203,8 @@ func TestShadowMode(t *testing.T) {
 	w := newTestEnv(t)
 	var log bytes.Buffer
 	events := eventlog.New(slog.New(slog.NewTextHandler(&log, nil)))
-	w.deps.Denials = rbac.NewDenialLogger(events)
-	w.deps.Decisions = metrics.NewDecisions(time.Now)
+	w.deps.DenialLogger = rbac.NewDenialLogger(events)
+	w.deps.AuthzDecisionMetrics = metrics.NewDecisions(time.Now)
 	for _, c := range []struct{ cluster, response, state string }{
 		{
 			"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"joe"}}]}}`,
@@ -225,7 +234,7 @@ func TestShadowMode(t *testing.T) {
 	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
 	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
-		x.TakeReply().Details != detailsInvalid || x.Record.Authz.Verdict == nil {
+		x.TakeReply().ResponseCodeDetails != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
 		t.Errorf("an answer that cannot be obeyed: %+v", x.Record.Authz)
 	}
 
@@ -234,7 +243,7 @@ func TestShadowMode(t *testing.T) {
 	w.setResponse(`{"status":{"code":7}}`)
 	c := New("GET", "/").Conn
 	f.Connect(c)
-	if d := c.PendingChecks[0].Run(t.Context()); d != nil {
+	if d := c.PendingExternalChecks[0].Run(t.Context()); d != nil {
 		t.Errorf("a connection: %+v", d)
 	}
 
@@ -248,7 +257,7 @@ func TestShadowMode(t *testing.T) {
 		t.Error(got)
 	}
 	var counted strings.Builder
-	if err := w.deps.Decisions.WritePrometheus(&counted); err != nil ||
+	if err := w.deps.AuthzDecisionMetrics.WritePrometheus(&counted); err != nil ||
 		strings.Count(counted.String(), "enforced") != 1 ||
 		!strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
 		t.Error(err, counted.String())
@@ -277,7 +286,8 @@ func TestHTTPDenialWithIncompleteBody(t *testing.T) {
 		x := New("GET", path)
 		if f.Request(x) != filter.Stop {
 			t.Errorf("%s: it passes", path)
-		} else if r := x.TakeReply(); r.Status != http.StatusUnauthorized || r.Details != detailsDenied {
+		} else if r := x.TakeReply(); r.Status != http.StatusUnauthorized ||
+			r.ResponseCodeDetails != responseCodeDetailsDenied {
 			t.Errorf("%s: %+v", path, r)
 		}
 	}
@@ -324,7 +334,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	w.service.hangStarted = hang
 	w.service.mu.Unlock()
 	x = New("GET", "/")
-	CallbacksOf(x).Abort = hang
+	CallbacksOf(x).ClientAbortSignal = hang
 	if f.Request(x) != filter.Abandon {
 		t.Error("a client that left")
 	}
@@ -338,22 +348,23 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
+	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 0 {
 		t.Fatal("no policy concerns the connection, and yet there is a question")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
-	if f.Connect(c) != nil || len(c.PendingChecks) != 1 {
-		t.Fatalf("%d questions", len(c.PendingChecks))
+	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 1 {
+		t.Fatalf("%d questions", len(c.PendingExternalChecks))
 	}
-	q := c.PendingChecks[0]
+	q := c.PendingExternalChecks[0]
 	w.setResponse(`{"status":{"code":7}}`)
 	d := q.Run(t.Context())
-	if d == nil || d.CodeDetails != detailsDenied || d.Flag != telemetry.FlagUnauthorizedExternalService ||
+	if d == nil || d.ResponseCodeDetails != responseCodeDetailsDenied ||
+		d.ResponseFlag != telemetry.FlagUnauthorizedExternalService ||
 		d.Authz.Policy != "shop/ask" || d.Authz.Rule != "2" {
 		t.Errorf("%+v", d)
 	}
 	w.setResponse(`bad`)
-	if d = q.Run(t.Context()); d == nil || d.CodeDetails != detailsError {
+	if d = q.Run(t.Context()); d == nil || d.ResponseCodeDetails != responseCodeDetailsError {
 		t.Errorf("%+v", d)
 	}
 	gone, leave := context.WithCancel(t.Context())
@@ -368,12 +379,12 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("the service gets to know %q", p)
 	}
-	c.PendingChecks, c.PassedChecks = nil, []string{q.Key}
-	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
+	c.PendingExternalChecks, c.PassedExternalCheckKeys = nil, []string{q.Key}
+	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 0 {
 		t.Error("it is asked again")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[other]-rule[0]")
-	if f.Connect(c) != nil || len(c.PendingChecks) != 1 {
+	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 1 {
 		t.Error("another policy is no other question")
 	}
 }

@@ -22,7 +22,7 @@ type grpcService struct {
 	timeout time.Duration // 0 means no timeout
 }
 
-const checkMethod = "/envoy.service.auth.v3.Authorization/Check"
+const grpcCheckMethodPath = "/envoy.service.auth.v3.Authorization/Check"
 
 func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
 	s, err := rpc.NewService(c)
@@ -34,7 +34,7 @@ func (s *grpcService) clusterName() string { return s.Cluster }
 func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error) {
 	r := &servicev3.CheckResponse{}
 	err := callout.Call(x, s.timeout, func(ctx context.Context) error {
-		return s.Call(ctx, f.Clusters, checkMethod, f.buildCheckRequest(x, q), r, x.InjectTrace)
+		return s.Call(ctx, f.Clusters, grpcCheckMethodPath, f.buildCheckRequest(x, q), r, x.InjectTrace)
 	})
 	if err != nil {
 		return nil, err
@@ -53,18 +53,19 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 		var known bool
 		a.requestHeaders = parseRequestHeaderMutations(ok.GetHeaders())
 		a.responseHeaders, known = parseResponseHeaderMutations(ok.GetResponseHeadersToAdd())
-		a.hasUnknownAction = !known
-		a.removeHeaders, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(),
+		a.hasUnknownAppendAction = !known
+		a.requestHeadersToRemove, a.queryParamsToSet, a.queryParamsToRemove = ok.GetHeadersToRemove(),
+			ok.GetQueryParametersToSet(),
 			ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
 		a.outcome, a.errorReason = outcomeError, "it returned an error response"
-		a.status, a.body, a.replyMutations = int(e.GetStatus().GetCode()), e.GetBody(),
+		a.status, a.body, a.localReplyHeaders = int(e.GetStatus().GetCode()), e.GetBody(),
 			parseReplyHeaders(e.GetHeaders())
 	default:
 		d := r.GetDeniedResponse()
 		a.outcome = outcomeDenied
-		a.status, a.body, a.replyMutations = int(d.GetStatus().GetCode()), d.GetBody(),
+		a.status, a.body, a.localReplyHeaders = int(d.GetStatus().GetCode()), d.GetBody(),
 			parseReplyHeaders(d.GetHeaders())
 	}
 	return a
@@ -77,7 +78,7 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 func parseRequestHeaderMutations(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		m := newMutation(o, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
-		m.joinExisting = o.GetAppend().GetValue()
+		m.appendToExistingValue = o.GetAppend().GetValue()
 		out = append(out, m)
 	}
 	return out

@@ -130,12 +130,12 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 	if s.pathOverride != "" {
 		h.Path = s.pathOverride
 	}
-	callout.NewHeaderView(x.Request).Lines(func(name, value string) {
+	callout.NewHeaderView(x.Request).ForEachHeader(func(name, value string) {
 		if name[0] == ':' || callout.IsFramingHeader(name) ||
-			!f.attributes.shouldSendHeader(name, name == "authorization") {
+			!f.checkAttributeConfig.shouldSendHeader(name, name == "authorization") {
 			return
 		}
-		if f.attributes.rawHeaders {
+		if f.checkAttributeConfig.encodeRawHeaders {
 			h.Fields.Append(name, value)
 			return
 		}
@@ -143,13 +143,13 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 		if before, ok := h.Fields.Get(name); ok {
 			value = before + "," + value
 		}
-		h.Fields.SetName(name, value)
+		h.Fields.SetByName(name, value)
 	})
 	if q.hasBody {
-		h.Fields.SetName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
+		h.Fields.SetByName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
-	h.Fields.SetName("x-envoy-internal", "true") // this and the timeout header match Envoy
+	h.Fields.SetByName("x-envoy-internal", "true") // this and the timeout header match Envoy
 	if s.timeout > 0 {
 		h.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(s.timeout.Milliseconds(), 10))
 	}
@@ -170,13 +170,13 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 		case f.Name == headersToRemoveHeader:
 			if a.outcome == outcomeAllowed {
 				for name := range strings.SplitSeq(f.Value, ",") {
-					a.removeHeaders = append(a.removeHeaders, strings.TrimSpace(name))
+					a.requestHeadersToRemove = append(a.requestHeadersToRemove, strings.TrimSpace(name))
 				}
 			}
 			continue
 		case a.outcome == outcomeDenied:
-			if s.isClientHeader(f.Name) {
-				a.replyMutations = append(a.replyMutations, add)
+			if s.isForwardedToDeniedClient(f.Name) {
+				a.localReplyHeaders = append(a.localReplyHeaders, add)
 			}
 		default:
 			if s.upstreamHeaders.Match(f.Name) {
@@ -202,6 +202,6 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 // isClientHeader reports whether the named header of the service's response is
 // sent to a client whose request is denied. Without allowed_client_headers, all
 // headers are sent.
-func (s *httpService) isClientHeader(name string) bool {
+func (s *httpService) isForwardedToDeniedClient(name string) bool {
 	return s.clientHeaders.IsEmpty() || name == "www-authenticate" || name == "location" || s.clientHeaders.Match(name)
 }

@@ -58,22 +58,23 @@ func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPre
 // Connect implements [filter.Network]. It queues a deferred call to the
 // service, unless the connection has already passed the same check.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.enabledMatcher != nil && !f.enabledMatcher.Match(c.Metadata.Get) {
+	if f.enabledMetadataMatcher != nil && !f.enabledMetadataMatcher.Match(c.Metadata.Get) {
 		f.incCounter("disabled")
 		return nil
 	}
-	policy := f.matchedPolicy(&c.Metadata)
+	policy := f.matchedCustomPolicyID(&c.Metadata)
 	// A different policy or service requires a new check.
 	key := f.service.Cluster + " " + policy
-	if slices.Contains(c.PassedChecks, key) {
+	if slices.Contains(c.PassedExternalCheckKeys, key) {
 		return nil
 	}
 	q := &servicev3.CheckRequest{Attributes: f.attributeContext(c, c.State.Get, &c.Metadata)}
 	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
 	logConn := &filter.Conn{
-		Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone(),
+		LocalAddr: c.LocalAddr, RemoteAddr: c.RemoteAddr, RequestedServerName: c.RequestedServerName,
+		State: c.State.Clone(),
 	} // a copy for the log
-	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
+	c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
 		Key: key, Run: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
 	})
 	return nil
@@ -85,7 +86,7 @@ func (f *networkFilter) authorize(
 	f.incCounter("total")
 	a := &servicev3.CheckResponse{}
 	err := callout.CallWithTimeout(ctx, f.service.timeout, func(ctx context.Context) error {
-		return f.service.Call(ctx, f.Clusters, checkMethod, q, a, nil)
+		return f.service.Call(ctx, f.Clusters, grpcCheckMethodPath, q, a, nil)
 	})
 	if errors.Is(err, context.Canceled) {
 		return &filter.Denial{} // the client has disconnected
@@ -97,14 +98,15 @@ func (f *networkFilter) authorize(
 		f.incCounter("ok")
 	case err == nil && a.GetErrorResponse() == nil:
 		f.incCounter("denied")
-		details, reason = detailsDenied, "denied by the authorization service"
+		details, reason = responseCodeDetailsDenied, "denied by the authorization service"
 	default:
 		f.incCounter("error")
 		if f.failOpen {
 			f.incCounter("failure_mode_allowed")
 			break
 		}
-		details, reason, cause = detailsError, "the authorization service failed", failures.AuthorizationService
+		details, reason, cause = responseCodeDetailsError, "the authorization service failed",
+			failures.AuthorizationService
 		if err != nil {
 			errText = err.Error()
 			reason += ": " + errText
@@ -112,16 +114,17 @@ func (f *networkFilter) authorize(
 	}
 	r := f.cachedPolicyOutcome(policy, details == "", f.shadowMode)
 	if details == "" {
-		f.Denials.RecordConn(logConn, r, "")
+		f.DenialLogger.RecordConn(logConn, r, "")
 		return nil
 	}
-	f.Denials.RecordConn(logConn, r, r.Reason()+": "+reason)
+	f.DenialLogger.RecordConn(logConn, r, r.Reason()+": "+reason)
 	if f.shadowMode {
 		return nil
 	}
 	f.incCounter("cx_closed")
 	return &filter.Denial{
-		CodeDetails: details, Flag: telemetry.FlagUnauthorizedExternalService, Authz: logConn.Authz, Cause: cause,
+		ResponseCodeDetails: details, ResponseFlag: telemetry.FlagUnauthorizedExternalService,
+		Authz: logConn.LastAuthzDecision, Cause: cause,
 		Reason: errText,
 	}
 }

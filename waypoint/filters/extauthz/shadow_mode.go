@@ -34,9 +34,9 @@ func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, rout
 	f.counters.inc("denied", routeCluster)
 	f.counters.inc("shadow_denied", "")
 	d := shadowDecision{Result: "DENIED", Status: validStatusOr(a.status, http.StatusForbidden)}
-	for i := range a.replyMutations {
+	for i := range a.localReplyHeaders {
 		d.Headers = append(d.Headers, shadowHeader{
-			a.replyMutations[i].name, callout.SanitizeUTF8(a.replyMutations[i].value),
+			a.localReplyHeaders[i].name, callout.SanitizeUTF8(a.localReplyHeaders[i].value),
 		})
 	}
 	f.recordDecision(x, false, deniedReason(d.Status))
@@ -46,5 +46,5 @@ func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, rout
 
 func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowDecision) {
 	text, _ := json.Marshal(d) // strings and numbers cannot fail
-	x.State.Set(f.Name()+".shadow", string(text), filter.NotShared)
+	x.State.Set(f.Name()+".shadow", string(text), filter.NotSharedWithUpstream)
 }

@@ -39,10 +39,10 @@ func BenchmarkExtensions(b *testing.B) {
 			}
 			x := filtertest.New("GET", "/cart?id=1", "accept: */*", "user-agent: curl/8", "x-who: a",
 				"x-request-id: 4cf5f2b6-1f0d-4b0b-8a52-b2b8b2f4a2f4")
-			x.Conn.RemoteString = "10.0.0.1:4321"
+			x.Conn.RemoteAddrString = "10.0.0.1:4321"
 			b.ReportAllocs()
 			for b.Loop() {
-				x.Request.Fields.DelName("x-tenant")
+				x.Request.Fields.DelByName("x-tenant")
 				if f.Request(x) != filter.Continue {
 					b.Fatal("it does not go on")
 				}

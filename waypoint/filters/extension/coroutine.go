@@ -11,15 +11,15 @@ import (
 // it. It handles one request after another. It is reused because starting a
 // coroutine for each request would cost as much as all the other work.
 type coroutine struct {
-	next func() (paused, ok bool) // paused is false once the middleware returns
-	stop func()
-	call *call // nil while idle
+	resume      func() (paused, ok bool) // paused is false once the middleware returns
+	stop        func()
+	currentCall *call // nil while idle
 }
 
 func newCoroutine() *coroutine {
 	r := &coroutine{}
-	r.next, r.stop = iter.Pull(func(yield func(paused bool) bool) {
-		for r.call.run(yield); yield(false); r.call.run(yield) {
+	r.resume, r.stop = iter.Pull(func(yield func(paused bool) bool) {
+		for r.currentCall.run(yield); yield(false); r.currentCall.run(yield) {
 		}
 	})
 	return r
@@ -39,12 +39,12 @@ func (pool coroutinePool) acquire(c *call) *coroutine {
 	default:
 		r = newCoroutine()
 	}
-	r.call = c
+	r.currentCall = c
 	return r
 }
 
 func (pool coroutinePool) release(r *coroutine) {
-	r.call = nil
+	r.currentCall = nil
 	select {
 	case pool <- r:
 	default:
@@ -71,7 +71,7 @@ func (c *call) resume() (more bool) {
 	if c.coroutine == nil {
 		return false
 	}
-	if paused, _ := c.coroutine.next(); paused {
+	if paused, _ := c.coroutine.resume(); paused {
 		return true
 	}
 	c.m.coroutinePool.release(c.coroutine)
@@ -85,17 +85,17 @@ func (c *call) resume() (more bool) {
 // calls are serialized because only one goroutine can wait in a coroutine. The
 // caller must hold c.mu.
 func (c *call) pause(chunk []byte) {
-	for !c.running && !c.returned {
+	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()
 	}
-	if c.requestEnded || c.returned {
+	if c.requestEnded || c.middlewareReturned {
 		return
 	}
-	c.running, c.pendingChunk = false, chunk
+	c.middlewareRunning, c.pendingChunk = false, chunk
 	c.mu.Unlock()
 	c.yield(true)
 	c.mu.Lock()
-	c.running = true
+	c.middlewareRunning = true
 	c.stateChanged.Broadcast()
 }
 
@@ -105,14 +105,14 @@ func (c *call) pause(chunk []byte) {
 // started it returns instead, because an unrecovered panic there would crash
 // the process.
 func abortHandler() {
-	if inCoroutine() {
+	if onMiddlewareCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
 
 // inCoroutine reports whether the caller is running on the middleware's
 // coroutine, rather than on a goroutine that the middleware has started.
-func inCoroutine() bool {
+func onMiddlewareCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for more := true; more; {

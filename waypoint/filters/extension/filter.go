@@ -40,9 +40,9 @@ import (
 // owner is not garbage collected while f is in use. A cache that has only a
 // weak pointer to owner can then keep finding it. f must have been returned by
 // [New] and must not be in use yet.
-func RetainOwner(f filter.HTTP, owner any) { f.(interface{ retainOwner(any) }).retainOwner(owner) }
+func KeepAliveWithFilter(f filter.HTTP, owner any) { f.(interface{ keepAlive(any) }).keepAlive(owner) }
 
-func (p *baseFilter) retainOwner(owner any) { p.owner = owner }
+func (p *baseFilter) keepAlive(owner any) { p.keptAliveObject = owner }
 
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
@@ -63,7 +63,7 @@ func New(name, displayName string, e extend.Extension, config []byte, log *slog.
 	case in.Middleware != nil:
 		m := &middleware{baseFilter: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
 		runtime.AddCleanup(m, coroutinePool.stopAll, m.coroutinePool)
-		if m.handler = in.Middleware(http.HandlerFunc(m.next)); m.handler == nil {
+		if m.handler = in.Middleware(http.HandlerFunc(m.serveNextHandler)); m.handler == nil {
 			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", displayName)
 		}
 		return m, nil
@@ -75,9 +75,9 @@ func New(name, displayName string, e extend.Extension, config []byte, log *slog.
 
 type baseFilter struct {
 	filter.Named
-	displayName string
-	log         *slog.Logger
-	owner       any // see RetainOwner
+	displayName     string
+	log             *slog.Logger
+	keptAliveObject any // see RetainOwner
 }
 
 // newRequest returns the request x in the form that an extension sees.
@@ -92,12 +92,12 @@ func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
 
 // A requestView holds the memory of an [extend.Request]. It is pooled, because
 // a hook may use the request only during its call.
-type requestView struct {
+type pooledExtendRequest struct {
 	extend.Request
 	exchange exchangeView
 }
 
-var requestViewPool = sync.Pool{New: func() any { return new(requestView) }}
+var extendRequestPool = sync.Pool{New: func() any { return new(pooledExtendRequest) }}
 
 // A recoveredPanic is the value and the stack trace of an extension's panic.
 type recoveredPanic struct {
@@ -107,7 +107,7 @@ type recoveredPanic struct {
 
 // isAbort reports whether the panic is [http.ErrAbortHandler], with which
 // net/http handlers abort a request without a response.
-func (m *recoveredPanic) isAbort() bool {
+func (m *recoveredPanic) isErrAbortHandler() bool {
 	return m.value == http.ErrAbortHandler
 } //nolint:errorlint // only this exact value
 
@@ -119,7 +119,7 @@ func (p *baseFilter) logPanic(m *recoveredPanic) {
 // has panicked.
 func (p *baseFilter) panicReply() filter.Reply {
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed,
+		Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_panicked", Cause: failures.FilterFailed,
 		Reason: "extension " + p.displayName + " panicked",
 	}
 }
@@ -133,7 +133,7 @@ type hookFilter struct {
 
 // recoverToReply recovers from a panic in a hook and ends the request with a 500.
 // It stores the filter's action in *a. It must be deferred.
-func (h *hookFilter) recoverToReply(x *filter.Exchange, a *filter.Action) {
+func (h *hookFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.Action) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})
 		*a = x.Reply(h.panicReply())
@@ -144,27 +144,28 @@ func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
 	if h.Hooks.Request == nil {
 		return filter.Continue
 	}
-	defer h.recoverToReply(x, &a)
-	view := requestViewPool.Get().(*requestView)
+	defer h.recoverPanicWithReply(x, &a)
+	view := extendRequestPool.Get().(*pooledExtendRequest)
 	view.Request.Exchange, view.exchange = &view.exchange, exchangeView{headerView{x.Request}, x, &h.baseFilter}
 	r := h.Hooks.Request(&view.Request)
 	view.exchange = exchangeView{}
-	requestViewPool.Put(view)
+	extendRequestPool.Put(view)
 	if r == nil {
 		return filter.Continue
 	}
 	out := filter.Reply{
-		Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
+		Status: r.Status, Body: r.Body, ResponseCodeDetails: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
 		Cause: failures.ConfiguredAnswer,
 	}
 	if out.Status < http.StatusOK || out.Status > 599 {
 		out.Status = http.StatusForbidden
 	}
 	if r.Why == "" {
-		out.Details, out.Reason = h.displayName, "extension "+h.displayName+" sent the response"
+		out.ResponseCodeDetails, out.Reason = h.displayName, "extension "+h.displayName+" sent the response"
 	}
 	if r.RateLimited {
-		out.Details, out.Cause, out.Flag = "rate_limited", failures.RateLimited, telemetry.FlagRateLimited
+		out.ResponseCodeDetails, out.Cause, out.ResponseFlag = "rate_limited", failures.RateLimited,
+			telemetry.FlagRateLimited
 		out.GRPCStatus = telemetry.GRPC(uint32(codes.ResourceExhausted))
 	}
 	out.Headers = flattenHeaders(r.Header)
@@ -175,7 +176,7 @@ func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
 type responseHookFilter struct{ hookFilter }
 
 func (h *responseHookFilter) Response(x *filter.Exchange) {
-	defer h.recoverToReply(x, new(filter.Action))
+	defer h.recoverPanicWithReply(x, new(filter.Action))
 	r := &extend.Response{Message: headerView{x.Response}, Status: x.Response.Status}
 	h.Hooks.Response(h.newRequest(x), r)
 	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {
@@ -193,7 +194,7 @@ func (m headerView) Header(name string) string {
 
 func (m headerView) SetHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.head.Fields.SetName(name, value)
+		m.head.Fields.SetByName(name, value)
 	}
 }
 
@@ -205,7 +206,7 @@ func (m headerView) AddHeader(name, value string) {
 
 func (m headerView) DelHeader(name string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, "") {
-		m.head.Fields.DelName(name)
+		m.head.Fields.DelByName(name)
 	}
 }
 

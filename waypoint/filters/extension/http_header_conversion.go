@@ -19,7 +19,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	matched := 0 // number of names in both f and h
 	for i := range f.All() {
 		l := f.At(i)
-		hasEarlier, last := findDuplicates(f, i)
+		hasEarlier, last := findDuplicateHeaders(f, i)
 		if hasEarlier {
 			continue
 		}
@@ -28,7 +28,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 			matched++
 		}
 		if !callout.IsFramingHeader(l.Name) && (!last || len(values) != 1 || values[0] != l.Value) &&
-			!hasValues(f, l.Name, values) {
+			!hasHeaderValues(f, l.Name, values) {
 			changed = append(changed, l.Name)
 		}
 	}
@@ -45,7 +45,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 		slices.Sort(added)
 	}
 	for _, name := range changed {
-		f.DelName(name)
+		f.DelByName(name)
 		appendHeaders(f, name, h[n.canonical(name)])
 	}
 	for _, key := range added {
@@ -57,7 +57,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 // header at index i. The first result is true if an earlier header has that
 // name. If none does, the second result is true if no later header has it
 // either.
-func findDuplicates(f *header.Fields, i int) (hasEarlier, last bool) {
+func findDuplicateHeaders(f *header.Fields, i int) (hasEarlier, last bool) {
 	l := f.At(i)
 	last = true
 	for k := range f.All() {
@@ -71,13 +71,13 @@ func findDuplicates(f *header.Fields, i int) (hasEarlier, last bool) {
 	return false, last
 }
 
-func hasValues(f *header.Fields, name string, values []string) bool {
+func hasHeaderValues(f *header.Fields, name string, values []string) bool {
 	for i, v := range values {
-		if got, ok := f.Nth(name, i); !ok || got != v {
+		if got, ok := f.NthValue(name, i); !ok || got != v {
 			return false
 		}
 	}
-	_, more := f.Nth(name, len(values))
+	_, more := f.NthValue(name, len(values))
 	return !more
 }
 
@@ -109,7 +109,7 @@ type stringCache struct {
 
 // maxCachedNames limits the size of a stringCache, because clients can choose
 // header names.
-const maxCachedNames = 256
+const maxCachedHeaderNames = 256
 
 func (t *stringCache) get(name string, convert func(string) string) string {
 	known := t.entries.Load()
@@ -117,7 +117,7 @@ func (t *stringCache) get(name string, convert func(string) string) string {
 		if c, ok := (*known)[name]; ok {
 			return c
 		}
-		if len(*known) >= maxCachedNames {
+		if len(*known) >= maxCachedHeaderNames {
 			return convert(name)
 		}
 	}

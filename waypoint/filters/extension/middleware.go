@@ -44,26 +44,26 @@ type call struct {
 	x             *filter.Exchange
 	ctx           requestContext
 	extendRequest extend.Request // returned by extend.Of
-	view          exchangeView
+	exchangeView  exchangeView
 
-	request      *http.Request // as passed to the middleware
-	parsedURL    url.URL
-	originalURL  [3]string  // the initial Path, RawPath and RawQuery
-	headerValues [12]string // backs request.Header if it is small
-	body         *requestBody
+	request            *http.Request // as passed to the middleware
+	parsedURL          url.URL
+	originalURLParts   [3]string  // the initial Path, RawPath and RawQuery
+	headerValueStorage [12]string // backs request.Header if it is small
+	body               *requestBody
 	// memory reserves the bodies that the middleware holds. If a reservation
 	// fails, noMemory is set and the request fails regardless of the
 	// middleware's behavior.
-	memory   *filter.Reservation
-	noMemory atomic.Bool
+	memoryReservation *filter.Reservation
+	outOfMemory       atomic.Bool
 	// localBodyLimit is the maximum size of a body that the middleware produces
 	// by itself, in bytes.
-	localBodyLimit int
+	maxLocalReplyBodyBytes int
 
 	// coroutine is nil once the request has observed that the middleware
 	// returned.
-	coroutine *coroutine
-	responded bool // Response has nothing more to do
+	coroutine       *coroutine
+	responseHandled bool // Response has nothing more to do
 
 	// mu guards the following fields against goroutines that the middleware has
 	// started.
@@ -71,14 +71,14 @@ type call struct {
 	stateChanged sync.Cond // signals changes of running and returned
 	yield        func(paused bool) bool
 
-	running      bool // the request is waiting for the middleware
-	returned     bool // the middleware has returned
-	requestEnded bool
-	recovered    *recoveredPanic
+	middlewareRunning  bool // the request is waiting for the middleware
+	middlewareReturned bool // the middleware has returned
+	requestEnded       bool
+	recoveredPanic     *recoveredPanic
 
-	nextRequest *http.Request     // nil until next is called
-	passThrough bool              // the response is forwarded unchanged
-	response    *upstreamResponse // for next to write; nil until it arrives
+	requestPassedToNext      *http.Request     // nil until next is called
+	forwardResponseUnchanged bool              // the response is forwarded unchanged
+	response                 *upstreamResponse // for next to write; nil until it arrives
 	responseState
 
 	interruptMu       sync.Mutex // held while interrupting the request
@@ -87,29 +87,30 @@ type call struct {
 
 // Request implements [filter.HTTP].
 func (m *middleware) Request(x *filter.Exchange) filter.Action {
-	c := &call{m: m, x: x, view: exchangeView{headerView{x.Request}, x, &m.baseFilter}}
-	c.extendRequest.Exchange, c.ctx.call, c.stateChanged.L = &c.view, c, &c.mu
+	c := &call{m: m, x: x, exchangeView: exchangeView{headerView{x.Request}, x, &m.baseFilter}}
+	c.extendRequest.Exchange, c.ctx.call, c.stateChanged.L = &c.exchangeView, c, &c.mu
 	if err := c.buildRequest(); err != nil {
 		return x.Reply(filter.Reply{
-			Status: http.StatusBadRequest, Details: "bad_path", Cause: failures.BadRequest, Reason: err.Error(),
+			Status: http.StatusBadRequest, ResponseCodeDetails: "bad_path", Cause: failures.BadRequest,
+			Reason: err.Error(),
 		})
 	}
-	x.SetLocal(m, c)
-	x.OnEnd(c.finish)
-	c.memory, c.localBodyLimit = x.NewReservation(), max(x.BodyLimit(), maxLocalBodyBytes)
+	x.SetPerFilterValue(m, c)
+	x.OnEnd(c.runMiddlewareToCompletion)
+	c.memoryReservation, c.maxLocalReplyBodyBytes = x.NewReservation(), max(x.BodyLimit(), maxMiddlewareReplyBodyBytes)
 	if !x.OnAbort(c.ctx.cancel) {
 		return filter.Abandon
 	}
 	c.coroutine = m.coroutinePool.acquire(c)
 	calledNext := c.resume()
 	x.OnAbort(nil)
-	if c.noMemory.Load() {
-		c.responded = true
+	if c.outOfMemory.Load() {
+		c.responseHandled = true
 		return x.Reply(c.m.outOfMemoryReply())
 	}
 	if calledNext {
-		if reply := c.applyRequest(); reply != nil {
-			c.responded = true
+		if reply := c.applyRequestChanges(); reply != nil {
+			c.responseHandled = true
 			return x.Reply(*reply)
 		}
 	}
@@ -118,8 +119,9 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	if calledNext && !c.respondedBeforeUpstream {
 		return filter.Continue
 	}
-	c.responded = true
-	if c.recovered != nil && c.recovered.isAbort() || c.recovered == nil && c.ctx.Err() != nil {
+	c.responseHandled = true
+	if c.recoveredPanic != nil && c.recoveredPanic.isErrAbortHandler() ||
+		c.recoveredPanic == nil && c.ctx.Err() != nil {
 		return filter.Abandon
 	}
 	return x.Reply(c.localReply())
@@ -128,10 +130,10 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 // reserveMemory reserves n more bytes for the request. It returns false if this
 // or an earlier reservation has failed.
 func (c *call) reserveMemory(n int) bool {
-	if !c.memory.Grow(n) {
-		c.noMemory.Store(true)
+	if !c.memoryReservation.Grow(n) {
+		c.outOfMemory.Store(true)
 	}
-	return !c.noMemory.Load()
+	return !c.outOfMemory.Load()
 }
 
 func (m *middleware) outOfMemoryReply() filter.Reply {
@@ -141,37 +143,37 @@ func (m *middleware) outOfMemoryReply() filter.Reply {
 // run runs the middleware for this request on a coroutine, and recovers from
 // its panics. yield pauses the coroutine.
 func (c *call) run(yield func(paused bool) bool) {
-	c.yield, c.running = yield, true
+	c.yield, c.middlewareRunning = yield, true
 	defer func() {
 		v := recover()
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if v != nil {
-			c.recovered = &recoveredPanic{v, debug.Stack()}
+			c.recoveredPanic = &recoveredPanic{v, debug.Stack()}
 		}
-		c.returned = true
+		c.middlewareReturned = true
 		c.stateChanged.Broadcast()
-		if !c.running && !c.headersSent { // another goroutine is still waiting in next
-			go c.interrupt()
+		if !c.middlewareRunning && !c.headersSent { // another goroutine is still waiting in next
+			go c.interruptUpstreamWait()
 		}
-		for !c.running {
+		for !c.middlewareRunning {
 			c.stateChanged.Wait()
 		}
-		c.running = false
+		c.middlewareRunning = false
 	}()
 	c.m.handler.ServeHTTP((*responseWriter)(c), c.request)
 }
 
 // next is the handler that the middleware wraps. It represents the remaining
 // filters and the upstream.
-func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
+func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 	var c *call
 	defer func() {
 		v := recover()
 		if v == nil {
 			return
 		}
-		if inCoroutine() {
+		if onMiddlewareCoroutine() {
 			// The middleware may recover from this panic. Otherwise call.run
 			// does.
 			panic(v)
@@ -185,7 +187,7 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.truncated = true
+		c.upstreamBodyTruncated = true
 	}()
 	ctx := r.Context()
 	c, ok := ctx.Value(callKey{}).(*call)
@@ -193,7 +195,7 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 		panic("extend: the request passed to next must use a context derived from the incoming request")
 	}
 	if _, bounded := ctx.Deadline(); bounded {
-		defer context.AfterFunc(ctx, c.interrupt)()
+		defer context.AfterFunc(ctx, c.interruptUpstreamWait)()
 	}
 	rw, direct := w.(*responseWriter)
 	switch got, passes := c.forwardAndWait(r, direct && (*call)(rw) == c); {
@@ -216,22 +218,22 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.nextRequest != nil {
+	if c.requestPassedToNext != nil {
 		panic("extend: next was called more than once")
 	}
-	if c.returned {
+	if c.middlewareReturned {
 		return nil, false
 	}
-	c.nextRequest, c.passThrough, c.respondedBeforeUpstream = r, direct, c.status != 0
+	c.requestPassedToNext, c.forwardResponseUnchanged, c.respondedBeforeUpstream = r, direct, c.status != 0
 	c.pause(nil)
-	if c.respondedBeforeUpstream || c.returned {
+	if c.respondedBeforeUpstream || c.middlewareReturned {
 		return nil, c.respondedBeforeUpstream
 	}
-	return c.response, c.passThrough && c.headersSent
+	return c.response, c.forwardResponseUnchanged && c.headersSent
 }
 
 // interrupt makes the request stop waiting for the upstream.
-func (c *call) interrupt() {
+func (c *call) interruptUpstreamWait() {
 	c.interruptMu.Lock()
 	defer c.interruptMu.Unlock()
 	if !c.interruptDisabled {
@@ -241,11 +243,11 @@ func (c *call) interrupt() {
 
 // Response implements [filter.Responder].
 func (m *middleware) Response(x *filter.Exchange) {
-	c, ok := x.Local(m).(*call)
-	if !ok || c.responded {
+	c, ok := x.PerFilterValue(m).(*call)
+	if !ok || c.responseHandled {
 		return
 	}
-	c.responded = true
+	c.responseHandled = true
 	if c.deliverResponse() {
 		// Headers that the middleware set before it called next are added to
 		// the upstream's, as with httputil.ReverseProxy.
@@ -256,7 +258,7 @@ func (m *middleware) Response(x *filter.Exchange) {
 		}
 		return
 	}
-	if c.resume() && c.applyResponse(x.Response) {
+	if c.resume() && c.applyResponseChanges(x.Response) {
 		return
 	}
 	c.mu.Lock()
@@ -271,9 +273,9 @@ func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch h := c.x.Response; {
-	case c.respondedBeforeUpstream || c.returned:
-	case c.passThrough || h.Status == http.StatusSwitchingProtocols:
-		c.passThrough, c.headersSent = true, true
+	case c.respondedBeforeUpstream || c.middlewareReturned:
+	case c.forwardResponseUnchanged || h.Status == http.StatusSwitchingProtocols:
+		c.forwardResponseUnchanged, c.headersSent = true, true
 	default:
 		c.response = c.m.newUpstreamResponse(h, c.x.TakeBody())
 	}
@@ -282,22 +284,22 @@ func (c *call) deliverResponse() (passes bool) {
 
 // finish lets the middleware run to completion. It is called when the request
 // has ended.
-func (c *call) finish() {
-	c.x.SetLocal(c.m, nil)
+func (c *call) runMiddlewareToCompletion() {
+	c.x.SetPerFilterValue(c.m, nil)
 	c.interruptMu.Lock()
 	c.interruptDisabled = true
 	c.interruptMu.Unlock()
 
 	c.mu.Lock()
 	c.requestEnded = true
-	passed := c.passThrough && c.headersSent
+	passed := c.forwardResponseUnchanged && c.headersSent
 	c.mu.Unlock()
 	if !passed { // the middleware may be waiting for this
 		c.ctx.cancel()
 	}
 	c.resume()
 	c.ctx.cancel()
-	if c.recovered != nil && !c.recovered.isAbort() {
-		c.m.logPanic(c.recovered)
+	if c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler() {
+		c.m.logPanic(c.recoveredPanic)
 	}
 }

@@ -25,14 +25,14 @@ func (c *call) buildRequest() error {
 	}
 	q := (&http.Request{
 		Method: h.Method, URL: &c.parsedURL, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Body: http.NoBody,
-		RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.x.Conn.RemoteString,
+		RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.x.Conn.RemoteAddrString,
 		Header: make(http.Header, h.Fields.Len()),
 	}).WithContext(withSpan(&c.ctx, c.x.Record))
 	if q.RemoteAddr == "" {
 		q.RemoteAddr = c.x.Record.DownstreamRemote.String()
 	}
-	values := c.headerValues[:0]
-	if n := h.Fields.Len(); n > len(c.headerValues) {
+	values := c.headerValueStorage[:0]
+	if n := h.Fields.Len(); n > len(c.headerValueStorage) {
 		values = make([]string, 0, n)
 	}
 	for i := range h.Fields.All() {
@@ -72,7 +72,7 @@ func (c *call) parseURL(path string) error {
 		}
 		c.parsedURL = *to
 	}
-	c.originalURL = [3]string{c.parsedURL.Path, c.parsedURL.RawPath, c.parsedURL.RawQuery}
+	c.originalURLParts = [3]string{c.parsedURL.Path, c.parsedURL.RawPath, c.parsedURL.RawQuery}
 	return nil
 }
 
@@ -96,15 +96,15 @@ func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 // than the request originally had, which means that the middleware has changed
 // it.
 func (c *call) hasURLChanged(to *url.URL) bool {
-	return c.originalURL != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
+	return c.originalURLParts != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
 		to.Scheme != "" && to != &c.parsedURL
 }
 
 // applyRequest applies the middleware's changes to the proxied request. It
 // returns a local reply if the request cannot be sent.
-func (c *call) applyRequest() (reply *filter.Reply) {
+func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	defer c.m.recoverPanic(&reply) // reading the body runs middleware code
-	h, q := c.x.Request, c.nextRequest
+	h, q := c.x.Request, c.requestPassedToNext
 	callout.SetPseudoHeader(h, ":method", q.Method)
 	callout.SetPseudoHeader(h, ":authority", q.Host)
 	if c.hasURLChanged(q.URL) {
@@ -112,11 +112,11 @@ func (c *call) applyRequest() (reply *filter.Reply) {
 	}
 	c.m.nameCache.syncHeaders(&h.Fields, q.Header)
 	switch b := q.Body; {
-	case c.body != nil && b == io.ReadCloser(c.body) && c.body.keepInRequest():
+	case c.body != nil && b == io.ReadCloser(c.body) && c.body.forwardUnchanged():
 		// None of the body has been read.
 	case b == nil || b == http.NoBody:
 		if c.body != nil {
-			c.body.keepInRequest()
+			c.body.forwardUnchanged()
 			c.x.SetBody(nil)
 			h.Fields.Del(header.ContentLength)
 		}
@@ -129,8 +129,8 @@ func (c *call) applyRequest() (reply *filter.Reply) {
 		if c.body == nil { // the request had no body
 			return c.setBody(b)
 		}
-		c.body.forwarded.Store(true)
-		c.x.SetBodySource(&forwardedBody{ReadCloser: b, call: c, original: c.body.detach()})
+		c.body.requestSentUpstream.Store(true)
+		c.x.SetBodySource(&forwardedBody{ReadCloser: b, call: c, clientBody: c.body.detach()})
 	}
 	return nil
 }
@@ -138,15 +138,16 @@ func (c *call) applyRequest() (reply *filter.Reply) {
 // setBody reads r and adds the bytes as the body of a request that had none. It
 // returns a local reply if that fails.
 func (c *call) setBody(r io.Reader) *filter.Reply {
-	all, err := io.ReadAll(io.LimitReader(r, int64(c.localBodyLimit)+1))
+	all, err := io.ReadAll(io.LimitReader(r, int64(c.maxLocalReplyBodyBytes)+1))
 	switch {
 	case err != nil:
 		return &filter.Reply{
-			Status: http.StatusInternalServerError, Details: "extension_aborted", Cause: failures.FilterFailed,
+			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_aborted",
+			Cause:  failures.FilterFailed,
 			Reason: "failed to read the request body from extension " + c.m.displayName + ": " + err.Error(),
 		}
-	case len(all) > c.localBodyLimit:
-		return new(callout.BodyTooLargeReply(false, c.localBodyLimit, "extension "+c.m.displayName))
+	case len(all) > c.maxLocalReplyBodyBytes:
+		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes, "extension "+c.m.displayName))
 	case !c.reserveMemory(cap(all)):
 		return new(c.m.outOfMemoryReply())
 	}
@@ -167,13 +168,13 @@ func (p *baseFilter) recoverPanic(reply **filter.Reply) {
 // requestBody is the request body that the middleware reads. The first read
 // detaches the body from the proxied request. It is guarded by call.mu.
 type requestBody struct {
-	call          *call
-	source        filter.BodySource
-	passedThrough bool // the body was forwarded without detaching
+	call               *call
+	source             filter.BodySource
+	forwardedUnchanged bool // the body was forwarded without detaching
 	// forwarded is set when the request is sent upstream. The middleware
 	// presumably buffers the bytes that it reads before that, and streams the
 	// rest.
-	forwarded atomic.Bool
+	requestSentUpstream atomic.Bool
 }
 
 // detach detaches the body from the proxied request and returns it. It returns
@@ -182,7 +183,7 @@ func (b *requestBody) detach() filter.BodySource {
 	c := b.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b.source == nil && !b.passedThrough && (!c.returned || c.nextRequest != nil) {
+	if b.source == nil && !b.forwardedUnchanged && (!c.middlewareReturned || c.requestPassedToNext != nil) {
 		b.source = c.x.TakeBody()
 	}
 	return b.source
@@ -190,11 +191,11 @@ func (b *requestBody) detach() filter.BodySource {
 
 // keepInRequest leaves the body in the proxied request, so that it is forwarded
 // unchanged. It returns false if the body has already been detached.
-func (b *requestBody) keepInRequest() bool {
+func (b *requestBody) forwardUnchanged() bool {
 	b.call.mu.Lock()
 	defer b.call.mu.Unlock()
-	b.passedThrough = b.source == nil
-	return b.passedThrough
+	b.forwardedUnchanged = b.source == nil
+	return b.forwardedUnchanged
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
@@ -204,7 +205,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	}
 	n, err := from.Read(p)
 	// A growing buffer has up to twice the size.
-	if !b.forwarded.Load() && !b.call.reserveMemory(2*n) {
+	if !b.requestSentUpstream.Load() && !b.call.reserveMemory(2*n) {
 		return 0, filter.ErrNoMemory
 	}
 	return n, err
@@ -218,14 +219,14 @@ func (b *requestBody) Close() error { return nil }
 // handler, as a [filter.BodySource].
 type forwardedBody struct {
 	io.ReadCloser
-	call     *call
-	original filter.BodySource // the client's body
+	call       *call
+	clientBody filter.BodySource // the client's body
 }
 
 // Read implements [filter.BodySource]. If the middleware's reader rejects the
 // body by writing a response, Read returns that response as a local reply.
 func (g *forwardedBody) Read(p []byte) (int, error) {
-	n, panicked, err := g.readRecovering(p)
+	n, panicked, err := g.readWithPanicRecovery(p)
 	if panicked != nil {
 		return 0, panicked
 	}
@@ -241,12 +242,12 @@ func (g *forwardedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (g *forwardedBody) readRecovering(p []byte) (n int, panicked *filter.Reply, err error) {
+func (g *forwardedBody) readWithPanicRecovery(p []byte) (n int, panicked *filter.Reply, err error) {
 	defer g.call.m.recoverPanic(&panicked)
 	n, err = g.ReadCloser.Read(p)
 	return n, nil, err
 }
 
 func (g *forwardedBody) Buffered() (int, bool)   { return 0, false }
-func (g *forwardedBody) Trailer() *header.Fields { return g.original.Trailer() }
-func (g *forwardedBody) Close()                  { g.original.Close() }
+func (g *forwardedBody) Trailer() *header.Fields { return g.clientBody.Trailer() }
+func (g *forwardedBody) Close()                  { g.clientBody.Close() }

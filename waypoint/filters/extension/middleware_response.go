@@ -61,7 +61,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	for buf := make([]byte, size); ; {
 		n, err := a.body.Read(buf)
 		// A growing buffer has up to twice the size.
-		if n > 0 && c.buffersResponse() && !c.reserveMemory(2*n) {
+		if n > 0 && c.isResponseNotStarted() && !c.reserveMemory(2*n) {
 			c.abortResponse(ctx)
 			return
 		}
@@ -90,7 +90,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 
 // buffersResponse reports whether the middleware has not started its response
 // yet. In that case it presumably buffers the bytes that are written to it.
-func (c *call) buffersResponse() bool {
+func (c *call) isResponseNotStarted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.headersSent
@@ -102,9 +102,9 @@ func (c *call) buffersResponse() bool {
 // another goroutine, once that middleware's deadline has expired. Such a
 // middleware sends its own response.
 func (c *call) abortResponse(ctx context.Context) {
-	if ctx.Err() == nil || inCoroutine() {
+	if ctx.Err() == nil || onMiddlewareCoroutine() {
 		c.mu.Lock()
-		c.truncated = true
+		c.upstreamBodyTruncated = true
 		c.mu.Unlock()
 	}
 	abortHandler()
@@ -122,16 +122,16 @@ type responseState struct {
 	// before the upstream response arrived. Such a response is buffered in
 	// localBody and sent as a local reply.
 	respondedBeforeUpstream bool
-	localBody               []byte
+	localReplyBody          []byte
 	bodyTooLarge            bool   // localBody exceeded its limit
 	pendingChunk            []byte // the body chunk being forwarded
-	truncated               bool   // the upstream response was cut short
+	upstreamBodyTruncated   bool   // the upstream response was cut short
 }
 
 // maxLocalBodyBytes limits the body of a response that a middleware produces by
 // itself, which is buffered. A higher buffer limit in the configuration raises
 // the limit.
-const maxLocalBodyBytes = 1 << 20
+const maxMiddlewareReplyBodyBytes = 1 << 20
 
 var errBodyTooLarge = errors.New("an extension's response body must not exceed 1 MiB or the configured buffer limit")
 
@@ -140,20 +140,24 @@ var errBodyTooLarge = errors.New("an extension's response body must not exceed 1
 // if the middleware failed. The caller must hold c.mu.
 func (c *call) localReply() filter.Reply {
 	switch {
-	case c.noMemory.Load():
+	case c.outOfMemory.Load():
 		return c.m.outOfMemoryReply()
-	case c.recovered != nil && !c.recovered.isAbort():
+	case c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler():
 		return c.m.panicReply()
-	case c.recovered != nil || c.truncated:
-		return filter.Reply{Status: http.StatusBadGateway, Details: "extension_aborted", Cause: failures.CutOff}
+	case c.recoveredPanic != nil || c.upstreamBodyTruncated:
+		return filter.Reply{
+			Status: http.StatusBadGateway, ResponseCodeDetails: "extension_aborted", Cause: failures.CutOff,
+		}
 	case c.bodyTooLarge:
 		return filter.Reply{
-			Status: http.StatusInternalServerError, Details: "extension_answer_too_long", Cause: failures.FilterFailed,
+			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_answer_too_long",
+			Cause:  failures.FilterFailed,
 			Reason: c.m.displayName + ": " + errBodyTooLarge.Error(),
 		}
 	}
 	r := filter.Reply{
-		Status: c.status, Body: string(c.localBody), Details: c.m.displayName, Cause: failures.ConfiguredAnswer,
+		Status: c.status, Body: string(c.localReplyBody), ResponseCodeDetails: c.m.displayName,
+		Cause:  failures.ConfiguredAnswer,
 		Reason: "extension " + c.m.displayName + " sent the response",
 	}
 	if r.Status < http.StatusOK {
@@ -177,8 +181,8 @@ func flattenHeaders(h http.Header) (out []string) {
 // applyResponse replaces the response headers h with those that the middleware
 // has written, and the response body with the bytes that it writes next. It
 // returns false if the middleware has not produced a usable response.
-func (c *call) applyResponse(h *message.Head) bool {
-	if c.isTruncated() || c.noMemory.Load() {
+func (c *call) applyResponseChanges(h *message.Head) bool {
+	if c.isTruncated() || c.outOfMemory.Load() {
 		return false
 	}
 	h.Status = c.status
@@ -194,8 +198,8 @@ func (c *call) applyResponse(h *message.Head) bool {
 		return true
 	}
 	// The upstream response had no body.
-	all, err := io.ReadAll(io.LimitReader(body, int64(c.localBodyLimit)+1))
-	if len(all) > c.localBodyLimit {
+	all, err := io.ReadAll(io.LimitReader(body, int64(c.maxLocalReplyBodyBytes)+1))
+	if len(all) > c.maxLocalReplyBodyBytes {
 		c.mu.Lock()
 		c.bodyTooLarge = true
 		c.mu.Unlock()
@@ -213,7 +217,7 @@ func (c *call) applyResponse(h *message.Head) bool {
 func (c *call) isTruncated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.truncated
+	return c.upstreamBodyTruncated
 }
 
 // responseWriter is the [http.ResponseWriter] that is passed to the middleware.
@@ -239,13 +243,13 @@ func (w *responseWriter) WriteHeader(status int) {
 // is waiting for the response headers, it pauses the middleware. The caller
 // must hold c.mu.
 func (c *call) beginResponse(status int) {
-	if c.status != 0 || c.headersSent || c.returned {
+	if c.status != 0 || c.headersSent || c.middlewareReturned {
 		return
 	}
 	c.status = status
 	switch {
-	case c.nextRequest == nil:
-	case c.running && c.response != nil && !c.requestEnded:
+	case c.requestPassedToNext == nil:
+	case c.middlewareRunning && c.response != nil && !c.requestEnded:
 		c.headersSent = true
 		c.pause(nil)
 	default:
@@ -258,17 +262,17 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch c.beginResponse(http.StatusOK); {
-	case c.passThrough && c.headersSent: // the upstream response passed through
-	case c.requestEnded || c.returned:
+	case c.forwardResponseUnchanged && c.headersSent: // the upstream response passed through
+	case c.requestEnded || c.middlewareReturned:
 		return 0, errRequestEnded
 	case !c.headersSent:
-		if c.bodyTooLarge = c.bodyTooLarge || len(c.localBody)+len(p) > c.localBodyLimit; c.bodyTooLarge {
+		if c.bodyTooLarge = c.bodyTooLarge || len(c.localReplyBody)+len(p) > c.maxLocalReplyBodyBytes; c.bodyTooLarge {
 			return 0, errBodyTooLarge
 		}
 		if !c.reserveMemory(2 * len(p)) { // The reply has a copy.
 			return 0, filter.ErrNoMemory
 		}
-		c.localBody = append(c.localBody, p...)
+		c.localReplyBody = append(c.localReplyBody, p...)
 	case len(p) > 0:
 		c.pause(p)
 	}
@@ -282,7 +286,7 @@ var errRequestEnded = errors.New("request has already ended")
 func (w *responseWriter) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.nextRequest != nil {
+	if w.requestPassedToNext != nil {
 		(*call)(w).beginResponse(http.StatusOK)
 	}
 }
@@ -290,21 +294,21 @@ func (w *responseWriter) Flush() {
 // A middlewareResponseBody is the response body that the middleware writes, as
 // a [filter.BodySource]. Reading from it resumes the middleware.
 type middlewareResponseBody struct {
-	call    *call
-	unread  []byte // the rest of the last chunk
-	done    bool
-	trailer *header.Fields
+	call        *call
+	unreadBytes []byte // the rest of the last chunk
+	done        bool
+	trailer     *header.Fields
 }
 
 func (b *middlewareResponseBody) Read(p []byte) (int, error) {
-	for len(b.unread) == 0 {
+	for len(b.unreadBytes) == 0 {
 		if b.done = b.done || !b.call.resume(); b.done {
 			return 0, b.finish()
 		}
-		b.unread = b.call.pendingChunk
+		b.unreadBytes = b.call.pendingChunk
 	}
-	n := copy(p, b.unread)
-	b.unread = b.unread[n:]
+	n := copy(p, b.unreadBytes)
+	b.unreadBytes = b.unreadBytes[n:]
 	return n, nil
 }
 
@@ -312,7 +316,7 @@ func (b *middlewareResponseBody) Read(p []byte) (int, error) {
 // the middleware failed or the upstream response was truncated.
 func (b *middlewareResponseBody) finish() error {
 	c := b.call
-	if c.recovered != nil || c.isTruncated() || c.noMemory.Load() {
+	if c.recoveredPanic != nil || c.isTruncated() || c.outOfMemory.Load() {
 		return errors.New("extension's response ended prematurely")
 	}
 	if b.trailer != nil {
@@ -329,6 +333,6 @@ func (b *middlewareResponseBody) finish() error {
 	return io.EOF
 }
 
-func (b *middlewareResponseBody) Buffered() (int, bool)   { return len(b.unread), b.done }
+func (b *middlewareResponseBody) Buffered() (int, bool)   { return len(b.unreadBytes), b.done }
 func (b *middlewareResponseBody) Trailer() *header.Fields { return b.trailer }
 func (b *middlewareResponseBody) Close()                  { b.call.ctx.cancel() }

@@ -68,45 +68,45 @@ const (
 // HTTP returns the compiler for the ext_proc HTTP filter.
 func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
-	if o.Routes.Format.CEL == nil { // an environment without node attributes
-		o.Routes.Format.CEL = cel.NewEnv(nil)
+	if o.RouteOptions.Format.CEL == nil { // an environment without node attributes
+		o.RouteOptions.Format.CEL = cel.NewEnv(nil)
 	}
-	out := filter.NewStatsCompiler(
+	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
 			return compile(base, name, c, o)
 		})
-	return filter.WithPerRoute(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
+	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // settings holds the configuration that a route can override.
-type settings struct {
-	service  *rpc.Service // nil if httpService is set
-	mode     processingMode
-	failOpen bool
+type routeOverridableSettings struct {
+	grpcService *rpc.Service // nil if httpService is set
+	mode        processingMode
+	failOpen    bool
 
 	// forwardNamespaces and receiveNamespaces are the dynamic metadata
 	// namespaces that the processor receives and that it may write.
-	forwardNamespaces, receiveNamespaces []string
-	attributes                           [2]attributeSet  // by direction
-	httpService                          *rpc.HTTPService // nil for a gRPC processor
+	forwardedMetadataNamespaces, receivedMetadataNamespaces []string
+	attributesByDirection                                   [2]attributeSet  // by direction
+	httpService                                             *rpc.HTTPService // nil for a gRPC processor
 }
 
 type httpFilter struct {
 	*deps.Deps
-	settings
+	routeOverridableSettings
 	filter.Named
 	filter.NoteList
 
-	timeout, maxTimeout      time.Duration // message_timeout, max_message_timeout
-	deferredCloseTimeout     time.Duration // deferred_close_timeout
-	errorStatus              int
-	sendBodyWithoutWaiting   bool // send_body_without_waiting_for_header_response
-	observeOnly              bool
-	disableImmediateResponse bool // disable_immediate_response
-	allowContentLength       bool // allow_content_length_header
-	routeCacheAction         extprocv3.ExternalProcessor_RouteCacheAction
-	allowModeOverride        bool // allow_mode_override
-	allowedModes             []processingMode
+	messageTimeout, maxMessageTimeout time.Duration // message_timeout, max_message_timeout
+	deferredCloseTimeout              time.Duration // deferred_close_timeout
+	errorStatus                       int
+	sendBodyWithoutWaiting            bool // send_body_without_waiting_for_header_response
+	observabilityMode                 bool
+	disableImmediateResponse          bool // disable_immediate_response
+	allowContentLengthHeader          bool // allow_content_length_header
+	routeCacheAction                  extprocv3.ExternalProcessor_RouteCacheAction
+	allowModeOverride                 bool // allow_mode_override
+	allowedOverrideModes              []processingMode
 
 	mutationRules                     *callout.MutationRules
 	allowedHeaders, disallowedHeaders route.NameMatcher // forward_rules
@@ -116,19 +116,20 @@ type httpFilter struct {
 
 func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, maxTimeout: c.GetMaxMessageTimeout().AsDuration(),
+		Deps: o, Named: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus:              http.StatusInternalServerError,
 		sendBodyWithoutWaiting:   c.GetSendBodyWithoutWaitingForHeaderResponse(),
-		observeOnly:              c.GetObservabilityMode(),
-		disableImmediateResponse: c.GetDisableImmediateResponse(), allowContentLength: c.GetAllowContentLengthHeader(),
-		allowModeOverride:    c.GetAllowModeOverride(),
-		routeCacheAction:     c.GetRouteCacheAction(),
-		timeout:              xdsvalue.DurationOr(c.GetMessageTimeout(), defaultMessageTimeout),
-		deferredCloseTimeout: xdsvalue.DurationOr(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
-		settings: settings{
-			failOpen:          c.GetFailureModeAllow(),
-			forwardNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
-			receiveNamespaces: c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
+		observabilityMode:        c.GetObservabilityMode(),
+		disableImmediateResponse: c.GetDisableImmediateResponse(),
+		allowContentLengthHeader: c.GetAllowContentLengthHeader(),
+		allowModeOverride:        c.GetAllowModeOverride(),
+		routeCacheAction:         c.GetRouteCacheAction(),
+		messageTimeout:           xdsvalue.DurationOr(c.GetMessageTimeout(), defaultMessageTimeout),
+		deferredCloseTimeout:     xdsvalue.DurationOr(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
+		routeOverridableSettings: routeOverridableSettings{
+			failOpen:                    c.GetFailureModeAllow(),
+			forwardedMetadataNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
+			receivedMetadataNamespaces:  c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
 		},
 	}
 	if s := int(c.GetStatusOnError().GetCode()); s >= http.StatusBadRequest && s <= 599 {
@@ -155,7 +156,7 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 	case c.GetGrpcService() != nil && c.GetHttpService() != nil:
 		return errors.New("grpc_service and http_service may not both be set")
 	case c.GetGrpcService() != nil:
-		f.service, err = rpc.NewService(c.GetGrpcService())
+		f.grpcService, err = rpc.NewService(c.GetGrpcService())
 	case c.GetHttpService() != nil:
 		f.httpService, err = rpc.NewHTTPService(c.GetHttpService().GetHttpService())
 	default:
@@ -171,7 +172,7 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 		return errors.New(
 			"http_service: only headers can be sent over HTTP, but processing_mode includes bodies or trailers")
 	}
-	if f.observeOnly && (f.mode[dirRequest].isDuplex() || f.mode[dirResponse].isDuplex()) {
+	if f.observabilityMode && (f.mode[dirRequest].isDuplex() || f.mode[dirResponse].isDuplex()) {
 		return errors.New("observability_mode: cannot be combined with FULL_DUPLEX_STREAMED")
 	}
 	for _, m := range c.GetAllowedOverrideModes() {
@@ -179,7 +180,7 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 		if err != nil {
 			return fmt.Errorf("allowed_override_modes.%w", err)
 		}
-		f.allowedModes = append(f.allowedModes, allowed)
+		f.allowedOverrideModes = append(f.allowedOverrideModes, allowed)
 	}
 	return nil
 }
@@ -197,7 +198,7 @@ func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProc
 	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributes, f.NoteList, err = compileAttributes(f.Routes.Format.CEL, c.GetRequestAttributes(),
+	if f.attributesByDirection, f.NoteList, err = compileAttributes(f.RouteOptions.Format.CEL, c.GetRequestAttributes(),
 		c.GetResponseAttributes()); err != nil {
 		return err
 	}
@@ -216,7 +217,7 @@ type routeConfig struct {
 	initialMetadata []string
 	// compiledOverrides holds the overrides that need compiling: the mode, the
 	// service and the attributes.
-	compiledOverrides settings
+	compiledOverrides routeOverridableSettings
 }
 
 func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
@@ -229,7 +230,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)
 	}
 	if s := r.overrides.GetGrpcService(); s != nil {
-		if r.compiledOverrides.service, err = rpc.NewService(s); err != nil {
+		if r.compiledOverrides.grpcService, err = rpc.NewService(s); err != nil {
 			return nil, fmt.Errorf("overrides.grpc_service.%w", err)
 		}
 	}
@@ -237,22 +238,23 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 		// HTTP/2 header names are lower case.
 		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h))
 	}
-	r.compiledOverrides.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(),
+	r.compiledOverrides.attributesByDirection, _, err = compileAttributes(o.RouteOptions.Format.CEL,
+		r.overrides.GetRequestAttributes(),
 		r.overrides.GetResponseAttributes())
 	return r, err
 }
 
 // settingsFor returns the settings for the request x, with its per-route
 // overrides applied. It returns nil if the route disables the filter.
-func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
+func (f *httpFilter) settingsFor(x *filter.Exchange) *routeOverridableSettings {
 	nearest, ok := x.PerRoute(f.Name()).(*routeConfig)
 	switch {
 	case !ok:
-		return &f.settings
+		return &f.routeOverridableSettings
 	case nearest.disabled:
 		return nil
 	}
-	s := f.settings
+	s := f.routeOverridableSettings
 	var initial [][]string
 	// As in Envoy, a route overrides only the virtual host's settings that it
 	// specifies.
@@ -260,35 +262,35 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
 		switch r, ok := c.(*routeConfig); {
 		case !ok:
 		case r.disabled:
-			s, initial = f.settings, nil
+			s, initial = f.routeOverridableSettings, nil
 		default:
 			r.applyTo(&s)
 			initial = append(initial, r.initialMetadata)
 		}
 	}
 	for _, metadata := range initial {
-		if len(metadata) > 0 && s.service != nil {
-			s.service = s.service.WithMetadata(metadata)
+		if len(metadata) > 0 && s.grpcService != nil {
+			s.grpcService = s.grpcService.WithMetadata(metadata)
 		}
 	}
 	return &s
 }
 
-func (r *routeConfig) applyTo(s *settings) {
+func (r *routeConfig) applyTo(s *routeOverridableSettings) {
 	if r.overrides.GetProcessingMode() != nil {
 		s.mode = r.compiledOverrides.mode
 	}
-	s.service = cmp.Or(r.compiledOverrides.service, s.service)
+	s.grpcService = cmp.Or(r.compiledOverrides.grpcService, s.grpcService)
 	s.failOpen = xdsvalue.ValueOr(r.overrides.GetFailureModeAllow(), s.failOpen)
 	if n := r.overrides.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
-		s.forwardNamespaces = n.GetUntyped()
+		s.forwardedMetadataNamespaces = n.GetUntyped()
 	}
 	if n := r.overrides.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
-		s.receiveNamespaces = n.GetUntyped()
+		s.receivedMetadataNamespaces = n.GetUntyped()
 	}
-	for k, a := range r.compiledOverrides.attributes {
+	for k, a := range r.compiledOverrides.attributesByDirection {
 		if len(a) > 0 {
-			s.attributes[k] = a
+			s.attributesByDirection[k] = a
 		}
 	}
 }
@@ -303,14 +305,14 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	c := f.startSession(s, x)
 	action := c.processMessage(dirRequest, x.Request)
 	if action == filter.Continue && !c.isStopped() {
-		f.Outages.RecordCall("the external processor", c.clusterName(), false, nil)
+		f.OutageTracker.RecordCall("the external processor", c.clusterName(), false, nil)
 	}
 	return action
 }
 
-func (f *httpFilter) startSession(s *settings, x *filter.Exchange) *session {
+func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *session {
 	c := newSession(f, s, x)
-	x.SetLocal(f, c)
+	x.SetPerFilterValue(f, c)
 	x.OnEnd(c.close)
 	return c
 }
@@ -326,7 +328,7 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 // Response implements [filter.Responder]. It sends the response to the
 // processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*session); ok && !c.isStopped() {
+	if c, ok := x.PerFilterValue(f).(*session); ok && !c.isStopped() {
 		c.processMessage(dirResponse, x.Response)
 	}
 }

@@ -31,30 +31,30 @@ import (
 // "more" waits for the next message without responding.
 type fakeProcessor struct {
 	servicev3.UnimplementedExternalProcessorServer
-	script      []string
-	hanging     chan struct{} // if non-nil, closed at "hang"
-	mu          sync.Mutex
-	received    []string
-	streamEnded chan struct{} // receives a value when a stream ends
+	responseScript   []string
+	hangStarted      chan struct{} // if non-nil, closed at "hang"
+	mu               sync.Mutex
+	receivedMessages []string
+	streamEnded      chan struct{} // receives a value when a stream ends
 
 	address string // the listening address
 }
 
 func (p *fakeProcessor) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	defer func() { p.streamEnded <- struct{}{} }()
-	for _, responses := range append(p.script, "more", "more", "more", "more") {
+	for _, responses := range append(p.responseScript, "more", "more", "more", "more") {
 		q, err := s.Recv()
 		if err != nil {
 			return nil
 		}
 		p.mu.Lock()
-		p.received = append(p.received,
+		p.receivedMessages = append(p.receivedMessages,
 			strings.TrimPrefix(fmt.Sprintf("%T", q.GetRequest()), "*ext_procv3.ProcessingRequest_"))
 		p.mu.Unlock()
 		switch responses {
 		case "hang":
-			if p.hanging != nil {
-				close(p.hanging)
+			if p.hangStarted != nil {
+				close(p.hangStarted)
 			}
 			<-s.Context().Done()
 			return nil
@@ -169,7 +169,7 @@ func TestRequestProcessing(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &fakeProcessor{script: c.responses}
+			p := &fakeProcessor{responseScript: c.responses}
 			f := p.startFilter(t, c.config)
 			x := New("POST", "/")
 			CallbacksOf(x).Body = []byte("hello")
@@ -183,7 +183,8 @@ func TestRequestProcessing(t *testing.T) {
 			}
 			CallbacksOf(x).EndRequest()
 			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
-				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body, p.received)
+				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body,
+					p.receivedMessages)
 			}
 			<-p.streamEnded // the processor sees the stream end
 		})
@@ -208,10 +209,10 @@ func forwardedBody(x *filter.Exchange) string {
 // TestClientDisconnectCancelsStream verifies that the filter stops waiting and
 // ends the processor's stream if the client disconnects.
 func TestClientDisconnectCancelsStream(t *testing.T) {
-	p := &fakeProcessor{script: []string{"hang"}, hanging: make(chan struct{})}
+	p := &fakeProcessor{responseScript: []string{"hang"}, hangStarted: make(chan struct{})}
 	f := p.startFilter(t, "")
 	x := New("GET", "/")
-	CallbacksOf(x).Abort = p.hanging
+	CallbacksOf(x).ClientAbortSignal = p.hangStarted
 	if f.Request(x) != filter.Abandon {
 		t.Error("the request goes on")
 	}
@@ -226,7 +227,7 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	f := (&fakeProcessor{}).startFilter(t, `,"observability_mode":true,"deferred_close_timeout":"3600s"`)
 	x := New("GET", "/")
 	f.Request(x)
-	c := x.Local(f).(*session)
+	c := x.PerFilterValue(f).(*session)
 	CallbacksOf(x).EndRequest()
 	select {
 	case <-c.ctx.Done():
@@ -277,8 +278,8 @@ func TestObserverByAddress(t *testing.T) {
 // grpc_initial_metadata may contain upper-case letters, for which an HTTP/2
 // server would reject the stream.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
-	f := (&fakeProcessor{script: []string{`{"request_headers":{}}`}}).startFilter(t, "")
-	config, err := HTTP(deps.Deps{}).NewRoute(ParseJSON(t, &extprocv3.ExtProcPerRoute{},
+	f := (&fakeProcessor{responseScript: []string{`{"request_headers":{}}`}}).startFilter(t, "")
+	config, err := HTTP(deps.Deps{}).NewPerRouteConfig(ParseJSON(t, &extprocv3.ExtProcPerRoute{},
 		`{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -286,7 +287,7 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	x := New("GET", "/")
 	SetPerRoute(x, config)
 	defer CallbacksOf(x).EndRequest()
-	if got := f.(*httpFilter).settingsFor(x).service.Metadata; len(got) != 2 {
+	if got := f.(*httpFilter).settingsFor(x).grpcService.Metadata; len(got) != 2 {
 		t.Fatalf("the service gets metadata %q", got)
 	}
 	if f.Request(x) != filter.Continue {

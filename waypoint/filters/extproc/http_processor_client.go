@@ -20,15 +20,15 @@ func (c *session) sendOverHTTP(q *procRequest) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, max(c.f.timeout, 1))
+	ctx, cancel := context.WithTimeout(c.ctx, max(c.parentFilter.messageTimeout, 1))
 	defer cancel()
 	h := &message.Head{
 		Method: http.MethodPost, Scheme: "http", Authority: c.httpService.Authority, Path: c.httpService.Path,
 	}
 	h.Fields.CopyFrom(&c.traceHeaders)
-	h.Fields.AppendID(header.ContentType, "application/json")
-	c.f.incCounter("stream_msgs_sent")
-	head, text, err := rpc.DoHTTP(ctx, c.f.Clusters, c.httpService.Cluster, h, body)
+	h.Fields.AppendByID(header.ContentType, "application/json")
+	c.parentFilter.incCounter("stream_msgs_sent")
+	head, text, err := rpc.DoHTTP(ctx, c.parentFilter.Clusters, c.httpService.Cluster, h, body)
 	if err == nil && head.Status != http.StatusOK {
 		err = fmt.Errorf("cluster %q: HTTP status %d", c.httpService.Cluster, head.Status)
 	}
@@ -40,7 +40,7 @@ func (c *session) sendOverHTTP(q *procRequest) error {
 	case ctx.Err() != nil && c.ctx.Err() == nil:
 		return errMessageTimeout
 	case err != nil:
-		c.f.incCounter("http_not_ok_resp_received")
+		c.parentFilter.incCounter("http_not_ok_resp_received")
 		return err
 	}
 	c.enqueueResponse(a)

@@ -17,7 +17,7 @@ import (
 
 // shouldForward reports whether forward_rules allow the named header to be sent
 // to the processor.
-func (f *httpFilter) shouldForward(name string) bool {
+func (f *httpFilter) shouldForwardHeader(name string) bool {
 	return (f.allowedHeaders.IsEmpty() || f.allowedHeaders.Match(name)) && !f.disallowedHeaders.Match(name)
 }
 
@@ -25,8 +25,8 @@ func (f *httpFilter) shouldForward(name string) bool {
 // pseudo-headers.
 func (f *httpFilter) headerMap(h callout.HeaderView) *corev3.HeaderMap {
 	out := &corev3.HeaderMap{}
-	h.Lines(func(name, value string) {
-		if f.shouldForward(name) {
+	h.ForEachHeader(func(name, value string) {
+		if f.shouldForwardHeader(name) {
 			out.Headers = append(out.Headers,
 				&corev3.HeaderValue{Key: callout.SanitizeUTF8(name), RawValue: []byte(value)})
 		}
@@ -41,7 +41,7 @@ func (f *httpFilter) headerMap(h callout.HeaderView) *corev3.HeaderMap {
 func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.HeaderMutation, replacing bool) error {
 	for _, name := range m.GetRemoveHeaders() {
 		name = strings.ToLower(name)
-		if ok, err := f.canMutate(name, true); err != nil {
+		if ok, err := f.canMutateHeader(name, true); err != nil {
 			return err
 		} else if !ok {
 			continue
@@ -51,7 +51,7 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 		}
 		removable := h
 		// A message without content-length is still framed correctly.
-		removable.AllowContentLength = true
+		removable.AllowContentLengthChange = true
 		removable.Del(name)
 	}
 	for _, o := range m.GetSetHeaders() {
@@ -64,7 +64,7 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 			return invalidMutationError("Only one of value or raw_value in the HeaderValue message should be set.")
 		}
 		if !replacing || name != ":method" {
-			if ok, err := f.canMutate(name, false); err != nil {
+			if ok, err := f.canMutateHeader(name, false); err != nil {
 				return err
 			} else if !ok {
 				continue
@@ -73,8 +73,8 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 		if name == "host" { // in requests and responses alike
 			name = ":authority"
 		}
-		if got := h.Set(name, value, o.GetAppend().GetValue()); got == callout.InvalidPseudoHeader ||
-			got == callout.InvalidHeader { //nolint:staticcheck // Envoy checks nothing else
+		if got := h.Set(name, value, o.GetAppend().GetValue()); got == callout.SetHeaderInvalidPseudo ||
+			got == callout.SetHeaderInvalid { //nolint:staticcheck // Envoy checks nothing else
 			return invalidMutationError("Invalid character in set_headers mutation.")
 		}
 	}
@@ -84,7 +84,7 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 // canMutate reports whether mutation_rules allow the processor to set or remove
 // the named header. It returns an error if the rules treat a forbidden mutation
 // as an error.
-func (f *httpFilter) canMutate(name string, remove bool) (bool, error) {
+func (f *httpFilter) canMutateHeader(name string, remove bool) (bool, error) {
 	ok, err := f.mutationRules.Allow(name, remove)
 	if !ok {
 		f.incCounter("rejected_header_mutations")
@@ -112,7 +112,7 @@ func mutatedBody(m *servicev3.BodyMutation) (body []byte, changed bool, _ error)
 
 // sanitizeDetails replaces the spaces and control characters in s with
 // underscores, for use as response code details.
-func sanitizeDetails(s string) string {
+func sanitizeResponseCodeDetails(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || r == 0x7f {
 			return '_'

@@ -22,14 +22,14 @@ const maxObserverQueueLen = 64
 // observe sends the request or response with the headers h to an external
 // processor in observability_mode. The request or response continues without
 // waiting for the processor.
-func (c *session) observe(s direction, h *message.Head) filter.Action {
-	if err := c.knownObserverError(); err != nil && err != io.EOF && !c.failOpen {
+func (c *session) sendInObservabilityMode(s direction, h *message.Head) filter.Action {
+	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
 			return action
 		}
 	}
-	if c.observeQueue == nil {
-		c.observeQueue = make(chan observedMessage, maxObserverQueueLen)
+	if c.observabilityModeQueue == nil {
+		c.observabilityModeQueue = make(chan observedMessage, maxObserverQueueLen)
 		go c.sendObservedMessages()
 	}
 	p, hasBody := c.mode[s], c.x.HasBody()
@@ -53,23 +53,24 @@ type observedMessage struct {
 // sendObservedMessages sends the queued messages until the request has ended.
 func (c *session) sendObservedMessages() {
 	var err error
-	for o := range c.observeQueue {
+	for o := range c.observabilityModeQueue {
 		if err == nil {
 			err = c.send(o.request)
 		}
-		c.f.Budget.Release(o.size)
+		c.parentFilter.MemoryBudget.Release(o.size)
 	}
-	c.drainTimer.Stop()
+	c.observabilityDrainTimer.Stop()
 	c.closeStream()
 }
 
 // knownObserverError returns the reason why messages cannot reach the observing
 // processor, or nil if none is known yet. It does not block.
-func (c *session) knownObserverError() error {
+func (c *session) observabilityStreamError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	byAddress := c.service != nil && c.service.Direct != nil
-	if c.err == nil && (c.f.Clusters == nil || !byAddress && c.f.Clusters.Get(c.clusterName()) == nil) {
+	byAddress := c.grpcService != nil && c.grpcService.DirectTarget != nil
+	if c.err == nil &&
+		(c.parentFilter.Clusters == nil || !byAddress && c.parentFilter.Clusters.Get(c.clusterName()) == nil) {
 		return errors.New("cluster does not exist")
 	}
 	return c.err
@@ -78,19 +79,19 @@ func (c *session) knownObserverError() error {
 // enqueueObservedMessage queues q for the observing processor. If the queue is
 // full or memory is short, it drops q and all later messages of the request.
 func (c *session) enqueueObservedMessage(q *procRequest) {
-	if c.observerLagging.Load() {
+	if c.observabilityQueueOverflowed.Load() {
 		return
 	}
-	if size := int64(proto.Size(q)); c.f.Budget.Hold(size) {
+	if size := int64(proto.Size(q)); c.parentFilter.MemoryBudget.Hold(size) {
 		select {
-		case c.observeQueue <- observedMessage{q, size}:
+		case c.observabilityModeQueue <- observedMessage{q, size}:
 			return
 		default:
-			c.f.Budget.Release(size)
+			c.parentFilter.MemoryBudget.Release(size)
 		}
 	}
-	c.observerLagging.Store(true)
-	c.f.incCounter("streams_failed")
+	c.observabilityQueueOverflowed.Store(true)
+	c.parentFilter.incCounter("streams_failed")
 }
 
 // A bodyObserver is a body filter that copies the body and the trailers to an

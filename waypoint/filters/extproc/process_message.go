@@ -22,8 +22,8 @@ import (
 // processing mode requires, and applies the processor's responses.
 func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	c.captureMetadataAndAttributes(s)
-	if c.f.observeOnly {
-		return c.observe(s, h)
+	if c.parentFilter.observabilityMode {
+		return c.sendInObservabilityMode(s, h)
 	}
 	hasBody := c.x.HasBody()
 	if p := c.mode[s]; h.Upgrade != "" && !p.isStreamed() {
@@ -33,7 +33,7 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	var early *streamedBody
 	if p.sendHeaders {
 		startBody := func() {
-			if early == nil && hasBody && (p.isDuplex() || c.f.sendBodyWithoutWaiting && p.isStreamed()) {
+			if early == nil && hasBody && (p.isDuplex() || c.parentFilter.sendBodyWithoutWaiting && p.isStreamed()) {
 				early = c.newStreamedBody(s)
 			}
 		}
@@ -42,7 +42,7 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 		if err == nil {
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
-		if action := c.actionForError(err, early != nil && early.isHeldByProcessor()); action != filter.Continue ||
+		if action := c.actionForError(err, early != nil && early.isOnlyCopyAtProcessor()); action != filter.Continue ||
 			replaced {
 			return action
 		}
@@ -53,7 +53,7 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	if !hasBody || c.isStopped() && early == nil {
 		return filter.Continue
 	}
-	if p.bodyMode != extprocv3.ProcessingMode_NONE && !c.f.allowContentLength &&
+	if p.bodyMode != extprocv3.ProcessingMode_NONE && !c.parentFilter.allowContentLengthHeader &&
 		(p.bodyMode != extprocv3.ProcessingMode_BUFFERED || !p.sendHeaders) {
 		h.Fields.Del(header.ContentLength) // the processor may change the length
 	}
@@ -88,13 +88,13 @@ func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 // sent with the message in direction s. They are captured in advance because
 // body goroutines cannot access the exchange.
 func (c *session) captureMetadataAndAttributes(s direction) {
-	c.metadataContext[s] = callout.SelectMetadata(c.forwardNamespaces, func(name string) *structpb.Struct {
+	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
 		if m := c.x.Metadata.Struct(name); m != nil {
 			return m
 		}
 		return c.x.Conn.Metadata.Struct(name)
 	})
-	c.attributeValues[s] = c.attributes[s].evaluate(c.x.Record, c.x.Response)
+	c.attributeValues[s] = c.attributesByDirection[s].evaluate(c.x.Record, c.x.Response)
 }
 
 // newRequest returns a new ext_proc ProcessingRequest about the HTTP request or
@@ -104,7 +104,8 @@ func (c *session) captureMetadataAndAttributes(s direction) {
 // attributes.
 func (c *session) newRequest(s direction) *procRequest {
 	q := &procRequest{
-		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s], ObservabilityMode: c.f.observeOnly,
+		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s],
+		ObservabilityMode: c.parentFilter.observabilityMode,
 	}
 	c.attributeValues[s] = nil
 	c.mu.Lock()
@@ -115,7 +116,7 @@ func (c *session) newRequest(s direction) *procRequest {
 
 func (c *session) headersRequest(s direction, h *message.Head, end bool) *procRequest {
 	q, part := c.newRequest(s),
-		&servicev3.HttpHeaders{Headers: c.f.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
+		&servicev3.HttpHeaders{Headers: c.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: part}
 	} else {
@@ -135,7 +136,8 @@ func (c *session) bodyRequest(s direction, b []byte, end bool) *procRequest {
 }
 
 func (c *session) trailersRequest(s direction, t *header.Fields) *procRequest {
-	q, part := c.newRequest(s), &servicev3.HttpTrailers{Trailers: c.f.headerMap(callout.HeaderView{Fields: t})}
+	q, part := c.newRequest(s),
+		&servicev3.HttpTrailers{Trailers: c.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestTrailers{RequestTrailers: part}
 	} else {
@@ -153,7 +155,7 @@ func expectResponse[T any](c *session, s direction, partName string, parts ...*T
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
 	}
-	c.f.incCounter("stream_msgs_received")
+	c.parentFilter.incCounter("stream_msgs_received")
 	return parts[s], nil
 }
 
@@ -164,14 +166,14 @@ func (c *session) messageTimeout(s direction) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
 	}
-	return max(c.f.timeout, time.Nanosecond)
+	return max(c.parentFilter.messageTimeout, time.Nanosecond)
 }
 
 // roundTrip sends q and waits for the response. It must be called on the
 // request's goroutine. startBody is non-nil if q carries headers, and is called
 // between sending and waiting.
 func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
-	if !c.x.OnAbort(c.cancelForDownstream) {
+	if !c.x.OnAbort(c.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
 	}
 	defer c.x.OnAbort(nil)
@@ -182,7 +184,7 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 	if startBody == nil {
 		return c.awaitResponse(s, w)
 	}
-	for ; ; w = c.startWait(s, c.messageTimeout(s), false) {
+	for ; ; w = c.startResponseWait(s, c.messageTimeout(s), false) {
 		startBody()
 		a, err := c.awaitResponse(s, w)
 		if err != nil || a.GetResponse() != nil || a.GetModeOverride() == nil || s != dirRequest {
@@ -201,12 +203,13 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 // overrideMode applies the processor's mode override m if the configuration
 // allows it, and reports whether it did.
 func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
-	if m == nil || !c.f.allowModeOverride || c.f.sendBodyWithoutWaiting || c.f.mode[dirRequest].isDuplex() ||
-		c.f.mode[dirResponse].isDuplex() {
+	if m == nil || !c.parentFilter.allowModeOverride || c.parentFilter.sendBodyWithoutWaiting ||
+		c.parentFilter.mode[dirRequest].isDuplex() ||
+		c.parentFilter.mode[dirResponse].isDuplex() {
 		return false
 	}
-	to := c.settings.mode.withOverride(m)
-	if !c.f.allowsMode(to) {
+	to := c.routeOverridableSettings.mode.withOverride(m)
+	if !c.parentFilter.allowsMode(to) {
 		return false
 	}
 	c.mode = to
@@ -232,8 +235,9 @@ func (c *session) applyHeadersResponse(
 		// The new mode decides whether the processor controls content-length.
 		c.overrideMode(a.GetModeOverride())
 	}
-	length := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || c.f.allowContentLength
-	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: length},
+	length := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || c.parentFilter.allowContentLengthHeader
+	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
+		AllowContentLengthChange: length},
 		m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
@@ -272,7 +276,7 @@ func (c *session) applyHeadersResponse(
 // applyMetadata stores the dynamic metadata from the processor's response, for
 // the namespaces that the processor may write.
 func (c *session) applyMetadata(a *procResponse) {
-	for _, name := range c.receiveNamespaces {
+	for _, name := range c.receivedMetadataNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
 			c.x.Metadata.Merge(name, s)
 		}
@@ -287,13 +291,13 @@ func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
 		if wanted {
-			c.f.incCounter("clear_route_cache_ignored")
+			c.parentFilter.incCounter("clear_route_cache_ignored")
 		}
-	case c.f.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
-		c.f.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
+	case c.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
+		c.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
 		c.x.ClearRoute()
 	case wanted:
-		c.f.incCounter("clear_route_cache_disabled")
+		c.parentFilter.incCounter("clear_route_cache_disabled")
 	}
 }
 
@@ -337,7 +341,8 @@ func (c *session) applyBodyResponse(s direction, h *message.Head, a *procRespons
 	}
 	c.applyMetadata(a)
 	m := r.GetResponse()
-	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: !partial},
+	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
+		AllowContentLengthChange: !partial},
 		m.GetHeaderMutation(), false); err != nil {
 		return err
 	}
@@ -357,7 +362,7 @@ func (c *session) applyBodyResponse(s direction, h *message.Head, a *procRespons
 	case !changed:
 	case partial:
 		h.Fields.Del(header.ContentLength)
-		c.x.AddBodyFilter(&prefixReplacer{bytesToSkip: sentBytes, replacement: body})
+		c.x.AddBodyFilter(&bodyPrefixReplacer{bytesToSkip: sentBytes, replacement: body})
 	default:
 		c.x.SetBody(body)
 	}
@@ -369,17 +374,17 @@ func (c *session) applyTrailersResponse(s direction, t *header.Fields, a *procRe
 	if err != nil {
 		return err
 	}
-	return c.f.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
+	return c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
 }
 
 // A prefixReplacer is a body filter that replaces the first bytes of a body.
-type prefixReplacer struct {
+type bodyPrefixReplacer struct {
 	bytesToSkip int
 	replacement []byte
 }
 
 // Data implements [filter.BodyFilter].
-func (f *prefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
+func (f *bodyPrefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	n := min(f.bytesToSkip, len(p))
 	f.bytesToSkip -= n
 	if f.bytesToSkip > 0 || f.replacement == nil {

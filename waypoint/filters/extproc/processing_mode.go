@@ -108,10 +108,10 @@ func (f *httpFilter) allowsMode(m processingMode) bool {
 		return false
 	}
 	m[dirRequest].sendHeaders = false
-	for _, a := range f.allowedModes {
+	for _, a := range f.allowedOverrideModes {
 		if a[dirRequest].sendHeaders = false; a == m {
 			return true
 		}
 	}
-	return len(f.allowedModes) == 0
+	return len(f.allowedOverrideModes) == 0
 }

@@ -25,7 +25,7 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-const processMethod = "/envoy.service.ext_proc.v3.ExternalProcessor/Process"
+const grpcProcessMethodPath = "/envoy.service.ext_proc.v3.ExternalProcessor/Process"
 
 // procRequest and procResponse are the messages that are sent to the external
 // processor and received from it.
@@ -39,8 +39,8 @@ type (
 // goroutine and by the goroutines that carry bodies, because the request and
 // the response may be in flight at the same time.
 type session struct {
-	f *httpFilter
-	*settings
+	parentFilter *httpFilter
+	*routeOverridableSettings
 	// x and mode may be used only on the request's goroutine.
 	x *filter.Exchange
 	// mode is the configured mode, unless the processor has overridden it.
@@ -62,8 +62,8 @@ type session struct {
 	// retryRequest is the first request of the stream. It is kept until a
 	// second one is sent, so that it can be resent if the processor never saw
 	// the stream.
-	retryRequest *procRequest
-	sendClosed   bool // nothing more may be sent
+	firstRequestForRetry *procRequest
+	sendClosed           bool // nothing more may be sent
 	// closeTimer limits how long the processor may take to close its side of
 	// the stream. It is nil until the proxy has closed its own side.
 	closeTimer *time.Timer
@@ -76,30 +76,30 @@ type session struct {
 
 	// drainTimer cancels the stream of an observing processor that does not
 	// catch up after the request has ended.
-	drainTimer      *time.Timer
-	observeQueue    chan observedMessage // used only in observability_mode
-	observerLagging atomic.Bool          // too slow, so later messages are dropped
+	observabilityDrainTimer      *time.Timer
+	observabilityModeQueue       chan observedMessage // used only in observability_mode
+	observabilityQueueOverflowed atomic.Bool          // too slow, so later messages are dropped
 
-	mu                sync.Mutex
-	stateChanged      sync.Cond
-	queuedResponses   [2][]*procResponse // received but not yet consumed
-	queuedBytes       int                // memory used by responses
-	waiters           [2]*responseWaiter
-	sentToProcessor   [2]bool // the processor has been sent a part
-	readerClosed      [2]bool // the message's reader has been closed
-	responsesIgnored  [2]bool // responses about the message are dropped
-	immediateResponse *servicev3.ImmediateResponse
-	err               error // why the stream ended; io.EOF if cleanly
-	stopped           bool  // further responses are ignored
+	mu                  sync.Mutex
+	stateChanged        sync.Cond
+	queuedResponses     [2][]*procResponse // received but not yet consumed
+	queuedResponseBytes int                // memory used by responses
+	responseWaiters     [2]*responseWaiter
+	sentToProcessor     [2]bool // the processor has been sent a part
+	readerClosed        [2]bool // the message's reader has been closed
+	responsesIgnored    [2]bool // responses about the message are dropped
+	immediateResponse   *servicev3.ImmediateResponse
+	err                 error // why the stream ended; io.EOF if cleanly
+	processingStopped   bool  // further responses are ignored
 }
 
 // A responseWaiter is a pending wait for a response from the processor. The
 // processor may extend its timeout once.
 type responseWaiter struct {
-	timer           *time.Timer
-	timeoutExtended bool
-	sending         bool // the request is still being sent
-	timedOut        bool
+	timer               *time.Timer
+	timeoutExtended     bool
+	requestStillSending bool // the request is still being sent
+	timedOut            bool
 }
 
 // maxQueuedResponseBytes limits the size of the processor's responses that are
@@ -111,11 +111,12 @@ const maxQueuedResponseBytes = 1 << 20
 // sent.
 const defaultMaxMessageBytes = 4 << 20
 
-func newSession(f *httpFilter, s *settings, x *filter.Exchange) *session {
-	c := &session{f: f, settings: s, x: x, mode: s.mode, protocolConfig: &servicev3.ProtocolConfiguration{
-		RequestBodyMode: s.mode[dirRequest].bodyMode, ResponseBodyMode: s.mode[dirResponse].bodyMode,
-		SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
-	}}
+func newSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *session {
+	c := &session{parentFilter: f, routeOverridableSettings: s, x: x, mode: s.mode,
+		protocolConfig: &servicev3.ProtocolConfiguration{
+			RequestBodyMode: s.mode[dirRequest].bodyMode, ResponseBodyMode: s.mode[dirResponse].bodyMode,
+			SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
+		}}
 	c.responseMemory, c.maxMessageBytes = x.NewReservation(),
 		max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedResponseBytes)
 	c.stateChanged.L = &c.mu
@@ -133,9 +134,10 @@ var errRequestEnded = errors.New("request has already ended")
 // close ends the session. It is called when the request ends.
 func (c *session) close() {
 	c.stop()
-	if c.observeQueue != nil {
-		c.drainTimer = time.AfterFunc(c.f.deferredCloseTimeout, func() { c.cancel(errRequestEnded) })
-		close(c.observeQueue) // queued messages are still sent
+	if c.observabilityModeQueue != nil {
+		c.observabilityDrainTimer = time.AfterFunc(c.parentFilter.deferredCloseTimeout,
+			func() { c.cancel(errRequestEnded) })
+		close(c.observabilityModeQueue) // queued messages are still sent
 		return
 	}
 	c.closeStream()
@@ -147,7 +149,7 @@ func (c *session) close() {
 func (c *session) stop() (wasStopped bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	wasStopped, c.stopped = c.stopped, true
+	wasStopped, c.processingStopped = c.processingStopped, true
 	c.stateChanged.Broadcast()
 	return wasStopped
 }
@@ -156,8 +158,8 @@ func (c *session) stop() (wasStopped bool) {
 // grace period to close its side.
 func (c *session) closeStream() {
 	grace := time.Second // as in Envoy
-	if c.f.observeOnly {
-		grace = c.f.deferredCloseTimeout
+	if c.parentFilter.observabilityMode {
+		grace = c.parentFilter.deferredCloseTimeout
 	}
 	if !c.sendMu.TryLock() {
 		// A send blocks for as long as the processor does not read.
@@ -167,7 +169,7 @@ func (c *session) closeStream() {
 	}
 	defer c.sendMu.Unlock()
 	if c.stream != nil {
-		c.f.incCounter("streams_closed")
+		c.parentFilter.incCounter("streams_closed")
 	}
 	if c.sendClosed || c.stream == nil {
 		c.sendClosed = true
@@ -183,7 +185,7 @@ func (c *session) closeStream() {
 func (c *session) isStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.stopped
+	return c.processingStopped
 }
 
 // send sends q to the processor, and opens the stream if necessary. A failure
@@ -197,13 +199,13 @@ func (c *session) send(q *procRequest) error {
 	if c.sendClosed {
 		return errRequestEnded
 	}
-	c.f.incCounter("stream_msgs_sent")
+	c.parentFilter.incCounter("stream_msgs_sent")
 	if c.stream != nil {
-		c.retryRequest = nil
+		c.firstRequestForRetry = nil
 		return c.stream.Send(q)
 	}
-	c.f.incCounter("streams_started")
-	if !c.f.observeOnly {
+	c.parentFilter.incCounter("streams_started")
+	if !c.parentFilter.observabilityMode {
 		q.ProtocolConfig = c.protocolConfig
 	}
 	stream, err := c.openStream(q)
@@ -215,13 +217,13 @@ func (c *session) send(q *procRequest) error {
 		c.recordStreamEnd(err)
 		return err
 	}
-	c.stream, c.retryRequest = stream, q
+	c.stream, c.firstRequestForRetry = stream, q
 	go c.receiveLoop(stream)
 	return nil
 }
 
 func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
-	return c.service.Open(c.ctx, c.f.Clusters, processMethod, q, func(h *message.Head) {
+	return c.grpcService.Open(c.ctx, c.parentFilter.Clusters, grpcProcessMethodPath, q, func(h *message.Head) {
 		h.Fields.CopyFrom(&c.traceHeaders)
 	})
 }
@@ -230,7 +232,7 @@ func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
 // ends.
 func (c *session) receiveLoop(s *rpc.Stream) {
 	receiving := 0
-	limit := rpc.BodyLimit{MaxBytes: c.maxMessageBytes, Reserve: func(n int) bool {
+	limit := rpc.BodyLimit{MaxBytes: c.maxMessageBytes, ReserveMemory: func(n int) bool {
 		if !c.responseMemory.Grow(2 * n) { // Decoding makes a copy.
 			return false
 		}
@@ -247,15 +249,15 @@ func (c *session) receiveLoop(s *rpc.Stream) {
 			c.enqueueResponse(a)
 			continue
 		}
-		if isLimitError(err) {
+		if isProxyLimitError(err) {
 			// The stream is still open, so a send may be blocked.
 			c.cancel(err)
 		}
 		c.sendMu.Lock()
 		s.Close()
 		// The processor was closing the connection.
-		if q := c.retryRequest; q != nil && rpc.IsUnprocessed(err) && !c.sendClosed {
-			c.retryRequest = nil
+		if q := c.firstRequestForRetry; q != nil && rpc.IsUnprocessed(err) && !c.sendClosed {
+			c.firstRequestForRetry = nil
 			if s, err = c.openStream(q); err == nil {
 				c.stream = s
 				c.sendMu.Unlock()
@@ -282,18 +284,18 @@ func (c *session) recordStreamEnd(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	if !c.stopped {
+	if !c.processingStopped {
 		if err == io.EOF {
-			c.f.incCounter("streams_closed")
+			c.parentFilter.incCounter("streams_closed")
 		} else if !errors.Is(err, errMessageTimeout) {
-			c.f.incCounter("streams_failed")
+			c.parentFilter.incCounter("streams_failed")
 		}
 	}
 	c.stateChanged.Broadcast()
 }
 
 // queuedSize estimates the memory that a response uses while it is queued.
-func queuedSize(a *procResponse) int {
+func estimateQueuedResponseBytes(a *procResponse) int {
 	const overhead = 512
 	return proto.Size(a) + overhead
 }
@@ -303,14 +305,14 @@ func queuedSize(a *procResponse) int {
 func (c *session) enqueueResponse(a *procResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.stopped || c.f.observeOnly {
+	if c.processingStopped || c.parentFilter.observabilityMode {
 		return
 	}
 	if d := a.GetOverrideMessageTimeout(); d != nil {
 		c.extendTimeout(d.AsDuration())
 		return
 	}
-	if r := a.GetImmediateResponse(); r != nil && !c.f.disableImmediateResponse {
+	if r := a.GetImmediateResponse(); r != nil && !c.parentFilter.disableImmediateResponse {
 		c.immediateResponse = r
 		c.stateChanged.Broadcast()
 		return
@@ -322,24 +324,25 @@ func (c *session) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !c.sentToProcessor[s] || a.GetResponse() == nil && c.waiters[s] == nil {
+	if !c.sentToProcessor[s] || a.GetResponse() == nil && c.responseWaiters[s] == nil {
 		s = 1 - s
 	}
 	if c.responsesIgnored[s] {
 		return
 	}
-	size := queuedSize(a)
+	size := estimateQueuedResponseBytes(a)
 	if !c.responseMemory.Grow(size) {
 		c.cancel(rpc.ErrNoMemory)
 		c.stateChanged.Broadcast()
 		return
 	}
 	c.queuedResponses[s] = append(c.queuedResponses[s], a)
-	c.queuedBytes += size
+	c.queuedResponseBytes += size
 	c.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedBytes > maxQueuedResponseBytes && c.waiters[1-s] == nil && !c.stopped && !c.responsesIgnored[s] {
+	for c.queuedResponseBytes > maxQueuedResponseBytes && c.responseWaiters[1-s] == nil && !c.processingStopped &&
+		!c.responsesIgnored[s] {
 		c.stateChanged.Wait()
 	}
 }
@@ -347,15 +350,16 @@ func (c *session) enqueueResponse(a *procResponse) {
 // extendTimeout handles override_message_timeout by resetting the timeout of a
 // pending wait to d.
 func (c *session) extendTimeout(d time.Duration) {
-	for _, w := range c.waiters {
-		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond && d <= c.f.maxTimeout {
+	for _, w := range c.responseWaiters {
+		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond &&
+			d <= c.parentFilter.maxMessageTimeout {
 			w.timeoutExtended = true
 			w.timer.Reset(d)
-			c.f.incCounter("override_message_timeout_received")
+			c.parentFilter.incCounter("override_message_timeout_received")
 			return
 		}
 	}
-	c.f.incCounter("override_message_timeout_ignored")
+	c.parentFilter.incCounter("override_message_timeout_ignored")
 }
 
 // errMessageTimeout is returned if the processor does not respond within
@@ -371,52 +375,52 @@ func (immediateResponseError) Error() string { return "external processor sent a
 // nextResponse waits for the processor's next response about the message in
 // direction s. A limit of 0 means no timeout.
 func (c *session) nextResponse(s direction, limit time.Duration) (*procResponse, error) {
-	return c.awaitResponse(s, c.startWait(s, limit, false))
+	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
 // includes the time for sending, which blocks if the processor stops reading.
 func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter, error) {
-	w := c.startWait(s, c.messageTimeout(s), true)
+	w := c.startResponseWait(s, c.messageTimeout(s), true)
 	err := c.send(q)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w.sending = false; err == nil || w.timedOut || c.immediateResponse != nil {
+	if w.requestStillSending = false; err == nil || w.timedOut || c.immediateResponse != nil {
 		return w, nil
 	}
-	c.endWait(s, w)
+	c.endResponseWait(s, w)
 	// The processor's status explains more than the failure to send.
 	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
 // startWait starts the timeout for a response from the processor and returns
 // its waiter. The caller must call awaitResponse.
-func (c *session) startWait(s direction, limit time.Duration, sending bool) *responseWaiter {
+func (c *session) startResponseWait(s direction, limit time.Duration, sending bool) *responseWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := &responseWaiter{sending: sending}
+	w := &responseWaiter{requestStillSending: sending}
 	if limit > 0 {
 		w.timer = time.AfterFunc(limit, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if w.timedOut = true; w.sending {
+			if w.timedOut = true; w.requestStillSending {
 				c.cancel(errMessageTimeout)
 			}
 			c.stateChanged.Broadcast()
 		})
 	}
-	c.waiters[s] = w
+	c.responseWaiters[s] = w
 	c.stateChanged.Broadcast() // enqueueResponse may have to continue
 	return w
 }
 
 // endWait stops waiting for a response from the external processor, and
 // releases the waiter w that startWait returned. The caller must hold c.mu.
-func (c *session) endWait(s direction, w *responseWaiter) {
+func (c *session) endResponseWait(s direction, w *responseWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
-	c.waiters[s] = nil
+	c.responseWaiters[s] = nil
 }
 
 // awaitResponse blocks until the processor's response for the waiter w arrives,
@@ -424,18 +428,18 @@ func (c *session) endWait(s direction, w *responseWaiter) {
 func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	defer c.endWait(s, w)
+	defer c.endResponseWait(s, w)
 	for len(c.queuedResponses[s]) == 0 {
 		switch {
-		case c.stopped, c.readerClosed[s]:
+		case c.processingStopped, c.readerClosed[s]:
 			return nil, errRequestEnded
 		case c.immediateResponse != nil:
-			c.stopped = true
-			c.f.incCounter("stream_msgs_received")
+			c.processingStopped = true
+			c.parentFilter.incCounter("stream_msgs_received")
 			return nil, immediateResponseError{c.immediateResponse}
 		case w.timedOut && errors.Is(context.Cause(c.ctx), errMessageTimeout),
 			w.timedOut && c.ctx.Err() == nil && c.err == nil:
-			c.f.incCounter("message_timeouts")
+			c.parentFilter.incCounter("message_timeouts")
 			return nil, errMessageTimeout
 		case c.ctx.Err() != nil:
 			return nil, context.Cause(c.ctx)
@@ -447,8 +451,8 @@ func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, 
 	a := c.queuedResponses[s][0]
 	c.queuedResponses[s][0] = nil
 	c.queuedResponses[s] = c.queuedResponses[s][1:]
-	size := queuedSize(a)
-	c.queuedBytes -= size
+	size := estimateQueuedResponseBytes(a)
+	c.queuedResponseBytes -= size
 	c.responseMemory.Grow(-size)
 	c.stateChanged.Broadcast()
 	return a, nil
@@ -456,7 +460,7 @@ func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, 
 
 // cancelForDownstream cancels the stream and wakes all waiters. It is called
 // when the client disconnects or the request times out.
-func (c *session) cancelForDownstream() {
+func (c *session) cancelOnDownstreamAbort() {
 	c.cancel(callout.ErrAborted)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -479,7 +483,7 @@ func (e invalidMutationError) Error() string { return string(e) }
 // processor has a part of the body, so that the message cannot continue.
 func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	if immediate, ok := errors.AsType[immediateResponseError](err); ok {
-		c.f.incCounter("immediate_responses_sent")
+		c.parentFilter.incCounter("immediate_responses_sent")
 		return c.immediateReply(immediate.ImmediateResponse)
 	}
 	wasStopped := c.stop()
@@ -487,7 +491,7 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 		// This ends a send to a processor that has stopped reading.
 		c.cancel(errRequestEnded)
 	}
-	if isLimitError(err) {
+	if isProxyLimitError(err) {
 		// Envoy would have applied the response, so failure_mode_allow must
 		// not.
 		return new(callout.NoMemoryReply("the response of the external processor " + c.clusterName() +
@@ -499,41 +503,42 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	_, isInvalid := errors.AsType[invalidMutationError](err)
 	_, isSpurious := errors.AsType[spuriousMessageError](err)
 	if isSpurious {
-		c.f.incCounter("spurious_msgs_received")
+		c.parentFilter.incCounter("spurious_msgs_received")
 	} else if isInvalid {
-		c.f.incCounter("stream_msgs_received")
+		c.parentFilter.incCounter("stream_msgs_received")
 	}
 	open := c.failOpen && !bodyLost && !isInvalid
 	if !errors.Is(err, errRequestEnded) && !errors.Is(err, callout.ErrAborted) {
-		c.f.Outages.RecordCall("the external processor", c.clusterName(), !open, err)
+		c.parentFilter.OutageTracker.RecordCall("the external processor", c.clusterName(), !open, err)
 	}
 	if open {
-		c.f.incCounter("failure_mode_allowed")
+		c.parentFilter.incCounter("failure_mode_allowed")
 		return nil
 	}
-	c.f.incCounter("immediate_responses_sent")
+	c.parentFilter.incCounter("immediate_responses_sent")
 	r := &filter.Reply{
-		Status: c.f.errorStatus, Cause: failures.FilterFailed,
+		Status: c.parentFilter.errorStatus, Cause: failures.FilterFailed,
 		Reason: "the external processor " + c.clusterName() + " failed: " + err.Error(),
 	}
 	var statusErr *rpc.StatusError
 	switch {
 	case errors.Is(err, errMessageTimeout):
-		r.Status, r.Details = 504, "ext_proc_error_per-message_timeout_exceeded"
+		r.Status, r.ResponseCodeDetails = 504, "ext_proc_error_per-message_timeout_exceeded"
 	case isInvalid, isSpurious:
-		r.Details = sanitizeDetails(err.Error())
+		r.ResponseCodeDetails = sanitizeResponseCodeDetails(err.Error())
 	case errors.As(err, &statusErr):
-		r.Details = sanitizeDetails(fmt.Sprintf("ext_proc_error_gRPC_error_%d{%s}", statusErr.Code, statusErr.Message))
+		r.ResponseCodeDetails = sanitizeResponseCodeDetails(fmt.Sprintf("ext_proc_error_gRPC_error_%d{%s}",
+			statusErr.Code, statusErr.Message))
 	case c.httpService != nil:
-		r.Details = "ext_proc_error_HTTP_ERROR"
+		r.ResponseCodeDetails = "ext_proc_error_HTTP_ERROR"
 	default:
-		r.Details = "ext_proc_error_gRPC_error_14{" + sanitizeDetails(err.Error()) + "}"
+		r.ResponseCodeDetails = "ext_proc_error_gRPC_error_14{" + sanitizeResponseCodeDetails(err.Error()) + "}"
 	}
 	return r
 }
 
 // isLimitError reports whether err was caused by one of the proxy's own limits.
-func isLimitError(err error) bool {
+func isProxyLimitError(err error) bool {
 	return errors.Is(err, rpc.ErrNoMemory) || errors.Is(err, rpc.ErrResponseTooLarge)
 }
 
@@ -543,14 +548,15 @@ func (c *session) clusterName() string {
 	if c.httpService != nil {
 		return c.httpService.Cluster
 	}
-	return c.service.Cluster
+	return c.grpcService.Cluster
 }
 
 // immediateReply converts the processor's immediate response to a local reply.
 func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 	out := &filter.Reply{
-		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()), Details: sanitizeDetails(r.GetDetails()),
-		Reason: "the external processor sent an immediate response",
+		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()),
+		ResponseCodeDetails: sanitizeResponseCodeDetails(r.GetDetails()),
+		Reason:              "the external processor sent an immediate response",
 	}
 	if out.Status < 200 || out.Status > 599 {
 		out.Status = 200
@@ -559,8 +565,8 @@ func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 		out.GRPCStatus = telemetry.GRPC(r.GetGrpcStatus().GetStatus())
 	}
 	var h header.Fields
-	if err := c.f.applyHeaderMutation(callout.HeaderView{Fields: &h}, r.GetHeaders(), false); err != nil {
-		c.f.Log.Debug("failed to apply the headers of an external processor's response", "error", err)
+	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: &h}, r.GetHeaders(), false); err != nil {
+		c.parentFilter.Log.Debug("failed to apply the headers of an external processor's response", "error", err)
 	}
 	for name, value := range h.Lines {
 		out.Headers = append(out.Headers, name, value)

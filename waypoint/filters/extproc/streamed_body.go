@@ -25,27 +25,27 @@ type streamedBody struct {
 	session   *session
 	direction direction
 	messageMode
-	source  filter.BodySource
-	memory  *filter.Reservation // reserves chunks
-	sending atomic.Bool         // sendLoop is sending a chunk
+	source            filter.BodySource
+	memoryReservation *filter.Reservation // reserves chunks
+	sendingChunk      atomic.Bool         // sendLoop is sending a chunk
 
 	// The following fields are guarded by session.mu.
-	chunks          []bodyChunk // read but not yet forwarded
-	queuedBytes     int         // total size of chunks
-	heldByProcessor bool        // only the processor has part of the body
-	sourceEnded     bool        // source has returned io.EOF
-	sourceTrailers  *header.Fields
-	sourceErr       error
-	closed          bool
+	queuedChunks         []bodyChunk // read but not yet forwarded
+	queuedBytes          int         // total size of chunks
+	processorHasOnlyCopy bool        // only the processor has part of the body
+	sourceEnded          bool        // source has returned io.EOF
+	sourceTrailers       *header.Fields
+	sourceErr            error
+	closed               bool
 	// bypassed is written before the first Read, so the reader needs no lock.
-	bypassed bool
+	processorBypassed bool
 
 	// The following fields belong to the goroutine that calls Read.
-	started  bool
-	unread   []byte
-	done     bool
-	trailer  *header.Fields
-	replaced bool // the processor replaced the whole message
+	sendLoopStarted     bool
+	unreadBytes         []byte
+	done                bool
+	trailer             *header.Fields
+	replacedByProcessor bool // the processor replaced the whole message
 }
 
 type bodyChunk struct {
@@ -62,7 +62,8 @@ const maxQueuedChunkBytes = 256 << 10
 // one, and starts streaming it to the processor.
 func (c *session) newStreamedBody(s direction) *streamedBody {
 	f := &streamedBody{
-		session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.NewReservation(),
+		session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(),
+		memoryReservation: c.x.NewReservation(),
 	}
 	c.x.OnEnd(f.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
@@ -74,7 +75,7 @@ func (c *session) newStreamedBody(s direction) *streamedBody {
 }
 
 func (f *streamedBody) start() {
-	f.started = true
+	f.sendLoopStarted = true
 	go f.sendLoop()
 }
 
@@ -85,34 +86,36 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.bypassed, c.responsesIgnored[f.direction] = true, true
+	f.processorBypassed, c.responsesIgnored[f.direction] = true, true
 	for _, a := range c.queuedResponses[f.direction] {
-		c.queuedBytes -= queuedSize(a)
-		c.responseMemory.Grow(-queuedSize(a))
+		c.queuedResponseBytes -= estimateQueuedResponseBytes(a)
+		c.responseMemory.Grow(-estimateQueuedResponseBytes(a))
 	}
 	c.queuedResponses[f.direction] = nil
 	// No response is awaited any more, so nothing else would end a blocked
 	// send.
-	time.AfterFunc(c.f.timeout, func() {
-		if f.sending.Load() {
+	time.AfterFunc(c.parentFilter.messageTimeout, func() {
+		if f.sendingChunk.Load() {
 			c.cancel(errMessageTimeout)
 		}
 	})
 	c.stateChanged.Broadcast()
-	return f.heldByProcessor
+	return f.processorHasOnlyCopy
 }
 
 // isHeldByProcessor reports whether only the processor has a part of the body,
 // which would be lost if the processor stopped responding.
-func (f *streamedBody) isHeldByProcessor() bool {
+func (f *streamedBody) isOnlyCopyAtProcessor() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
-	return f.heldByProcessor
+	return f.processorHasOnlyCopy
 }
 
 // replace discards the original body and makes b the whole body that is
 // forwarded.
-func (f *streamedBody) replace(b []byte) { f.unread, f.done, f.replaced = b, true, true }
+func (f *streamedBody) replace(b []byte) {
+	f.unreadBytes, f.done, f.replacedByProcessor = b, true, true
+}
 
 // sendLoop reads the original body and sends each chunk to the processor as it
 // arrives.
@@ -154,17 +157,18 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 		c.mu.Unlock()
 		return false
 	}
-	if !f.memory.Resize(f.queuedBytes + len(b)) {
+	if !f.memoryReservation.Resize(f.queuedBytes + len(b)) {
 		b, tail, err = nil, nil,
 			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
 	}
-	processing := !c.stopped && !f.bypassed && f.bodyMode != extprocv3.ProcessingMode_NONE
+	processing := !c.processingStopped && !f.processorBypassed && f.bodyMode != extprocv3.ProcessingMode_NONE
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
 	if f.isDuplex() && processing {
-		f.heldByProcessor = f.heldByProcessor || sends
+		f.processorHasOnlyCopy = f.processorHasOnlyCopy || sends
 	} else if len(b) > 0 || sends {
-		f.chunks = append(f.chunks, bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
+		f.queuedChunks = append(f.queuedChunks,
+			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
 		f.queuedBytes += len(b)
 	}
 	f.sourceTrailers, f.sourceEnded = tail, err == io.EOF
@@ -173,9 +177,9 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 		// The reader waits for the processor without a timeout.
 		c.readerClosed[f.direction] = c.readerClosed[f.direction] || f.isDuplex()
 	}
-	stopped := c.stopped || f.bypassed
-	f.sending.Store(sends)
-	defer f.sending.Store(false)
+	stopped := c.processingStopped || f.processorBypassed
+	f.sendingChunk.Store(sends)
+	defer f.sendingChunk.Store(false)
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
 	if sends {
@@ -189,10 +193,10 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 
 // Read implements [filter.BodySource].
 func (f *streamedBody) Read(p []byte) (int, error) {
-	if !f.started {
+	if !f.sendLoopStarted {
 		f.start()
 	}
-	for len(f.unread) == 0 {
+	for len(f.unreadBytes) == 0 {
 		if f.done {
 			return 0, io.EOF
 		}
@@ -200,57 +204,58 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	n := copy(p, f.unread)
-	f.unread = f.unread[n:]
+	n := copy(p, f.unreadBytes)
+	f.unreadBytes = f.unreadBytes[n:]
 	return n, nil
 }
 
 // nextChunk waits for the next chunk to forward and stores it in f.unread.
 func (f *streamedBody) nextChunk() error {
-	if f.isDuplex() && !f.bypassed && (f.isHeldByProcessor() || !f.session.isStopped()) {
+	if f.isDuplex() && !f.processorBypassed && (f.isOnlyCopyAtProcessor() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
 	}
 	c := f.session
 	c.mu.Lock()
-	for len(f.chunks) == 0 && !f.sourceEnded && f.sourceErr == nil && !f.closed {
+	for len(f.queuedChunks) == 0 && !f.sourceEnded && f.sourceErr == nil && !f.closed {
 		c.stateChanged.Wait()
 	}
 	switch {
 	case f.closed:
 		c.mu.Unlock()
 		return errRequestEnded
-	case len(f.chunks) == 0 && f.sourceErr != nil:
+	case len(f.queuedChunks) == 0 && f.sourceErr != nil:
 		c.mu.Unlock()
 		return f.sourceErr
-	case len(f.chunks) == 0:
+	case len(f.queuedChunks) == 0:
 		c.mu.Unlock()
 		return f.finishTrailers()
 	}
-	p, stopped := f.chunks[0], c.stopped
+	p, stopped := f.queuedChunks[0], c.processingStopped
 	c.mu.Unlock()
 	b := p.bytes
-	if p.sentToProcessor && !stopped && !f.bypassed {
-		if out, err := f.processedChunk(p); err == nil {
+	if p.sentToProcessor && !stopped && !f.processorBypassed {
+		if out, err := f.awaitProcessedChunk(p); err == nil {
 			b = out
 		} else if err = f.handleError(err); err != nil {
 			return err
 		}
 	}
 	c.mu.Lock()
-	f.chunks[0] = bodyChunk{}
-	f.chunks = f.chunks[1:]
+	f.queuedChunks[0] = bodyChunk{}
+	f.queuedChunks = f.queuedChunks[1:]
 	f.queuedBytes -= len(p.bytes)
-	f.memory.Resize(f.queuedBytes)
+	f.memoryReservation.Resize(f.queuedBytes)
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
-	f.unread = b
+	f.unreadBytes = b
 	return nil
 }
 
 // processedChunk waits for the processor's response about the chunk p, and
 // returns the bytes to forward instead of p.
-func (f *streamedBody) processedChunk(p bodyChunk) ([]byte, error) {
-	a, err := f.session.nextResponse(f.direction, max(f.session.f.timeout-time.Since(p.receivedAt), time.Nanosecond))
+func (f *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
+	a, err := f.session.nextResponse(f.direction,
+		max(f.session.parentFilter.messageTimeout-time.Since(p.receivedAt), time.Nanosecond))
 	if err != nil {
 		return nil, err
 	}
@@ -269,10 +274,10 @@ func (f *streamedBody) processedChunk(p bodyChunk) ([]byte, error) {
 // waits for the response and applies it.
 func (f *streamedBody) finishTrailers() error {
 	f.done, f.trailer = true, f.sourceTrailers
-	if f.sourceTrailers == nil || !f.sendTrailers || f.bypassed || f.session.isStopped() {
+	if f.sourceTrailers == nil || !f.sendTrailers || f.processorBypassed || f.session.isStopped() {
 		return nil
 	}
-	a, err := f.session.nextResponse(f.direction, f.session.f.timeout)
+	a, err := f.session.nextResponse(f.direction, f.session.parentFilter.messageTimeout)
 	if err == nil {
 		err = f.session.applyTrailersResponse(f.direction, f.sourceTrailers, a)
 	}
@@ -304,8 +309,8 @@ func (f *streamedBody) nextDuplexChunk() error {
 	}
 	switch streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse(); {
 	case streamed != nil:
-		f.session.f.incCounter("stream_msgs_received")
-		f.unread, f.done = streamed.GetBody(), streamed.GetEndOfStream()
+		f.session.parentFilter.incCounter("stream_msgs_received")
+		f.unreadBytes, f.done = streamed.GetBody(), streamed.GetEndOfStream()
 	case t != nil:
 		f.done = true
 		f.session.mu.Lock()
@@ -322,7 +327,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 	}
 	if f.done {
 		f.session.mu.Lock()
-		f.heldByProcessor = false
+		f.processorHasOnlyCopy = false
 		f.session.mu.Unlock()
 	}
 	return nil
@@ -331,7 +336,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 // handleError returns the local reply that aborts the body after err. It
 // returns nil if the rest of the body passes without the processor.
 func (f *streamedBody) handleError(err error) error {
-	if r := f.session.replyForError(err, f.isHeldByProcessor()); r != nil {
+	if r := f.session.replyForError(err, f.isOnlyCopyAtProcessor()); r != nil {
 		return r
 	}
 	return nil
@@ -339,7 +344,7 @@ func (f *streamedBody) handleError(err error) error {
 
 // Buffered implements [filter.BodySource].
 func (f *streamedBody) Buffered() (n int, complete bool) {
-	return len(f.unread), f.done && f.trailer == nil
+	return len(f.unreadBytes), f.done && f.trailer == nil
 }
 
 // Trailer implements [filter.BodySource].
@@ -351,7 +356,7 @@ func (f *streamedBody) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.closed = true
-	if w := c.waiters[f.direction]; w != nil { // only the reader can be waiting now
+	if w := c.responseWaiters[f.direction]; w != nil { // only the reader can be waiting now
 		c.readerClosed[f.direction] = true
 	}
 	c.stateChanged.Broadcast()

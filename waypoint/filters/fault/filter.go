@@ -59,12 +59,13 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 		}
 		return &httpFilter{
 			Named: name, faultSettings: s, randN: randN,
-			delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
-			faultOverflows: stats.Counter("http.fault.faults_overflow"),
-			activeGauge:    stats.Gauge("http.fault.active_faults"),
+			injectedDelayCount: stats.Counter("http.fault.delays_injected"),
+			injectedAbortCount: stats.Counter("http.fault.aborts_injected"),
+			faultOverflows:     stats.Counter("http.fault.faults_overflow"),
+			activeFaultsGauge:  stats.Gauge("http.fault.active_faults"),
 		}, nil
 	})
-	return filter.WithPerRoute(out, compile)
+	return filter.WithPerRouteConfig(out, compile)
 }
 
 // faultSettings is a compiled HTTPFault message.
@@ -153,7 +154,7 @@ func shouldInject(s callout.Fraction, x *filter.Exchange, header string, randN f
 			s.Numerator = min(s.Numerator, v)
 		}
 	}
-	return s.SampleWith(randN)
+	return s.SampleWithRand(randN)
 }
 
 // parseUintHeader parses the first value of a request header as an unsigned
@@ -195,7 +196,8 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 	}
 	r = filter.Reply{
 		Status: a.status, GRPCStatus: a.grpcStatus, Body: a.body,
-		Details: "fault_filter_abort", Flag: telemetry.FlagFaultInjected, Cause: failures.FaultInjected,
+		ResponseCodeDetails: "fault_filter_abort", ResponseFlag: telemetry.FlagFaultInjected,
+		Cause: failures.FaultInjected,
 	}
 	percentage := ""
 	if a.headerControlled {
@@ -218,15 +220,15 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 type httpFilter struct {
 	filter.Named
 	*faultSettings
-	randN                          func(n uint64) uint64
-	activeFaults                   atomic.Int64 // unfinished requests with a fault
-	delays, aborts, faultOverflows *metrics.Counter
-	activeGauge                    *metrics.Gauge
+	randN                                                  func(n uint64) uint64
+	activeFaults                                           atomic.Int64 // unfinished requests with a fault
+	injectedDelayCount, injectedAbortCount, faultOverflows *metrics.Counter
+	activeFaultsGauge                                      *metrics.Gauge
 }
 
 // Request injects the configured delay and then the configured abort.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.PerRouteOr(x, f.Name(), f.faultSettings)
+	s := filter.PerRouteConfigOr(x, f.Name(), f.faultSettings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
@@ -241,7 +243,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if d := s.delay.delayFor(x, f.randN); d > 0 {
-		f.recordFault(x, s, telemetry.FlagDelayInjected, f.delays)
+		f.recordFault(x, s, telemetry.FlagDelayInjected, f.injectedDelayCount)
 		if !x.Wait(d) {
 			return filter.Continue // the request was aborted while waiting
 		}
@@ -250,7 +252,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !ok {
 		return filter.Continue
 	}
-	f.recordFault(x, s, telemetry.FlagFaultInjected, f.aborts)
+	f.recordFault(x, s, telemetry.FlagFaultInjected, f.injectedAbortCount)
 	return x.Reply(r)
 }
 
@@ -262,18 +264,18 @@ func (f *httpFilter) recordFault(x *filter.Exchange, s *faultSettings, flag tele
 	if s.metadata != nil {
 		x.Metadata.Merge(f.Name(), s.metadata)
 	}
-	if x.Local(f) == nil {
-		x.SetLocal(f, true)
+	if x.PerFilterValue(f) == nil {
+		x.SetPerFilterValue(f, true)
 		f.activeFaults.Add(1)
-		f.activeGauge.Add(1)
+		f.activeFaultsGauge.Add(1)
 	}
 }
 
 // Finish removes the request from the count of active faults.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if x.Local(f) != nil {
-		x.SetLocal(f, nil)
+	if x.PerFilterValue(f) != nil {
+		x.SetPerFilterValue(f, nil)
 		f.activeFaults.Add(-1)
-		f.activeGauge.Add(-1)
+		f.activeFaultsGauge.Add(-1)
 	}
 }

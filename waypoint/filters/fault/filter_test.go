@@ -17,7 +17,7 @@ import (
 // configuration. The filter's random number generator returns the entries of
 // randomValues in order.
 type faultFixture struct {
-	f                  *httpFilter
+	faultFilter        *httpFilter
 	compiler           filter.Compiler[filter.HTTP]
 	stats              *metrics.Stats
 	randomValues       []uint64
@@ -35,20 +35,20 @@ func newFixture(t *testing.T) *faultFixture {
 		r.randomValues = r.randomValues[1:]
 		return d
 	})
-	r.f = MustCompile(t, r.compiler, "envoy.filters.http.fault", &faultv3.HTTPFault{}).(*httpFilter)
+	r.faultFilter = MustCompile(t, r.compiler, "envoy.filters.http.fault", &faultv3.HTTPFault{}).(*httpFilter)
 	return r
 }
 
 func (r *faultFixture) sendRequest(t *testing.T, config string, headers ...string) (*filter.Exchange, filter.Action) {
 	t.Helper()
-	route, err := r.compiler.NewRoute(ParseJSON(t, &faultv3.HTTPFault{}, config))
+	route, err := r.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/", headers...)
 	SetPerRoute(x, route)
-	CallbacksOf(x).Aborted = r.clientDisconnected
-	a := r.f.Request(x)
+	CallbacksOf(x).ClientAborted = r.clientDisconnected
+	a := r.faultFilter.Request(x)
 	r.totalDelay = CallbacksOf(x).TotalWait
 	return x, a
 }
@@ -67,7 +67,7 @@ const fullPercentage = `"percentage":{"numerator":100}`
 func TestEmptyConfigInjectsNothing(t *testing.T) {
 	r := newFixture(t)
 	x := New("GET", "/")
-	if r.f.Request(x) != filter.Continue || x.Record.Flags != 0 {
+	if r.faultFilter.Request(x) != filter.Continue || x.Record.Flags != 0 {
 		t.Error("the empty filter did something")
 	}
 }
@@ -79,16 +79,16 @@ func TestAbort(t *testing.T) {
 		t.Fatal("not aborted")
 	}
 	got := x.TakeReply()
-	if got.Status != 418 || got.Body != "fault filter abort" || got.Details != "fault_filter_abort" ||
-		got.Flag != telemetry.FlagFaultInjected {
+	if got.Status != 418 || got.Body != "fault filter abort" || got.ResponseCodeDetails != "fault_filter_abort" ||
+		got.ResponseFlag != telemetry.FlagFaultInjected {
 		t.Errorf("%+v", got)
 	}
 	if x.Metadata.Get("envoy.filters.http.fault", "why").GetStringValue() != "test" {
 		t.Error("filter_metadata was not written")
 	}
 	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 0, "active_faults": 1})
-	r.f.Finish(x)
-	r.f.Finish(x)
+	r.faultFilter.Finish(x)
+	r.faultFilter.Finish(x)
 	r.expectStats(t, map[string]uint64{"active_faults": 0})
 }
 
@@ -109,7 +109,7 @@ func TestDelayThenAbort(t *testing.T) {
 		t.Errorf("%v after %v, flags %v", a, r.totalDelay, x.Record.Flags)
 	}
 	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
-	r.f.Finish(x)
+	r.faultFilter.Finish(x)
 	// A client that disconnects during the delay gets no abort reply.
 	r.clientDisconnected = true
 	if x, a = r.sendRequest(t, config); a != filter.Continue || x.Record.Flags.String() != "DI" {
@@ -148,7 +148,7 @@ func TestMaxActiveFaults(t *testing.T) {
 		t.Error("a second fault at the same time")
 	}
 	r.expectStats(t, map[string]uint64{"faults_overflow": 1})
-	r.f.Finish(first)
+	r.faultFilter.Finish(first)
 	if _, a = r.sendRequest(t, config); a != filter.Stop {
 		t.Error("the first is over, and no fault came")
 	}
@@ -216,14 +216,14 @@ func TestUnsupportedConfig(t *testing.T) {
 		`{"delay":{}}`:                    "FaultDelaySecifier",
 		`{"delay":{"fixed_delay":"-1s"}}`: "FixedDelay",
 	} {
-		if _, err := c.NewRoute(ParseJSON(t, &faultv3.HTTPFault{}, config)); err == nil ||
+		if _, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v", config, err)
 		}
 	}
-	v, err := c.NewRoute(ParseJSON(t, &faultv3.HTTPFault{},
+	v, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{},
 		`{"response_rate_limit":{"fixed_limit":{"limit_kbps":1}},"abort_percent_runtime":"x"}`))
-	if err != nil || len(Notes(v)) != 2 {
-		t.Errorf("notes %q, error %v", Notes(v), err)
+	if err != nil || len(IgnoredSettingWarnings(v)) != 2 {
+		t.Errorf("notes %q, error %v", IgnoredSettingWarnings(v), err)
 	}
 }

@@ -66,16 +66,16 @@ func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldP
 // A fieldBinding is a value from the request's path or query for a field of the
 // gRPC request message.
 type fieldBinding struct {
-	field    fieldPath
-	value    string
-	fromPath bool
+	field       fieldPath
+	value       string
+	fromURLPath bool
 }
 
 // parseBindings returns the values that the URL supplies for fields of the gRPC
 // request message: first those from the query parameters, and then those from
 // the path variables of the rule r. It returns an error that names an unknown
 // field, unless the configuration ignores unknown fields.
-func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (all []fieldBinding, _ error) {
+func (t *transcoder) parseURLFieldBindings(r *httpRule, path []string, query string) (all []fieldBinding, _ error) {
 	o := t.options
 	lenient := o.GetIgnoreUnknownQueryParameters() || o.GetCaptureUnknownQueryParameters()
 	for parameter := range strings.SplitSeq(query, "&") {
@@ -99,7 +99,8 @@ func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (al
 		if v.endSegment-v.startSegment > 1 || v.startSegment == r.multiWildcardIndex {
 			keep = charsKeptEscaped(o.GetUrlUnescapeSpec())
 		}
-		text := strings.Join(path[r.pathIndex(v.startSegment, len(path)):r.pathIndex(v.endSegment, len(path))], "/")
+		text := strings.Join(path[r.requestPathSegmentIndex(v.startSegment,
+			len(path)):r.requestPathSegmentIndex(v.endSegment, len(path))], "/")
 		if field, err := parseFieldPath(r.method.Input(), v.field); err == nil {
 			all = append(all, fieldBinding{field, unescape(text, keep), true})
 		} else if !lenient {
@@ -142,13 +143,13 @@ func unescape(text, keep string) string {
 // request message m, which already holds the fields from the body. The body
 // takes precedence over the query. The path takes precedence over both, because
 // policies have matched on the path.
-func (c *transcodedCall) applyBindings(m protoreflect.Message) error {
+func (c *transcodedCall) applyURLFieldBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
-	inBody := make([]bool, len(c.bindings))
-	for i, b := range c.bindings {
+	inBody := make([]bool, len(c.urlFieldBindings))
+	for i, b := range c.urlFieldBindings {
 		inBody[i] = b.field[:len(b.field)-1].mutableMessage(m).Has(b.field.last())
 	}
-	for i, b := range c.bindings {
+	for i, b := range c.urlFieldBindings {
 		parent, f := b.field[:len(b.field)-1].mutableMessage(m), b.field.last()
 		v, err := c.parseFieldValue(parent, f, b.value)
 		switch {
@@ -158,7 +159,7 @@ func (c *transcodedCall) applyBindings(m protoreflect.Message) error {
 			parent.Mutable(f).List().Append(v)
 		case inBody[i] && strict && !v.Equal(parent.Get(f)):
 			return fmt.Errorf("%s: the value in the body conflicts with %q", f.Name(), b.value)
-		case b.fromPath || !inBody[i]:
+		case b.fromURLPath || !inBody[i]:
 			parent.Set(f, v)
 		}
 	}

@@ -58,13 +58,13 @@ func HTTP() filter.Compiler[filter.HTTP] {
 		t, err := compile(c)
 		return &httpFilter{Named: name, transcoder: t}, err
 	})
-	return filter.WithPerRoute(out, compile)
+	return filter.WithPerRouteConfig(out, compile)
 }
 
 // A transcoder is a compiled GrpcJsonTranscoder configuration.
 type transcoder struct {
 	options *transcoderv3.GrpcJsonTranscoder
-	rules   ruleSet
+	rules   httpRuleSet
 	codec
 }
 
@@ -109,13 +109,13 @@ type httpFilter struct {
 type transcodedCall struct {
 	*transcoder
 	*httpRule
-	bindings []fieldBinding
+	urlFieldBindings []fieldBinding
 	// maxRequestBytes and maxResponseBytes limit the size of each message.
 	maxRequestBytes, maxResponseBytes int
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	t := filter.PerRouteOr(x, f.Name(), f.transcoder)
+	t := filter.PerRouteConfigOr(x, f.Name(), f.transcoder)
 	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" ||
 		message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
 		return filter.Continue
@@ -133,12 +133,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	c.maxRequestBytes = cmp.Or(int(t.options.GetMaxRequestBodySize().GetValue()), limit)
 	c.maxResponseBytes = cmp.Or(int(t.options.GetMaxResponseBodySize().GetValue()), limit)
-	x.SetLocal(f, c)
+	x.SetPerFilterValue(f, c)
 	return c.transcodeRequest(x)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*transcodedCall); ok {
+	if c, ok := x.PerFilterValue(f).(*transcodedCall); ok {
 		c.transcodeResponse(x)
 	}
 }

@@ -281,7 +281,7 @@ func TestConfigErrorsAndNotes(t *testing.T) {
 			t.Errorf("%v, want a word about %s", err, want)
 		}
 	}
-	if notes := Notes(shopFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
+	if notes := IgnoredSettingWarnings(shopFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
 		t.Error(notes)
 	}
 }

@@ -25,19 +25,19 @@ type httpRule struct {
 	requestBodyField, responseBodyField fieldPath
 	// rawRequest and rawResponse are true if the corresponding body is a
 	// google.api.HttpBody, which holds bytes of any content type.
-	rawRequest, rawResponse bool
+	requestIsHTTPBody, responseIsHTTPBody bool
 }
 
 // A ruleSet holds the HTTP rules of all services, in the order in which they
 // are tried.
-type ruleSet struct {
+type httpRuleSet struct {
 	rules       []*httpRule
 	customVerbs map[string]bool
 }
 
 // load adds the HTTP rules of the named services. If autoMapping is true, a
 // method without a rule is mapped to POST /package.Service/Method.
-func (rs *ruleSet) load(files *protoregistry.Files, services []string, autoMapping bool) error {
+func (rs *httpRuleSet) load(files *protoregistry.Files, services []string, autoMapping bool) error {
 	rs.customVerbs = map[string]bool{}
 	for _, name := range services {
 		d, err := files.FindDescriptorByName(protoreflect.FullName(name))
@@ -64,24 +64,25 @@ func (rs *ruleSet) load(files *protoregistry.Files, services []string, autoMappi
 	return nil
 }
 
-func (rs *ruleSet) add(m protoreflect.MethodDescriptor, path string, annotation *annotations.HttpRule) error {
-	if httpMethod, text := rulePattern(annotation); text != "" {
+func (rs *httpRuleSet) add(m protoreflect.MethodDescriptor, path string, annotation *annotations.HttpRule) error {
+	if httpMethod, text := ruleMethodAndPath(annotation); text != "" {
 		r := &httpRule{method: m, grpcPath: path, httpMethod: httpMethod}
 		var err error
 		if r.pathTemplate, err = parseTemplate(text); err != nil {
 			return fmt.Errorf("%s: %w", text, err)
 		}
-		if r.requestBodyField, r.rawRequest, err = resolveBodyField(m.Input(), annotation.GetBody()); err != nil {
+		if r.requestBodyField, r.requestIsHTTPBody, err = resolveBodyField(m.Input(),
+			annotation.GetBody()); err != nil {
 			return fmt.Errorf("body: %w", err)
 		}
-		if r.responseBodyField, r.rawResponse, err = resolveBodyField(m.Output(),
+		if r.responseBodyField, r.responseIsHTTPBody, err = resolveBodyField(m.Output(),
 			annotation.GetResponseBody()); err != nil {
 			return fmt.Errorf("response_body: %w", err)
 		}
 		if len(r.responseBodyField) > 0 && !isSingularMessage(r.responseBodyField.last()) {
 			return fmt.Errorf("response_body: %s is not a message field", annotation.GetResponseBody())
 		}
-		rs.rules, rs.customVerbs[r.verb] = append(rs.rules, r), true
+		rs.rules, rs.customVerbs[r.customVerb] = append(rs.rules, r), true
 	}
 	for _, more := range annotation.GetAdditionalBindings() {
 		if err := rs.add(m, path, more); err != nil {
@@ -92,7 +93,7 @@ func (rs *ruleSet) add(m protoreflect.MethodDescriptor, path string, annotation 
 }
 
 // rulePattern returns the HTTP method and the path template of r.
-func rulePattern(r *annotations.HttpRule) (method, path string) {
+func ruleMethodAndPath(r *annotations.HttpRule) (method, path string) {
 	switch p := r.GetPattern().(type) {
 	case *annotations.HttpRule_Get:
 		return http.MethodGet, p.Get
@@ -135,7 +136,7 @@ const (
 // path must not include the query. It returns nil if no rule matches. If
 // anyVerb is true, a colon in the last segment starts a custom verb even if no
 // rule has that verb.
-func (rs *ruleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
+func (rs *httpRuleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
 	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&
 		(anyVerb || rs.customVerbs[path[i+1:]]) {
@@ -143,7 +144,7 @@ func (rs *ruleSet) find(method, path string, anyVerb bool) (*httpRule, []string)
 	}
 	segments := strings.Split(strings.TrimRight(path, "/"), "/")[1:]
 	for _, r := range rs.rules {
-		if (r.httpMethod == method || r.httpMethod == "*") && r.verb == verb && r.matches(segments) {
+		if (r.httpMethod == method || r.httpMethod == "*") && r.customVerb == verb && r.matches(segments) {
 			return r, segments
 		}
 	}

@@ -26,7 +26,7 @@ const maxMessageDepth = 100
 // defaultSplitThreshold is the size in bytes above which a message is converted
 // in parts. It keeps the memory for one conversion small, because data that is
 // decoded into maps and dynamic messages can use a hundred times its size.
-const defaultSplitThreshold = 2 << 10
+const defaultLargeMessageBytes = 2 << 10
 
 // A codec converts between protobuf messages and JSON.
 type codec struct {
@@ -36,7 +36,7 @@ type codec struct {
 	caseInsensitiveEnums bool
 	// splitThresholdBytes is the size in bytes above which a message is
 	// converted in parts.
-	splitThresholdBytes int
+	largeMessageBytes int
 }
 
 func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) codec {
@@ -50,7 +50,7 @@ func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) co
 			EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
 		},
 		addWhitespace: p.GetAddWhitespace(), caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(),
-		splitThresholdBytes: defaultSplitThreshold,
+		largeMessageBytes: defaultLargeMessageBytes,
 	}
 }
 

@@ -27,10 +27,10 @@ import (
 // concatenates the results, which protobuf defines as merging them.
 type jsonToProtoConverter struct {
 	codec
-	memory        *filter.Reservation
-	out           []byte
-	reservedBytes int // bytes reserved for out
-	depth         int
+	memoryReservation *filter.Reservation
+	protoOutput       []byte
+	reservedBytes     int // bytes reserved for out
+	nestingDepth      int
 }
 
 var errTooDeep = errors.New("message is nested too deeply")
@@ -50,47 +50,47 @@ func (c *transcodedCall) encodeLargeBody(
 	case !json.Valid(body):
 		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
 	}
-	e := &jsonToProtoConverter{codec: c.codec, memory: memory}
+	e := &jsonToProtoConverter{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	e.unmarshalOptions.AllowPartial = true
 	if err := e.encodeAtPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
-		return e.out, err
+		return e.protoOutput, err
 	}
 	var paths []fieldPath
-	for _, b := range c.bindings {
+	for _, b := range c.urlFieldBindings {
 		if !b.field.last().IsList() { // Bindings append to lists.
 			paths = append(paths, b.field)
 		}
 	}
 	if len(paths) == 0 {
-		return e.out, nil
+		return e.protoOutput, nil
 	}
-	rest, bound := extractFields(e.out, paths)
-	return rest, withReservedMemory(memory, structureCostPerByte*len(bound), func() error {
+	rest, bound := splitProtoByFieldPaths(e.protoOutput, paths)
+	return rest, withReservedMemory(memory, structureMemoryPerInputByte*len(bound), func() error {
 		return proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(bound, m)
 	})
 }
 
 // extractFields splits an encoded message into the fields at paths and the
 // rest.
-func extractFields(wire []byte, paths []fieldPath) (rest, extracted []byte) {
+func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 	rest = make([]byte, 0, len(wire))
 	for f := range wireFields(wire) {
 		var below []fieldPath
 		whole := false
 		for _, p := range paths {
 			if p[0].Number() == f.number {
-				below, whole = append(below, p[1:]), whole || len(p) == 1 || f.kind != protowire.BytesType
+				below, whole = append(below, p[1:]), whole || len(p) == 1 || f.wireType != protowire.BytesType
 			}
 		}
 		switch {
 		case whole:
-			extracted = append(extracted, f.encoded...)
+			extracted = append(extracted, f.bytesWithTag...)
 		case below != nil:
-			r, x := extractFields(f.payload, below)
+			r, x := splitProtoByFieldPaths(f.payload, below)
 			rest, extracted = appendField(rest, f.number, r), appendField(extracted, f.number, x)
 		default:
-			rest = append(rest, f.encoded...)
+			rest = append(rest, f.bytesWithTag...)
 		}
 	}
 	return rest, extracted
@@ -112,33 +112,34 @@ func (e *jsonToProtoConverter) encodeAtPath(d protoreflect.MessageDescriptor, p 
 // without splitting it, and appends the encoding to the output. The argument
 // cost is the number of bytes of memory to reserve during the conversion.
 func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
-	return withReservedMemory(e.memory, cost, func() (err error) {
+	return withReservedMemory(e.memoryReservation, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)
 		if err := e.parseJSON(text, m, nil); err != nil {
 			return err
 		}
-		e.out, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.out, m)
-		return cmp.Or(err, e.reserveOutput())
+		e.protoOutput, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.protoOutput,
+			m)
+		return cmp.Or(err, e.reserveOutputMemory())
 	})
 }
 
-func (e *jsonToProtoConverter) reserveOutput() error {
-	if !e.memory.Grow(cap(e.out) - e.reservedBytes) {
+func (e *jsonToProtoConverter) reserveOutputMemory() error {
+	if !e.memoryReservation.Grow(cap(e.protoOutput) - e.reservedBytes) {
 		return filter.ErrNoMemory
 	}
-	e.reservedBytes = cap(e.out)
+	e.reservedBytes = cap(e.protoOutput)
 	return nil
 }
 
 // convertField converts the JSON value of the field f to protobuf without
 // splitting it, and appends the encoding to the output.
 func (e *jsonToProtoConverter) convertField(f protoreflect.FieldDescriptor, value []byte) error {
-	d, cost := f.ContainingMessage(), structureCostPerByte*len(value)
+	d, cost := f.ContainingMessage(), structureMemoryPerInputByte*len(value)
 	if isSingleString(value) {
-		cost = scalarCostPerByte * len(value)
+		cost = scalarMemoryPerInputByte * len(value)
 	}
 	// These are written as their only field.
-	if d.FullName() != structType && d.FullName() != listType {
+	if d.FullName() != protobufStructTypeName && d.FullName() != protobufListValueTypeName {
 		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
 	}
 	return e.convertMessage(d, value, cost)
@@ -155,17 +156,17 @@ func isSingleString(value []byte) bool {
 // fill.
 func (e *jsonToProtoConverter) encodeNested(number protowire.Number, fill func() error) error {
 	// A JSON object in a Struct takes three levels.
-	if e.depth++; e.depth > 3*maxMessageDepth {
+	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
 		return errTooDeep
 	}
-	e.out = protowire.AppendTag(e.out, number, protowire.BytesType)
-	start := len(e.out)
+	e.protoOutput = protowire.AppendTag(e.protoOutput, number, protowire.BytesType)
+	start := len(e.protoOutput)
 	if err := fill(); err != nil {
 		return err
 	}
-	e.depth--
-	e.out = slices.Insert(e.out, start,
-		binary.AppendUvarint(nil, uint64(len(e.out)-start))...) // a length is not negative
+	e.nestingDepth--
+	e.protoOutput = slices.Insert(e.protoOutput, start,
+		binary.AppendUvarint(nil, uint64(len(e.protoOutput)-start))...) // a length is not negative
 	return nil
 }
 
@@ -174,11 +175,11 @@ func (e *jsonToProtoConverter) encodeMessage(d protoreflect.MessageDescriptor, t
 	isObject, isArray := text[0] == '{', text[0] == '['
 	switch name := d.FullName(); {
 	case !isObject && !isArray:
-		return e.convertMessage(d, text, scalarCostPerByte*len(text))
-	case len(text) <= e.splitThresholdBytes:
-	case name == structType && isObject, name == listType && isArray:
+		return e.convertMessage(d, text, scalarMemoryPerInputByte*len(text))
+	case len(text) <= e.largeMessageBytes:
+	case name == protobufStructTypeName && isObject, name == protobufListValueTypeName && isArray:
 		return e.encodeField(d.Fields().ByNumber(1), text)
-	case name == valueType:
+	case name == protobufValueTypeName:
 		f := d.Fields().ByName("list_value")
 		if isObject {
 			f = d.Fields().ByName("struct_value")
@@ -187,7 +188,7 @@ func (e *jsonToProtoConverter) encodeMessage(d protoreflect.MessageDescriptor, t
 	case isObject && !isWellKnownType(d):
 		return e.encodeObject(d, text)
 	}
-	return e.convertMessage(d, text, structureCostPerByte*len(text))
+	return e.convertMessage(d, text, structureMemoryPerInputByte*len(text))
 }
 
 // encodeObject encodes a large JSON object as a message of type d, one member
@@ -197,7 +198,7 @@ func (e *jsonToProtoConverter) encodeObject(d protoreflect.MessageDescriptor, te
 	// are dropped.
 	values := map[string][]byte{}
 	for member := range jsonElements(text) {
-		quoted, value := splitMember(member)
+		quoted, value := splitJSONObjectMember(member)
 		if name := unquote(quoted); e.fieldNamed(d, name) != nil {
 			values[name] = value
 		}
@@ -237,7 +238,7 @@ func (e *jsonToProtoConverter) fieldNamed(d protoreflect.MessageDescriptor, name
 // encodeField encodes the JSON value as the field f.
 func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
 	switch {
-	case len(value) <= e.splitThresholdBytes:
+	case len(value) <= e.largeMessageBytes:
 	case f.IsMap() && value[0] == '{':
 		return e.encodeRepeatedInBatches(f, jsonElements(value), '{', '}')
 	case f.IsList() && value[0] == '[':
@@ -264,20 +265,20 @@ func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 		return err
 	}
 	for item := range items {
-		if len(batch)+len(item) > e.splitThresholdBytes {
+		if len(batch)+len(item) > e.largeMessageBytes {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 		var err error
 		flat := false
-		if len(batch) == 1 && len(item) <= e.splitThresholdBytes { // Items must stay in order.
-			e.out, flat = appendFlatObject(e.out, f, item)
+		if len(batch) == 1 && len(item) <= e.largeMessageBytes { // Items must stay in order.
+			e.protoOutput, flat = appendFlatObject(e.protoOutput, f, item)
 		}
 		switch {
 		case flat:
-			err = e.reserveOutput()
-		case len(item) <= e.splitThresholdBytes:
+			err = e.reserveOutputMemory()
+		case len(item) <= e.largeMessageBytes:
 			batch = append(append(batch, item...), ',')
 		case f.IsMap():
 			err = e.encodeMapEntry(f, item)
@@ -295,7 +296,7 @@ func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 
 // encodeMapEntry encodes a large entry of the map field f.
 func (e *jsonToProtoConverter) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
-	key, value := splitMember(member)
+	key, value := splitJSONObjectMember(member)
 	return e.encodeNested(f.Number(), func() error {
 		if err := e.convertField(f.MapKey(), key); err != nil {
 			return err

@@ -22,7 +22,7 @@ func appendFlatObject(out []byte, f protoreflect.FieldDescriptor, text []byte) (
 	var seen uint64
 	wire := buffer[:0]
 	for member := range jsonElements(text) {
-		name, value := splitMember(member)
+		name, value := splitJSONObjectMember(member)
 		field := fieldByName(f.Message(), string(name[1:len(name)-1]))
 		if field == nil || field.Index() >= 64 || seen&(1<<field.Index()) != 0 || field.IsList() ||
 			field.ContainingOneof() != nil {

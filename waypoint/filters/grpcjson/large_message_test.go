@@ -26,7 +26,7 @@ import (
 // newTreeCall returns a transcoded call of a test method. The method's request
 // and response messages have every kind of field that the transcoder splits
 // into parts when a message is large.
-func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedCall {
+func newTranscodedTestCall(t *testing.T, options, query string, partSize int) *transcodedCall {
 	t.Helper()
 	file := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{
 		"name": "tree.proto", "package": "a", "syntax": "proto3", "dependency": ["google/protobuf/struct.proto"],
@@ -62,7 +62,7 @@ func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedC
 	if err != nil {
 		t.Fatal(err)
 	}
-	transcoder.splitThresholdBytes = partSize
+	transcoder.largeMessageBytes = partSize
 	c, _ := transcoder.matchRequest(New("POST", "/a.Forest/Put"+query).Request)
 	return c
 }
@@ -126,10 +126,11 @@ func TestConversionInParts(t *testing.T) {
 		g := jsonGenerator{rand.New(rand.NewPCG(seed, 0))}
 		options := []string{"", printDefaults}[g.IntN(2)]
 		query := []string{"", "?id=0&tags=last", "?left.id=7&long_text=query"}[g.IntN(3)]
-		whole, parts := newTreeCall(t, options, query, 1<<30), newTreeCall(t, options, query, 8<<g.IntN(5))
-		for i := range whole.bindings {
+		whole, parts := newTranscodedTestCall(t, options, query, 1<<30),
+			newTranscodedTestCall(t, options, query, 8<<g.IntN(5))
+		for i := range whole.urlFieldBindings {
 			fromPath := g.IntN(2) == 0
-			whole.bindings[i].fromPath, parts.bindings[i].fromPath = fromPath, fromPath
+			whole.urlFieldBindings[i].fromURLPath, parts.urlFieldBindings[i].fromURLPath = fromPath, fromPath
 		}
 		body := []byte(g.randomTree(2))
 
@@ -160,7 +161,7 @@ func TestConversionInParts(t *testing.T) {
 }
 
 func TestInvalidLargeBody(t *testing.T) {
-	c := newTreeCall(t, "", "", 8)
+	c := newTranscodedTestCall(t, "", "", 8)
 	for _, body := range []string{
 		`{"id": 1, "longText": "a"`, `{"id": 1} {"id": 2}`, `{"id": "not a number"}`,
 		`{"longText": "a", "long_text": "b"}`,
@@ -178,7 +179,7 @@ func TestInvalidLargeBody(t *testing.T) {
 // needs only a few times its size in both directions, and fails if that memory
 // is not available.
 func TestLargeMessageMemory(t *testing.T) {
-	c := newTreeCall(t, "", "", defaultSplitThreshold)
+	c := newTranscodedTestCall(t, "", "", defaultLargeMessageBytes)
 	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)
 	memory := func(size int) *filter.Reservation { return filter.NewReservation(h2.NewBudget(int64(2 * size))) }
 	frame, err := c.appendMessage(nil, body, "", true, memory(5*len(body)))

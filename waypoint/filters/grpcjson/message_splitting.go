@@ -48,7 +48,7 @@ func jsonStringLen(text []byte) int {
 }
 
 // splitMember returns the quoted name and the value of a JSON object's member.
-func splitMember(member []byte) (name, value []byte) {
+func splitJSONObjectMember(member []byte) (name, value []byte) {
 	n := jsonStringLen(member)
 	return member[:n], bytes.TrimLeft(member[n:], ": \t\r\n")
 }
@@ -60,10 +60,10 @@ func unquote(quoted []byte) (text string) {
 
 // A wireField is one occurrence of a field in an encoded message.
 type wireField struct {
-	number  protowire.Number
-	kind    protowire.Type
-	encoded []byte // including the tag
-	payload []byte // of a length-delimited field
+	number       protowire.Number
+	wireType     protowire.Type
+	bytesWithTag []byte // including the tag
+	payload      []byte // of a length-delimited field
 }
 
 // wireFields yields the fields of an encoded message, and stops at malformed
@@ -75,7 +75,7 @@ func wireFields(wire []byte) iter.Seq[wireField] {
 			if n < 0 {
 				return
 			}
-			f := wireField{number: number, kind: kind, encoded: rest[:n]}
+			f := wireField{number: number, wireType: kind, bytesWithTag: rest[:n]}
 			if kind == protowire.BytesType {
 				_, _, tag := protowire.ConsumeTag(rest)
 				f.payload, _ = protowire.ConsumeBytes(rest[tag:])
@@ -94,9 +94,9 @@ func appendField(wire []byte, number protowire.Number, payload []byte) []byte {
 // These are the well-known types that hold arbitrary JSON, and can therefore be
 // large.
 const (
-	structType = "google.protobuf.Struct"
-	listType   = "google.protobuf.ListValue"
-	valueType  = "google.protobuf.Value"
+	protobufStructTypeName    = "google.protobuf.Struct"
+	protobufListValueTypeName = "google.protobuf.ListValue"
+	protobufValueTypeName     = "google.protobuf.Value"
 )
 
 func isWellKnownType(d protoreflect.MessageDescriptor) bool {
@@ -107,8 +107,8 @@ func isWellKnownType(d protoreflect.MessageDescriptor) bool {
 // input when a value is converted between JSON and protobuf without being
 // split.
 const (
-	scalarCostPerByte    = 8
-	structureCostPerByte = 100
+	scalarMemoryPerInputByte    = 8
+	structureMemoryPerInputByte = 100
 )
 
 // withReservedMemory grows the memory reservation by cost bytes, calls f, and

@@ -19,7 +19,7 @@ type pathTemplate struct {
 	segments           []string
 	multiWildcardIndex int // index of "**" in segments, or -1
 	variables          []pathVariable
-	verb               string
+	customVerb         string
 }
 
 // A pathVariable binds the template segments in the range [startSegment,
@@ -38,7 +38,7 @@ func parseTemplate(text string) (pathTemplate, error) {
 		return t, errInvalidTemplate
 	}
 	if i := strings.LastIndexByte(rest, ':'); i > strings.LastIndexAny(rest, "/}") {
-		rest, t.verb = rest[:i], rest[i+1:]
+		rest, t.customVerb = rest[:i], rest[i+1:]
 	}
 	for rest != "" {
 		var part string
@@ -70,7 +70,7 @@ func parseTemplate(text string) (pathTemplate, error) {
 
 // pathIndex returns the index at which the template's segment i starts in a
 // path with the given number of segments.
-func (t *pathTemplate) pathIndex(i, segments int) int {
+func (t *pathTemplate) requestPathSegmentIndex(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)
 	}
@@ -82,7 +82,8 @@ func (t *pathTemplate) matches(path []string) bool {
 		return false
 	}
 	for i, s := range t.segments {
-		if s != singleSegmentWildcard && s != multiSegmentWildcard && s != path[t.pathIndex(i, len(path))] {
+		if s != singleSegmentWildcard && s != multiSegmentWildcard &&
+			s != path[t.requestPathSegmentIndex(i, len(path))] {
 			return false
 		}
 	}

@@ -18,10 +18,10 @@ import (
 // a repeated field, at a time, and joins the results.
 type protoToJSONConverter struct {
 	codec
-	memory        *filter.Reservation
-	out           []byte
-	reservedBytes int // bytes reserved for out
-	depth         int
+	memoryReservation *filter.Reservation
+	jsonOutput        []byte
+	reservedBytes     int // bytes reserved for out
+	nestingDepth      int
 }
 
 var errMalformed = errors.New("invalid protobuf encoding")
@@ -29,7 +29,7 @@ var errMalformed = errors.New("invalid protobuf encoding")
 // decodeLargeMessage converts a large protobuf response message to JSON, one
 // part at a time. The argument wire holds the encoded message.
 func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.Reservation) (text []byte, err error) {
-	p := &protoToJSONConverter{codec: c.codec, memory: memory}
+	p := &protoToJSONConverter{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	p.marshalOptions.AllowPartial = true
 	d := c.method.Output()
@@ -44,34 +44,34 @@ func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.Reservat
 	}
 	// Each angle bracket grows by five bytes, and indenting can triple the
 	// size.
-	cost := 2*len(p.out) + 10*(bytes.Count(p.out, []byte("<"))+bytes.Count(p.out, []byte(">")))
+	cost := 2*len(p.jsonOutput) + 10*(bytes.Count(p.jsonOutput, []byte("<"))+bytes.Count(p.jsonOutput, []byte(">")))
 	if c.addWhitespace {
-		cost += 4 * len(p.out)
+		cost += 4 * len(p.jsonOutput)
 	}
 	err = withReservedMemory(memory, cost, func() error {
-		text, err = c.formatJSON(p.out)
+		text, err = c.formatJSON(p.jsonOutput)
 		return err
 	})
 	return text, err
 }
 
 // emit appends parts to the output and reserves memory for it.
-func (p *protoToJSONConverter) emit(parts ...[]byte) error {
+func (p *protoToJSONConverter) appendOutput(parts ...[]byte) error {
 	for _, part := range parts {
-		p.out = append(p.out, part...)
+		p.jsonOutput = append(p.jsonOutput, part...)
 	}
-	if !p.memory.Grow(cap(p.out) - p.reservedBytes) {
+	if !p.memoryReservation.Grow(cap(p.jsonOutput) - p.reservedBytes) {
 		return filter.ErrNoMemory
 	}
-	p.reservedBytes = cap(p.out)
+	p.reservedBytes = cap(p.jsonOutput)
 	return nil
 }
 
 // writeSeparator writes a comma unless the current object or array is still
 // empty.
 func (p *protoToJSONConverter) writeSeparator() {
-	if last := p.out[len(p.out)-1]; last != '{' && last != '[' {
-		p.out = append(p.out, ',')
+	if last := p.jsonOutput[len(p.jsonOutput)-1]; last != '{' && last != '[' {
+		p.jsonOutput = append(p.jsonOutput, ',')
 	}
 }
 
@@ -86,7 +86,7 @@ func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.
 			content = slices.Clip(f.payload)
 		default:
 			before := cap(content)
-			if content = append(content, f.payload...); !p.memory.Grow(cap(content) - before) {
+			if content = append(content, f.payload...); !p.memoryReservation.Grow(cap(content) - before) {
 				return nil, filter.ErrNoMemory
 			}
 		}
@@ -100,7 +100,7 @@ func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.
 func (p *protoToJSONConverter) convertMessage(
 	d protoreflect.MessageDescriptor, wire []byte, costPerByte int,
 ) (text []byte, _ error) {
-	err := withReservedMemory(p.memory, costPerByte*len(wire), func() (err error) {
+	err := withReservedMemory(p.memoryReservation, costPerByte*len(wire), func() (err error) {
 		m := dynamicpb.NewMessage(d)
 		if err = (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(wire, m); err == nil {
 			text, err = p.marshalOptions.Marshal(m)
@@ -114,19 +114,19 @@ func (p *protoToJSONConverter) convertMessage(
 // the protobuf encoding of the field, or of some elements if it is repeated. It
 // returns nil if the field is omitted from JSON.
 func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
-	cost := structureCostPerByte
-	if f.Message() == nil && len(wire) > 2*p.splitThresholdBytes {
+	cost := structureMemoryPerInputByte
+	if f.Message() == nil && len(wire) > 2*p.largeMessageBytes {
 		// It is a long string, because lists come in small batches.
-		cost = scalarCostPerByte
+		cost = scalarMemoryPerInputByte
 	}
 	d := f.ContainingMessage()
 	text, err := p.convertMessage(d, wire, cost)
 	// These print as their only field.
-	if err != nil || d.FullName() == structType || d.FullName() == listType {
+	if err != nil || d.FullName() == protobufStructTypeName || d.FullName() == protobufListValueTypeName {
 		return text, err
 	}
 	for member := range jsonElements(text) {
-		if name, value := splitMember(member); unquote(name) == p.jsonName(f) {
+		if name, value := splitJSONObjectMember(member); unquote(name) == p.jsonName(f) {
 			return value, nil
 		}
 	}
@@ -142,33 +142,33 @@ func (p *protoToJSONConverter) jsonName(f protoreflect.FieldDescriptor) string {
 
 // writeMessage writes wire, an encoded protobuf message of type d, as JSON.
 func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
-	if p.depth++; p.depth > 3*maxMessageDepth {
+	if p.nestingDepth++; p.nestingDepth > 3*maxMessageDepth {
 		return errTooDeep
 	}
-	defer func() { p.depth-- }()
+	defer func() { p.nestingDepth-- }()
 	// present holds the fields that occur. For a oneof, only the last field is
 	// kept.
 	present, size := map[protoreflect.FullName]protoreflect.FieldDescriptor{}, 0
 	for w := range wireFields(wire) {
-		size += len(w.encoded)
+		size += len(w.bytesWithTag)
 		if f := d.Fields().ByNumber(w.number); f != nil {
 			present[fieldOrOneofName(f)] = f
 		}
 	}
-	cost := structureCostPerByte
+	cost := structureMemoryPerInputByte
 	switch name := d.FullName(); {
 	case size != len(wire):
 		return errMalformed
-	case size <= p.splitThresholdBytes:
-	case name == structType, name == listType:
-		return p.writeRepeated(d.Fields().ByNumber(1), wire)
-	case name == valueType:
-		if f := present[valueType+".kind"]; f != nil && f.Message() != nil {
-			return p.writeSingular(f, wire)
+	case size <= p.largeMessageBytes:
+	case name == protobufStructTypeName, name == protobufListValueTypeName:
+		return p.writeRepeatedField(d.Fields().ByNumber(1), wire)
+	case name == protobufValueTypeName:
+		if f := present[protobufValueTypeName+".kind"]; f != nil && f.Message() != nil {
+			return p.writeSingularField(f, wire)
 		}
-		cost = scalarCostPerByte
+		cost = scalarMemoryPerInputByte
 	case name == "google.protobuf.StringValue", name == "google.protobuf.BytesValue":
-		cost = scalarCostPerByte
+		cost = scalarMemoryPerInputByte
 	case !isWellKnownType(d):
 		return p.writeObject(d, wire, present)
 	}
@@ -176,7 +176,7 @@ func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wi
 	if err != nil {
 		return err
 	}
-	return p.emit(text)
+	return p.appendOutput(text)
 }
 
 // fieldOrOneofName returns the full name of the oneof that contains f, or of f
@@ -192,66 +192,66 @@ func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
 func (p *protoToJSONConverter) writeObject(
 	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
 ) error {
-	p.out = append(p.out, '{')
+	p.jsonOutput = append(p.jsonOutput, '{')
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		occurs := present[fieldOrOneofName(f)] == f
 		if !occurs && !p.marshalOptions.EmitDefaultValues {
 			continue
 		}
-		start := len(p.out)
+		start := len(p.jsonOutput)
 		p.writeSeparator()
-		p.out = append(p.out, `"`+p.jsonName(f)+`":`...)
-		valueStart := len(p.out)
+		p.jsonOutput = append(p.jsonOutput, `"`+p.jsonName(f)+`":`...)
+		valueStart := len(p.jsonOutput)
 		var err error
 		switch {
 		case !occurs:
-			err = p.writeSingular(f, nil)
+			err = p.writeSingularField(f, nil)
 		case f.Cardinality() == protoreflect.Repeated:
-			err = p.writeRepeated(f, wire)
+			err = p.writeRepeatedField(f, wire)
 		default:
-			err = p.writeSingular(f, wire)
+			err = p.writeSingularField(f, wire)
 		}
 		if err != nil {
 			return err
 		}
-		if len(p.out) == valueStart { // The field has its default value.
-			p.out = p.out[:start]
+		if len(p.jsonOutput) == valueStart { // The field has its default value.
+			p.jsonOutput = p.jsonOutput[:start]
 		}
 	}
-	return p.emit([]byte("}"))
+	return p.appendOutput([]byte("}"))
 }
 
 // writeSingular writes the value of the singular field f in wire, or nothing if
 // the field is omitted from JSON.
-func (p *protoToJSONConverter) writeSingular(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *protoToJSONConverter) writeSingularField(f protoreflect.FieldDescriptor, wire []byte) error {
 	var last wireField
 	for w := range wireFields(wire) {
 		if w.number == f.Number() {
 			last = w
 		}
 	}
-	if f.Kind() == protoreflect.MessageKind && last.kind == protowire.BytesType {
+	if f.Kind() == protoreflect.MessageKind && last.wireType == protowire.BytesType {
 		content, err := p.mergedFieldContent(wire, f.Number())
 		if err != nil {
 			return err
 		}
 		return p.writeMessage(f.Message(), content)
 	}
-	value, err := p.convertField(f, last.encoded)
+	value, err := p.convertField(f, last.bytesWithTag)
 	if err != nil {
 		return err
 	}
-	return p.emit(value)
+	return p.appendOutput(value)
 }
 
 // writeRepeated writes the list or map field f, several items at a time.
-func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *protoToJSONConverter) writeRepeatedField(f protoreflect.FieldDescriptor, wire []byte) error {
 	brackets := []byte("[]")
 	if f.IsMap() {
 		brackets = []byte("{}")
 	}
-	p.out = append(p.out, brackets[0])
+	p.jsonOutput = append(p.jsonOutput, brackets[0])
 	var batch []byte
 	flush := func() error {
 		if len(batch) == 0 {
@@ -262,21 +262,21 @@ func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wir
 			return err
 		}
 		p.writeSeparator()
-		return p.emit(value[1 : len(value)-1])
+		return p.appendOutput(value[1 : len(value)-1])
 	}
 	for w := range wireFields(wire) {
 		if w.number != f.Number() {
 			continue
 		}
 		var err error
-		if len(batch)+len(w.encoded) > p.splitThresholdBytes {
+		if len(batch)+len(w.bytesWithTag) > p.largeMessageBytes {
 			err = flush()
 		}
 		switch {
 		case err != nil:
-		case len(w.payload) <= p.splitThresholdBytes, f.Kind() == protoreflect.StringKind,
+		case len(w.payload) <= p.largeMessageBytes, f.Kind() == protoreflect.StringKind,
 			f.Kind() == protoreflect.BytesKind:
-			batch = append(batch, w.encoded...)
+			batch = append(batch, w.bytesWithTag...)
 		case f.IsMap():
 			err = p.writeMapEntry(f, w.payload)
 		case f.Message() != nil:
@@ -284,7 +284,7 @@ func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wir
 			err = p.writeMessage(f.Message(), w.payload)
 		default:
 			for packed := w.payload; len(packed) > 0 && err == nil; {
-				n := packedPrefixLen(f.Kind(), packed, p.splitThresholdBytes)
+				n := packedPrefixLen(f.Kind(), packed, p.largeMessageBytes)
 				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
 				err = flush()
 			}
@@ -296,7 +296,7 @@ func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wir
 	if err := flush(); err != nil {
 		return err
 	}
-	return p.emit(brackets[1:])
+	return p.appendOutput(brackets[1:])
 }
 
 // packedPrefixLen returns the length of a prefix of a packed repeated field's
@@ -323,10 +323,10 @@ func (p *protoToJSONConverter) writeMapEntry(f protoreflect.FieldDescriptor, wir
 	var small []byte
 	for w := range wireFields(wire) {
 		if w.number == f.MapKey().Number() {
-			small = append(small[:0], w.encoded...)
+			small = append(small[:0], w.bytesWithTag...)
 		}
 	}
-	if m := f.MapValue().Message(); m != nil && m.FullName() == valueType {
+	if m := f.MapValue().Message(); m != nil && m.FullName() == protobufValueTypeName {
 		const nullValue = "\x08\x00"
 		small = appendField(small, f.MapValue().Number(), []byte(nullValue))
 	}
@@ -335,15 +335,15 @@ func (p *protoToJSONConverter) writeMapEntry(f protoreflect.FieldDescriptor, wir
 		return err
 	}
 	for member := range jsonElements(object) {
-		key, zero := splitMember(member)
+		key, zero := splitJSONObjectMember(member)
 		p.writeSeparator()
-		p.out = append(append(p.out, key...), ':')
-		start := len(p.out)
-		if err := p.writeSingular(f.MapValue(), wire); err != nil {
+		p.jsonOutput = append(append(p.jsonOutput, key...), ':')
+		start := len(p.jsonOutput)
+		if err := p.writeSingularField(f.MapValue(), wire); err != nil {
 			return err
 		}
-		if len(p.out) == start {
-			p.out = append(p.out, zero...)
+		if len(p.jsonOutput) == start {
+			p.jsonOutput = append(p.jsonOutput, zero...)
 		}
 	}
 	return nil

@@ -13,21 +13,21 @@ import (
 // JSON array, or for each chunk of a google.api.HttpBody.
 type requestStream struct {
 	*transcodedCall
-	contentType string
-	memory      *filter.Reservation
+	contentType       string
+	memoryReservation *filter.Reservation
 
-	partialElement    []byte // the part received so far
-	bracketDepth      int    // open brackets, including the array's
-	inString, escaped bool
-	arrayClosed       bool
-	messageCount      int
+	partialArrayElement      []byte // the part received so far
+	bracketDepth             int    // open brackets, including the array's
+	inString, afterBackslash bool
+	arrayClosed              bool
+	messageCount             int
 }
 
 var errNotArray = errors.New("a streaming call requires a JSON array of messages")
 
 // Data implements [filter.BodyFilter].
 func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
-	if l.rawRequest {
+	if l.requestIsHTTPBody {
 		if len(p) > 0 {
 			out, err = l.appendFrame(nil, p)
 		}
@@ -37,9 +37,9 @@ func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err
 	switch {
 	case err != nil:
 		return nil, encodeErrorReply(err)
-	case len(l.partialElement) > l.maxRequestBytes:
+	case len(l.partialArrayElement) > l.maxRequestBytes:
 		return nil, requestTooLargeReply()
-	case !l.memory.Resize(cap(l.partialElement) + cap(out)):
+	case !l.memoryReservation.Resize(cap(l.partialArrayElement) + cap(out)):
 		return nil, noMemoryReply()
 	case trailers != nil && l.bracketDepth > 0:
 		return nil, encodeErrorReply(errors.New("the body ends before the JSON array is closed"))
@@ -49,7 +49,7 @@ func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err
 
 func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
 	l.messageCount++
-	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memory)
+	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memoryReservation)
 }
 
 // scanArrayElements returns the gRPC frames for the array elements that end in
@@ -59,7 +59,7 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {
 		case l.inString:
-			l.inString, l.escaped = l.escaped || c != '"', !l.escaped && c == '\\'
+			l.inString, l.afterBackslash = l.afterBackslash || c != '"', !l.afterBackslash && c == '\\'
 		case l.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
 			continue
 		case l.bracketDepth == 0 && (l.arrayClosed || c != '['):
@@ -81,7 +81,7 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 			l.bracketDepth++
 		case c == '}' || c == ']':
 			if l.bracketDepth--; l.bracketDepth == 1 { // send without waiting for the comma
-				l.partialElement = append(l.partialElement, c)
+				l.partialArrayElement = append(l.partialArrayElement, c)
 				if out, err = l.flushElement(out); err != nil {
 					return nil, err
 				}
@@ -91,7 +91,7 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 				return nil, errNotArray
 			}
 		}
-		l.partialElement = append(l.partialElement, c)
+		l.partialArrayElement = append(l.partialArrayElement, c)
 	}
 	return out, nil
 }
@@ -99,8 +99,8 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 // flushElement appends the gRPC frame for the buffered array element to out, if
 // there is such an element.
 func (l *requestStream) flushElement(out []byte) ([]byte, error) {
-	text := bytes.TrimSpace(l.partialElement)
-	if l.partialElement = nil; len(text) == 0 {
+	text := bytes.TrimSpace(l.partialArrayElement)
+	if l.partialArrayElement = nil; len(text) == 0 {
 		return out, nil
 	}
 	return l.appendFrame(out, text)

@@ -16,7 +16,7 @@ func (c *transcodedCall) transcodeStreamingResponse(x *filter.Exchange) {
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, c.streamContentType())
 	memory := x.NewReservation()
-	if c.rawResponse { // the first message sets the content type
+	if c.responseIsHTTPBody { // the first message sets the content type
 		b, _, err := x.ReadBody(frameHeaderLen)
 		if err == nil && frameLength(b) <= c.maxResponseBytes {
 			b, _, err = x.ReadBody(frameLength(b))
@@ -29,7 +29,7 @@ func (c *transcodedCall) transcodeStreamingResponse(x *filter.Exchange) {
 			setContentType(h, strings.Clone(contentType))
 		}
 	}
-	x.AddBodyFilter(&responseStream{transcodedCall: c, memory: memory})
+	x.AddBodyFilter(&responseStream{transcodedCall: c, memoryReservation: memory})
 }
 
 func (c *transcodedCall) streamContentType() string {
@@ -43,26 +43,26 @@ func (c *transcodedCall) streamContentType() string {
 // written as a JSON array.
 func (c *transcodedCall) usesJSONArray() bool {
 	p := c.options.GetPrintOptions()
-	return !c.rawResponse && !p.GetStreamSseStyleDelimited() && !p.GetStreamNewlineDelimited()
+	return !c.responseIsHTTPBody && !p.GetStreamSseStyleDelimited() && !p.GetStreamNewlineDelimited()
 }
 
 // A responseStream is a body filter that converts the messages of a
 // server-streaming response.
 type responseStream struct {
 	*transcodedCall
-	partialFrame []byte
-	wroteMessage bool
-	memory       *filter.Reservation
+	partialFrame      []byte
+	wroteMessage      bool
+	memoryReservation *filter.Reservation
 }
 
 // Data implements [filter.BodyFilter].
 func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ error) {
 	s.partialFrame = append(s.partialFrame, p...)
 	for n := frameLength(s.partialFrame); n <= len(s.partialFrame); n = frameLength(s.partialFrame) {
-		if !s.memory.Resize(cap(s.partialFrame) + cap(out)) {
+		if !s.memoryReservation.Resize(cap(s.partialFrame) + cap(out)) {
 			return nil, noMemoryReply()
 		}
-		text, _, err := s.decodeFrame(s.partialFrame, s.memory)
+		text, _, err := s.decodeFrame(s.partialFrame, s.memoryReservation)
 		if err != nil {
 			return nil, err
 		}
@@ -74,7 +74,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 	switch {
 	case frameLength(s.partialFrame) > s.maxResponseBytes:
 		return nil, errors.New("upstream gRPC message is too large to convert to JSON")
-	case !s.memory.Resize(cap(s.partialFrame) + cap(out)):
+	case !s.memoryReservation.Resize(cap(s.partialFrame) + cap(out)):
 		return nil, noMemoryReply()
 	case trailers != nil && len(s.partialFrame) > 0:
 		return nil, errTruncated
@@ -91,7 +91,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 func (s *responseStream) appendDelimited(out, text []byte) []byte {
 	before, after := "[", ""
 	switch p := s.options.GetPrintOptions(); {
-	case s.rawResponse:
+	case s.responseIsHTTPBody:
 		before = ""
 	case p.GetStreamSseStyleDelimited():
 		before, after = "data: ", "\n\n"

@@ -33,10 +33,10 @@ func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Rep
 		}
 		return nil, nil
 	}
-	bindings, err := t.parseBindings(r, segments, query)
+	bindings, err := t.parseURLFieldBindings(r, segments, query)
 	switch {
 	case err == nil:
-		return &transcodedCall{transcoder: t, httpRule: r, bindings: bindings}, nil
+		return &transcodedCall{transcoder: t, httpRule: r, urlFieldBindings: bindings}, nil
 	case strict.GetRejectUnknownQueryParameters():
 		return nil, rejectionReply(http.StatusBadRequest,
 			"early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
@@ -45,7 +45,9 @@ func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Rep
 }
 
 func rejectionReply(status int, details, text string) *filter.Reply {
-	return &filter.Reply{Status: status, Body: text, Details: details, Cause: failures.BadRequest, Reason: text}
+	return &filter.Reply{
+		Status: status, Body: text, ResponseCodeDetails: details, Cause: failures.BadRequest, Reason: text,
+	}
 }
 
 // encodeErrorReply returns the local reply for a request that cannot be
@@ -73,7 +75,9 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	// A streamed body outlives the headers.
 	contentType := strings.Clone(h.Fields.Value(header.ContentType))
 	if c.method.IsStreamingClient() && x.HasBody() {
-		x.AddBodyFilter(&requestStream{transcodedCall: c, contentType: contentType, memory: x.NewReservation()})
+		x.AddBodyFilter(&requestStream{
+			transcodedCall: c, contentType: contentType, memoryReservation: x.NewReservation(),
+		})
 	} else {
 		// One more byte detects an oversized body.
 		body, complete, err := x.ReadBody(c.maxRequestBytes + 1)
@@ -93,9 +97,9 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	}
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, "application/grpc")
-	h.Fields.SetName("te", "trailers")
+	h.Fields.SetByName("te", "trailers")
 	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
-	h.Fields.SetName("x-envoy-original-method", h.Method)
+	h.Fields.SetByName("x-envoy-original-method", h.Method)
 	h.Method, h.Path = http.MethodPost, c.grpcPath
 	if !c.options.GetMatchIncomingRequestRoute() {
 		x.ClearRoute()
@@ -121,14 +125,14 @@ func (c *transcodedCall) appendMessage(
 	}
 	switch {
 	case len(body) == 0:
-	case c.rawRequest:
+	case c.requestIsHTTPBody:
 		raw := c.requestBodyField.mutableMessage(m)
 		fields := raw.Descriptor().Fields()
 		raw.Set(fields.ByName(httpBodyDataField), protoreflect.ValueOfBytes(body))
 		if first {
 			raw.Set(fields.ByName(httpBodyTypeField), protoreflect.ValueOfString(contentType))
 		}
-	case len(body) > c.splitThresholdBytes:
+	case len(body) > c.largeMessageBytes:
 		var err error
 		if large, err = c.encodeLargeBody(body, m, first, memory); err != nil {
 			return nil, err
@@ -139,7 +143,7 @@ func (c *transcodedCall) appendMessage(
 		}
 	}
 	if first {
-		if err := c.applyBindings(m); err != nil {
+		if err := c.applyURLFieldBindings(m); err != nil {
 			return nil, err
 		}
 	}

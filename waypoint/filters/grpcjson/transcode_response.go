@@ -76,7 +76,7 @@ func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 		trailers = &header.Fields{}
 	}
 	h.Fields.Set(header.ContentType, jsonContentType)
-	h.Fields.DelName("trailer")
+	h.Fields.DelByName("trailer")
 	h.Status = httpStatus(trailers.Value(header.GRPCStatus))
 	if len(body) == 0 && c.convertStatusToBody(x, trailers) {
 		return
@@ -110,8 +110,9 @@ func responseTooLargeReply() filter.Reply {
 	const text = "Response not transcoded because the transcoder's internal buffer size exceeds the configured limit."
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Body: text,
-		Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}", Cause: failures.FilterFailed,
-		Reason: "the gRPC-JSON transcoder: " + text,
+		ResponseCodeDetails: "grpc_json_transcode_failure{response_buffer_size_limit_reached}",
+		Cause:               failures.FilterFailed,
+		Reason:              "the gRPC-JSON transcoder: " + text,
 	}
 }
 
@@ -120,8 +121,9 @@ func decodeErrorReply(err error) filter.Reply {
 		return *noMemoryReply()
 	}
 	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message",
-		Details: "grpc_json_transcode_failure{INTERNAL}",
-		Cause:   failures.FilterFailed, Reason: "failed to convert the upstream gRPC message to JSON: " + err.Error()}
+		ResponseCodeDetails: "grpc_json_transcode_failure{INTERNAL}",
+		Cause:               failures.FilterFailed,
+		Reason:              "failed to convert the upstream gRPC message to JSON: " + err.Error()}
 }
 
 var (
@@ -152,7 +154,7 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 	if !memory.Grow(len(wire)) {
 		return nil, "", filter.ErrNoMemory
 	}
-	if len(wire) > c.splitThresholdBytes && !c.rawResponse {
+	if len(wire) > c.largeMessageBytes && !c.responseIsHTTPBody {
 		text, err := c.decodeLargeMessage(wire, memory)
 		return text, jsonContentType, err
 	}
@@ -161,7 +163,7 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 		return nil, "", err
 	}
 	m := c.responseBodyField.mutableMessage(whole)
-	if c.rawResponse {
+	if c.responseIsHTTPBody {
 		fields := m.Descriptor().Fields()
 		return m.Get(fields.ByName(httpBodyDataField)).Bytes(), m.Get(fields.ByName(httpBodyTypeField)).String(), nil
 	}
@@ -199,7 +201,7 @@ func (c *transcodedCall) convertStatusToBody(x *filter.Exchange, f *header.Field
 	}
 	f.Del(header.GRPCStatus)
 	f.Del(header.GRPCMessage)
-	f.DelName(statusDetailsHeader)
+	f.DelByName(statusDetailsHeader)
 	x.Response.Fields.Set(header.ContentType, jsonContentType)
 	setResponseBody(x, text)
 	return true

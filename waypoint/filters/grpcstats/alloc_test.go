@@ -13,7 +13,7 @@ import (
 // It is excluded from race builds, because the race detector makes sync.Pool
 // drop items on purpose.
 func TestDoesNotAllocate(t *testing.T) {
-	f := compile(t, `{"emit_filter_state":true}`)
+	f := compileFilter(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	b := grpcFrames(10)
 	if n := testing.AllocsPerRun(1000, func() {

@@ -13,7 +13,7 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	f := &httpFilter{Named: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
-	c := x.Local(f).(*callState)
+	c := x.PerFilterValue(f).(*callState)
 	pass := func(chunk string) {
 		if _, err := RunBodyFilters(x, nil, chunk); err != nil {
 			t.Error(err)
@@ -25,17 +25,18 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	f.Response(x)
 	pass("\x00\x00\x00")
 	f.Finish(x)
-	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.Local(f) != nil {
-		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages, x.Local(f))
+	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.PerFilterValue(f) != nil {
+		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages,
+			x.PerFilterValue(f))
 	}
-	c.messages.Generation.Store(0) // changes with each reuse, by design
-	for _, direction := range []*frameCounter{&c.request, &c.response} {
+	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
+	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {
 		// With prefixLen 0, stale bytes are unused.
-		if dirty := DirtyFields(direction, "startedFrames", "framePrefix"); len(dirty) > 0 {
+		if dirty := UnclearedFields(direction, "startedFrames", "framePrefix"); len(dirty) > 0 {
 			t.Errorf("the next request finds %v", dirty)
 		}
 	}
-	if dirty := DirtyFields(&c.messages); len(dirty) > 0 {
+	if dirty := UnclearedFields(&c.messageCounts); len(dirty) > 0 {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }

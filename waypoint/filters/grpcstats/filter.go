@@ -64,13 +64,14 @@ type httpFilter struct {
 // A callState holds the message counts and parser state of one gRPC call. Each
 // direction is used by a separate goroutine.
 type callState struct {
-	messages          filter.MessageCounts
-	request, response frameCounter
+	messageCounts                 filter.GRPCMessageCounts
+	requestFrames, responseFrames frameCounter
 }
 
 var callStatePool = sync.Pool{New: func() any {
 	c := &callState{}
-	c.request.startedFrames, c.response.startedFrames = &c.messages.Requests, &c.messages.Responses
+	c.requestFrames.startedFrames, c.responseFrames.startedFrames = &c.messageCounts.Requests,
+		&c.messageCounts.Responses
 	return c
 }}
 
@@ -78,9 +79,9 @@ var callStatePool = sync.Pool{New: func() any {
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC {
 		c := callStatePool.Get().(*callState)
-		x.GRPCMessages = &c.messages
-		x.SetLocal(f, c)
-		x.AddBodyFilter(&c.request)
+		x.GRPCMessages = &c.messageCounts
+		x.SetPerFilterValue(f, c)
+		x.AddBodyFilter(&c.requestFrames)
 	}
 	return filter.Continue
 }
@@ -88,27 +89,28 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response starts counting response messages if the response has a gRPC content
 // type. Other responses, such as an intermediary's error page, are not counted.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*callState); ok &&
+	if c, ok := x.PerFilterValue(f).(*callState); ok &&
 		strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
-		x.AddBodyFilter(&c.response)
+		x.AddBodyFilter(&c.responseFrames)
 	}
 }
 
 // Finish writes the final message counts to the request's telemetry record and
 // recycles the call's state.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	c, ok := x.Local(f).(*callState)
+	c, ok := x.PerFilterValue(f).(*callState)
 	if !ok {
 		return
 	}
-	x.Record.RequestMessages, x.Record.ResponseMessages = c.messages.Requests.Load(), c.messages.Responses.Load()
-	x.SetLocal(f, nil)
+	x.Record.RequestMessages, x.Record.ResponseMessages = c.messageCounts.Requests.Load(),
+		c.messageCounts.Responses.Load()
+	x.SetPerFilterValue(f, nil)
 	x.GRPCMessages = nil
-	c.messages.Generation.Add(1)
-	c.messages.Requests.Store(0)
-	c.messages.Responses.Store(0)
-	c.request.reset()
-	c.response.reset()
+	c.messageCounts.ReuseGeneration.Add(1)
+	c.messageCounts.Requests.Store(0)
+	c.messageCounts.Responses.Store(0)
+	c.requestFrames.reset()
+	c.responseFrames.reset()
 	callStatePool.Put(c)
 }
 

@@ -16,7 +16,7 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 )
 
-func compile(t *testing.T, config string) filter.HTTP {
+func compileFilter(t *testing.T, config string) filter.HTTP {
 	t.Helper()
 	return MustCompile(t, grpcstats.HTTP(), "envoy.filters.http.grpc_stats",
 		ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
@@ -33,16 +33,16 @@ func grpcFrames(sizes ...int) (b []byte) {
 }
 
 func TestCountsMessagesAcrossChunks(t *testing.T) {
-	f := compile(t, `{"emit_filter_state":true,"stats_for_all_methods":false}`)
-	if len(Notes(f)) != 0 {
-		t.Errorf("notes %q", Notes(f))
+	f := compileFilter(t, `{"emit_filter_state":true,"stats_for_all_methods":false}`)
+	if len(IgnoredSettingWarnings(f)) != 0 {
+		t.Errorf("notes %q", IgnoredSettingWarnings(f))
 	}
 	for _, chunkSize := range []int{1, 2, 4, 5, 6, 7, 100, 1 << 20} {
 		x := New("POST", "/s/m", "content-type: application/grpc+proto")
 		f.Request(x)
 		request, response := grpcFrames(0, 0, 3, 1000, 5), grpcFrames(70000, 0)
 		var both sync.WaitGroup // one goroutine per direction, as in the proxy
-		toEndpoint, toClient := bodyFilters(f, x)
+		toEndpoint, toClient := addedBodyFilters(f, x)
 		both.Go(func() { feedChunks(t, toEndpoint, request, chunkSize) })
 		both.Go(func() { feedChunks(t, toClient, response, chunkSize) })
 		both.Wait()
@@ -53,7 +53,7 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 		if q, r := x.Record.RequestMessages, x.Record.ResponseMessages; q != 5 || r != 2 {
 			t.Errorf("in pieces of %d: %d requests, %d responses", chunkSize, q, r)
 		}
-		if x.GRPCMessages != nil || x.Local(f) != nil {
+		if x.GRPCMessages != nil || x.PerFilterValue(f) != nil {
 			t.Error("Finish leaves something behind")
 		}
 	}
@@ -61,7 +61,7 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 
 // bodyFilters returns the body filters that f has added for the request x, and
 // those that it adds for the response.
-func bodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.BodyFilter) {
+func addedBodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.BodyFilter) {
 	callbacks := CallbacksOf(x)
 	request, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	if x.Response == nil {
@@ -86,10 +86,10 @@ func feedChunks(t *testing.T, filters []filter.BodyFilter, data []byte, n int) {
 }
 
 func TestTruncatedMessageIsCounted(t *testing.T) {
-	f := compile(t, `{"emit_filter_state":true}`)
+	f := compileFilter(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
-	request, _ := bodyFilters(f, x)
+	request, _ := addedBodyFilters(f, x)
 	feedChunks(t, request, grpcFrames(3, 10)[:9], 100)
 	f.(filter.Finisher).Finish(x)
 	if x.Record.RequestMessages != 2 {
@@ -100,13 +100,13 @@ func TestTruncatedMessageIsCounted(t *testing.T) {
 // TestNonGRPCResponseIsNotCounted verifies that no messages are counted in an
 // HTML page from an upstream that does not use gRPC.
 func TestNonGRPCResponseIsNotCounted(t *testing.T) {
-	f := compile(t, `{"emit_filter_state":true}`)
+	f := compileFilter(t, `{"emit_filter_state":true}`)
 	for contentType, want := range map[string]uint64{"text/html": 0, "application/grpc+proto": 1} {
 		x := New("POST", "/s/m", "content-type: application/grpc")
 		f.Request(x)
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, contentType)
-		_, response := bodyFilters(f, x)
+		_, response := addedBodyFilters(f, x)
 		feedChunks(t, response, grpcFrames(3), 100)
 		f.(filter.Finisher).Finish(x)
 		if x.Record.ResponseMessages != want {
@@ -116,19 +116,20 @@ func TestNonGRPCResponseIsNotCounted(t *testing.T) {
 }
 
 func TestCountingRequiresGRPCAndFilterState(t *testing.T) {
-	f := compile(t, `{"emit_filter_state":true}`)
+	f := compileFilter(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/json")
 	f.Request(x)
-	if request, response := bodyFilters(f, x); len(request)+len(response) > 0 {
+	if request, response := addedBodyFilters(f, x); len(request)+len(response) > 0 {
 		t.Error("the body of what is not gRPC is looked at")
 	}
 	f.(filter.Finisher).Finish(x)
 	if x.Record.RequestMessages != 0 {
 		t.Errorf("%d messages of what is not gRPC", x.Record.RequestMessages)
 	}
-	f = compile(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
+	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
-	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || len(Notes(f)) != 1 {
-		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(CallbacksOf(x).BodyFilters), Notes(f))
+	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
+		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(CallbacksOf(x).BodyFilters),
+			IgnoredSettingWarnings(f))
 	}
 }

@@ -15,13 +15,13 @@ var strictBase64 = base64.StdEncoding.Strict()
 // middle of the body.
 type requestDecoder struct {
 	partialBase64Group []byte // an incomplete group of four characters
-	out                []byte
+	decodedBuf         []byte
 }
 
 // Data decodes all complete base64 groups in p and keeps the remainder for the
 // next call.
 func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	d.out = d.out[:0]
+	d.decodedBuf = d.decodedBuf[:0]
 	if len(d.partialBase64Group) > 0 { // copies only if a chunk split a group
 		p = append(d.partialBase64Group, p...)
 	}
@@ -35,13 +35,13 @@ func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error)
 			n = at/4*4 + 4 // padding ends a group of four
 		}
 		var err error
-		if d.out, err = strictBase64.AppendDecode(d.out, text[:n]); err != nil {
+		if d.decodedBuf, err = strictBase64.AppendDecode(d.decodedBuf, text[:n]); err != nil {
 			return nil, invalidBase64Reply("grpc_base_64_decode_failed")
 		}
 		text = text[n:]
 	}
 	d.partialBase64Group = append(d.partialBase64Group[:0], p[alignedLen:]...)
-	return d.out, nil
+	return d.decodedBuf, nil
 }
 
 // trailerFlag marks the gRPC-Web frame that contains the trailers.
@@ -51,8 +51,8 @@ const trailerFlag = 0x80
 // trailers become the last frame. For grpc-web-text, it encodes each frame in
 // base64 separately.
 type responseEncoder struct {
-	useBase64 bool
-	out       []byte
+	useBase64  bool
+	encodedBuf []byte
 
 	frameHeader           [5]byte // flags and length of the current frame
 	frameHeaderLen        int     // bytes received of prefix
@@ -66,14 +66,14 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 	if !e.useBase64 && trailers == nil {
 		return p, nil
 	}
-	e.out = e.out[:0]
+	e.encodedBuf = e.encodedBuf[:0]
 	if e.useBase64 {
 		e.encodeFrames(p)
 	} else {
-		e.out = append(e.out, p...)
+		e.encodedBuf = append(e.encodedBuf, p...)
 	}
 	if trailers == nil || trailers.Len() == 0 {
-		return e.out, nil
+		return e.encodedBuf, nil
 	}
 	frame := []byte{trailerFlag, 0, 0, 0, 0}
 	for name, value := range trailers.Lines {
@@ -86,11 +86,11 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 	// The size of trailers is limited.
 	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.frameHeader)))
 	if e.useBase64 {
-		e.out = base64.StdEncoding.AppendEncode(e.out, frame)
+		e.encodedBuf = base64.StdEncoding.AppendEncode(e.encodedBuf, frame)
 	} else {
-		e.out = append(e.out, frame...)
+		e.encodedBuf = append(e.encodedBuf, frame...)
 	}
-	return e.out, nil
+	return e.encodedBuf, nil
 }
 
 // encodeFrames appends the base64 encoding of the chunk p to e.out, with
@@ -112,7 +112,7 @@ func (e *responseEncoder) encodeFrames(p []byte) {
 		if e.frameHeaderLen == len(e.frameHeader) && e.remainingMessageBytes == 0 {
 			n, e.frameHeaderLen = len(e.unencodedBytes), 0
 		}
-		e.out = base64.StdEncoding.AppendEncode(e.out, e.unencodedBytes[:n])
+		e.encodedBuf = base64.StdEncoding.AppendEncode(e.encodedBuf, e.unencodedBytes[:n])
 		e.unencodedBytes = append(e.unencodedBytes[:0], e.unencodedBytes[n:]...)
 	}
 }

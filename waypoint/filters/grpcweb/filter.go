@@ -69,11 +69,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	accept, _ := h.Get("accept")
 	_, wantsText := classifyContentType(accept)
-	x.SetLocal(f, &responseFormat{wantsText})
+	x.SetPerFilterValue(f, &responseFormat{wantsText})
 	x.Record.GRPC = true
 	h.Del(header.ContentLength)
 	h.Set(header.ContentType, "application/grpc")
-	h.SetName("te", "trailers")
+	h.SetByName("te", "trailers")
 	if _, ok := h.Get("grpc-accept-encoding"); !ok {
 		h.Append("grpc-accept-encoding", "identity")
 	}
@@ -90,7 +90,7 @@ const maxErrorMessageLen = 16 << 10
 // Response converts a gRPC response to gRPC-Web format if the client sent a
 // gRPC-Web request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.Local(f).(*responseFormat)
+	a, ok := x.PerFilterValue(f).(*responseFormat)
 	if !ok {
 		return
 	}
@@ -113,8 +113,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if err != nil {
 		return
 	}
-	h.SetName("grpc-message", message.EncodeGRPCMessage(body))
-	h.SetName("grpc-status", strconv.Itoa(message.GRPCStatusFromHTTP(x.Response.Status)))
+	h.SetByName("grpc-message", message.EncodeGRPCMessage(body))
+	h.SetByName("grpc-status", strconv.Itoa(message.GRPCStatusFromHTTP(x.Response.Status)))
 	h.Set(header.ContentLength, "0")
 	x.AddBodyFilter(discardBody{})
 }
@@ -123,8 +123,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // valid base64.
 func invalidBase64Reply(details string) error {
 	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.",
-		Details: details,
-		Cause:   failures.BadRequest, Reason: "the request body is not valid base64"}
+		ResponseCodeDetails: details,
+		Cause:               failures.BadRequest, Reason: "the request body is not valid base64"}
 }
 
 // discardBody is a [filter.BodyFilter] that discards a message's body and

@@ -30,7 +30,7 @@ func startCall(t *testing.T, contentType string) (filter.HTTP, *filter.Exchange)
 
 // runResponse passes response headers with the given status and content type
 // through f and returns the resulting headers.
-func runResponse(f filter.HTTP, x *filter.Exchange, status int, contentType string) *header.Fields {
+func runResponseFilter(f filter.HTTP, x *filter.Exchange, status int, contentType string) *header.Fields {
 	x.Response = &message.Head{Status: status}
 	x.Response.Fields.Append("content-type", contentType)
 	f.(filter.Responder).Response(x)
@@ -63,7 +63,7 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 					t.Errorf("%s: the endpoint gets %s %q", contentType, name, got)
 				}
 			}
-			h := runResponse(f, x, 200, "application/grpc")
+			h := runResponseFilter(f, x, 200, "application/grpc")
 			trailers := &header.Fields{}
 			trailers.Append("grpc-status", "0")
 			trailers.Append("grpc-message", "fine")
@@ -75,7 +75,7 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 				"text") != strings.Contains(contentType, "text") || !strings.HasSuffix(got, "+proto") {
 				t.Errorf("%s: the answer is %s", contentType, got)
 			}
-			x.ResetLocals()
+			x.ResetPerFilterValues()
 		}
 	}
 }
@@ -95,7 +95,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 		_, x := startCall(t, "application/grpc-web-text")
 		_, err := RunBodyFilters(x, nil, body)
 		var r *filter.Reply
-		if errors.As(err, &r) != (want != "") || r != nil && (r.Details != want || r.Status != 400) {
+		if errors.As(err, &r) != (want != "") || r != nil && (r.ResponseCodeDetails != want || r.Status != 400) {
 			t.Errorf("%q: %v", body, err)
 		}
 	}
@@ -107,7 +107,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	f, x := startCall(t, "application/grpc-web")
 	CallbacksOf(x).BodyFilters, CallbacksOf(x).Body = nil, []byte("100 % überlastet")
-	h := runResponse(f, x, 503, "text/plain")
+	h := runResponseFilter(f, x, 503, "text/plain")
 	for name, want := range map[string]string{
 		"grpc-status": "14", "grpc-message": "100 %25 %C3%BCberlastet", "content-length": "0",
 		"content-type": contentTypeBinary,
@@ -120,7 +120,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 		t.Errorf("the body is %q (%v)", got, err)
 	}
 	CallbacksOf(x).Body = nil
-	if h = runResponse(f, x, 200, "application/grpc"); h.Len() != 1 {
+	if h = runResponseFilter(f, x, 200, "application/grpc"); h.Len() != 1 {
 		t.Errorf("%v", h.All())
 	}
 }
@@ -128,11 +128,11 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 func TestOtherContentTypesPassUnchanged(t *testing.T) {
 	for _, contentType := range []string{"application/grpc", "text/plain", "application/grpc-web+json"} {
 		f, x := startCall(t, contentType)
-		h := runResponse(f, x, 200, "text/plain")
+		h := runResponseFilter(f, x, 200, "text/plain")
 		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 ||
 			len(CallbacksOf(x).BodyFilters) > 0 {
 			t.Errorf("%s becomes %s, the answer %v", contentType, got, h.All())
 		}
-		x.ResetLocals()
+		x.ResetPerFilterValues()
 	}
 }

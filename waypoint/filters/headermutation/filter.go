@@ -60,7 +60,7 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 			Named: name, filterMutations: compiled, mostSpecificWins: c.GetMostSpecificHeaderMutationsWins(),
 		}, err
 	})
-	return filter.WithPerRoute(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
+	return filter.WithPerRouteConfig(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
 		return compileMutations(c.GetMutations(), o)
 	})
 }
@@ -96,22 +96,23 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 // removes headers.
 type mutation struct {
 	route.HeaderAdd
-	removeMatcher *route.NameMatcher // if set, replaces Name
+	removeNameMatcher *route.NameMatcher // if set, replaces Name
 }
 
 func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
 	switch a := c.GetAction().(type) {
 	case *rulesv3.HeaderMutation_Remove:
 		name := strings.ToLower(a.Remove)
-		return mutation{HeaderAdd: route.HeaderAdd{Name: name}}, wrapError("remove", name, checkMutable(name))
+		return mutation{HeaderAdd: route.HeaderAdd{Name: name}},
+			wrapHeaderError("remove", name, checkHeaderMutable(name))
 	case *rulesv3.HeaderMutation_Append:
 		m := mutation{HeaderAdd: route.HeaderAdd{
 			Name:      strings.ToLower(a.Append.GetHeader().GetKey()),
 			Action:    a.Append.GetAppendAction(),
 			KeepEmpty: a.Append.GetKeepEmptyValue(),
 		}}
-		if err := checkMutable(m.Name); err != nil {
-			return m, wrapError("append.header", m.Name, err)
+		if err := checkHeaderMutable(m.Name); err != nil {
+			return m, wrapHeaderError("append.header", m.Name, err)
 		}
 		if a.Append.GetAppend() != nil { //nolint:staticcheck // deprecated, but must not be ignored
 			return m, errors.New("append.append: not supported; use append_action")
@@ -122,15 +123,15 @@ func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, err
 		}
 		var err error
 		m.Value, err = format.Compile(text, o)
-		return m, wrapError("append.header", m.Name, err)
+		return m, wrapHeaderError("append.header", m.Name, err)
 	}
 	names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{
 		Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()},
 	})
-	return mutation{removeMatcher: &names}, wrapError("remove_on_match", "key_matcher", err)
+	return mutation{removeNameMatcher: &names}, wrapHeaderError("remove_on_match", "key_matcher", err)
 }
 
-func wrapError(field, name string, err error) error {
+func wrapHeaderError(field, name string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -138,7 +139,7 @@ func wrapError(field, name string, err error) error {
 }
 
 // checkMutable returns an error if the filter must not change the named header.
-func checkMutable(name string) error {
+func checkHeaderMutable(name string) error {
 	switch {
 	case name == "" || name[0] == ':':
 		return errors.New("a pseudo-header may not be changed")
@@ -155,22 +156,22 @@ func checkMutable(name string) error {
 func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
-		if m.removeMatcher != nil {
+		if m.removeNameMatcher != nil {
 			h.DelFunc(func(f *header.Field) bool {
-				return m.removeMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name)
+				return m.removeNameMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name)
 			})
 			continue
 		}
 		if m.Value == nil {
-			h.DelName(m.Name)
+			h.DelByName(m.Name)
 			continue
 		}
 		switch v, ok := m.RenderValue(r); {
 		case !ok && m.Overwrites():
-			h.DelName(m.Name)
+			h.DelByName(m.Name)
 		case !ok || !m.AppliesTo(h):
 		case m.Overwrites():
-			h.SetName(m.Name, v)
+			h.SetByName(m.Name, v)
 		default:
 			h.Append(m.Name, v)
 		}
@@ -199,7 +200,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if levels != nil {
 		// The response uses the same levels, even if a later filter reroutes
 		// the request.
-		x.SetLocal(f, levels)
+		x.SetPerFilterValue(f, levels)
 	}
 	applyMutations(f.filterMutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
@@ -212,7 +213,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 // Response applies the response mutations of the filter and of the route.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	levels, _ := x.Local(f).([]any)
+	levels, _ := x.PerFilterValue(f).([]any)
 	f.mutateResponse(x, levels)
 }
 

@@ -16,7 +16,7 @@ import (
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 )
 
-func compile(t *testing.T, mutations string) filter.HTTP {
+func compileFilter(t *testing.T, mutations string) filter.HTTP {
 	t.Helper()
 	return MustCompile(t, headermutation.HTTP(format.Options{}), "m",
 		ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
@@ -35,7 +35,7 @@ const xfccMutations = `{"request_mutations":[{"append":{"append_action":"OVERWRI
 	"value":"By=%FILTER_STATE(io.istio.local_principal:PLAIN)%;URI=%FILTER_STATE(io.istio.peer_principal:PLAIN)%"}}}]}`
 
 func TestXFCCReplacesForgedIdentity(t *testing.T) {
-	f := compile(t, xfccMutations)
+	f := compileFilter(t, xfccMutations)
 	want := []string{"a: 1", "x-forwarded-client-cert: By=spiffe://cluster.local/ns/shop/sa/waypoint;URI=" + Principal}
 	for _, headers := range [][]string{
 		{"a: 1"}, {"a: 1", "x-forwarded-client-cert: URI=spiffe://forged", "x-forwarded-client-cert: URI=again"},
@@ -73,7 +73,7 @@ func TestAppendActions(t *testing.T) {
 		{"APPEND_IF_EXISTS_OR_ADD", "%REQ(split)%", false, "1", "1"},
 		{"OVERWRITE_IF_EXISTS_OR_ADD", "%RESP(x-b)%/%REQ(:method)%", false, "-", "b/GET"},
 	} {
-		f := compile(t, fmt.Sprintf(action, c.action, c.keepEmpty, c.value))
+		f := compileFilter(t, fmt.Sprintf(action, c.action, c.keepEmpty, c.value))
 		x := New("GET", "/", "split: a\r\nx-forged: 1")
 		x.Response = &message.Head{Status: 200}
 		x.Response.Fields.Append("x-b", "b")
@@ -85,7 +85,7 @@ func TestAppendActions(t *testing.T) {
 		f.(filter.Responder).Response(x)
 		var values []string
 		for i := 0; ; i++ {
-			v, ok := x.Response.Fields.Nth("x-a", i)
+			v, ok := x.Response.Fields.NthValue("x-a", i)
 			if !ok {
 				break
 			}
@@ -102,7 +102,8 @@ func TestAppendActions(t *testing.T) {
 }
 
 func TestMutationsRunInOrder(t *testing.T) {
-	f := compile(t, `{"request_mutations":[{"remove":"A"},{"append":{"header":{"key":"b","value":"%REQ(a)%!"}}}]}`)
+	f := compileFilter(t,
+		`{"request_mutations":[{"remove":"A"},{"append":{"header":{"key":"b","value":"%REQ(a)%!"}}}]}`)
 	x := New("GET", "/", "a: 1", "a: 2")
 	f.Request(x)
 	if got := headerLines(&x.Request.Fields); !slices.Equal(got, []string{"b: !"}) {
@@ -116,7 +117,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 }
 
 func TestRemoveOnMatch(t *testing.T) {
-	f := compile(t, `{"request_mutations":[{"remove_on_match":{"key_matcher":{"contains":"-"}}}]}`)
+	f := compileFilter(t, `{"request_mutations":[{"remove_on_match":{"key_matcher":{"contains":"-"}}}]}`)
 	x := New("POST", "/", "x-a: 1", "b: 2", "x-a: 3", "content-length: 4")
 	f.Request(x)
 	if got := headerLines(&x.Request.Fields); !slices.Equal(got, []string{"b: 2", "content-length: 4"}) {

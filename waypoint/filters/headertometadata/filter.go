@@ -48,37 +48,37 @@ const maxValueLen = 8 << 10
 // HTTP returns the filter's compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
-		r, err := compile(c) // the rules may all be per route
+		r, err := compileRuleLists(c) // the rules may all be per route
 		return &httpFilter{Named: name, rules: r}, err
 	})
-	return filter.WithPerRoute(out, func(c *configv3.Config) (any, error) {
+	return filter.WithPerRouteConfig(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
 			return nil, errors.New("request_rules or response_rules is required")
 		}
-		return compile(c)
+		return compileRuleLists(c)
 	})
 }
 
 type ruleLists struct{ request, response []rule }
 
 type rule struct {
-	header, cookie       string
-	onPresent, onMissing *metadataEntry // if nil, nothing is written
-	removeHeader         bool
+	headerName, cookieName         string
+	entryIfPresent, entryIfMissing *metadataEntry // if nil, nothing is written
+	removeHeader                   bool
 }
 
 // A metadataEntry specifies the metadata key that a rule writes and how its
 // value is computed.
 type metadataEntry struct {
 	namespace, key string
-	value          string // if set, replaces the header's value
+	fixedValue     string // if set, replaces the header's value
 	valueType      configv3.Config_ValueType
 	isBase64       bool
-	rewrite        *regexp.Regexp
+	rewritePattern *regexp.Regexp
 	substitution   string
 }
 
-func compile(c *configv3.Config) (*ruleLists, error) {
+func compileRuleLists(c *configv3.Config) (*ruleLists, error) {
 	request, err := xdsvalue.CompileEach("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
 	if err != nil {
 		return nil, err
@@ -88,11 +88,11 @@ func compile(c *configv3.Config) (*ruleLists, error) {
 }
 
 func compileRule(c *configv3.Config_Rule) (rule, error) {
-	r := rule{header: strings.ToLower(c.GetHeader()), cookie: c.GetCookie(), removeHeader: c.GetRemove()}
+	r := rule{headerName: strings.ToLower(c.GetHeader()), cookieName: c.GetCookie(), removeHeader: c.GetRemove()}
 	switch {
-	case (r.header == "") == (r.cookie == ""):
+	case (r.headerName == "") == (r.cookieName == ""):
 		return r, errors.New("exactly one of header and cookie must be set")
-	case r.cookie != "" && r.removeHeader:
+	case r.cookieName != "" && r.removeHeader:
 		return r, errors.New("remove: a cookie cannot be removed")
 	case c.GetOnHeaderPresent() == nil && c.GetOnHeaderMissing() == nil:
 		return r, errors.New("on_header_present or on_header_missing is required")
@@ -100,10 +100,10 @@ func compileRule(c *configv3.Config_Rule) (rule, error) {
 		return r, errors.New("on_header_missing: value is required")
 	}
 	var err error
-	if r.onPresent, err = compileMetadataEntry(c.GetOnHeaderPresent()); err != nil {
+	if r.entryIfPresent, err = compileMetadataEntry(c.GetOnHeaderPresent()); err != nil {
 		return r, fmt.Errorf("on_header_present: %w", err)
 	}
-	r.onMissing, err = compileMetadataEntry(c.GetOnHeaderMissing())
+	r.entryIfMissing, err = compileMetadataEntry(c.GetOnHeaderMissing())
 	return r, err
 }
 
@@ -112,20 +112,22 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 		return nil, nil //nolint:nilnil // the rule writes nothing in this case
 	}
 	e := &metadataEntry{
-		key: c.GetKey(), value: c.GetValue(), valueType: c.GetType(), isBase64: c.GetEncode() == configv3.Config_BASE64,
+		key: c.GetKey(), fixedValue: c.GetValue(), valueType: c.GetType(),
+		isBase64: c.GetEncode() == configv3.Config_BASE64,
 	}
 	e.namespace = cmp.Or(c.GetMetadataNamespace(), defaultNamespace)
 	if rewrite := c.GetRegexValueRewrite(); rewrite != nil {
-		if e.value != "" {
+		if e.fixedValue != "" {
 			return nil, errors.New("value and regex_value_rewrite may not both be set")
 		}
 		var err error
-		if e.rewrite, err = regexp.Compile(rewrite.GetPattern().GetRegex()); err != nil {
+		if e.rewritePattern, err = regexp.Compile(rewrite.GetPattern().GetRegex()); err != nil {
 			return nil, err
 		}
 		var ok bool
-		if e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(), e.rewrite.NumSubexp()); !ok {
-			e.rewrite = nil // Envoy accepts it but replaces nothing
+		if e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(),
+			e.rewritePattern.NumSubexp()); !ok {
+			e.rewritePattern = nil // Envoy accepts it but replaces nothing
 		}
 	}
 	return e, nil
@@ -137,12 +139,12 @@ type httpFilter struct {
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
+	applyRules(filter.PerRouteConfigOr(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
 	return filter.Continue
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
+	applyRules(filter.PerRouteConfigOr(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
@@ -151,34 +153,34 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 func applyRules(all []rule, head *message.Head, metadata *filter.Metadata) {
 	for i := range all {
 		r := &all[i]
-		value, present := r.lookupValue(head)
+		value, present := r.lookupHeaderOrCookie(head)
 		switch {
-		case present && r.onPresent != nil:
-			r.onPresent.write(value, metadata)
-		case !present && r.onMissing != nil:
-			r.onMissing.write("", metadata)
+		case present && r.entryIfPresent != nil:
+			r.entryIfPresent.writeToMetadata(value, metadata)
+		case !present && r.entryIfMissing != nil:
+			r.entryIfMissing.writeToMetadata("", metadata)
 		}
 		if present && r.removeHeader {
-			head.Fields.DelName(r.header)
+			head.Fields.DelByName(r.headerName)
 		}
 	}
 }
 
-func (r *rule) lookupValue(head *message.Head) (string, bool) {
-	if r.header != "" {
-		return head.Joined(r.header)
+func (r *rule) lookupHeaderOrCookie(head *message.Head) (string, bool) {
+	if r.headerName != "" {
+		return head.JoinedHeaderValues(r.headerName)
 	}
-	value, _, _ := head.Cookie(r.cookie)
+	value, _, _ := head.Cookie(r.cookieName)
 	return value, value != ""
 }
 
 // write converts the header value and stores it in metadata. It skips a value
 // that is empty, too long or not valid for the entry's type.
-func (e *metadataEntry) write(value string, metadata *filter.Metadata) {
-	if e.value != "" {
-		value = e.value
-	} else if e.rewrite != nil {
-		value = e.rewrite.ReplaceAllString(value, e.substitution)
+func (e *metadataEntry) writeToMetadata(value string, metadata *filter.Metadata) {
+	if e.fixedValue != "" {
+		value = e.fixedValue
+	} else if e.rewritePattern != nil {
+		value = e.rewritePattern.ReplaceAllString(value, e.substitution)
 	}
 	if value == "" || len(value) >= maxValueLen {
 		return

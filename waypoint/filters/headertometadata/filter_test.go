@@ -142,10 +142,10 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 // rules, whereas a per-route configuration must have at least one.
 func TestRulesOnlyOnRoute(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(), "h2m", &configv3.Config{})
-	if _, err := HTTP().NewRoute(&configv3.Config{}); err == nil {
+	if _, err := HTTP().NewPerRouteConfig(&configv3.Config{}); err == nil {
 		t.Error("a route without rules is taken")
 	}
-	routeConfig, err := HTTP().NewRoute(filtertest.ParseJSON(t, &configv3.Config{},
+	routeConfig, err := HTTP().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
 		`{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
 	if err != nil {
 		t.Fatal(err)

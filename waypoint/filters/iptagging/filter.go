@@ -28,51 +28,53 @@ import (
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewStatsCompiler(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
-		if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
-			return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
-		}
-		base += "ip_tagging."
-		f := &httpFilter{
-			Named: name, requestType: c.GetRequestType(), header: "x-envoy-ip-tags", appendTags: true,
-			untaggedRequests: stats.EnvoyCounter(base + "no_hit"), totalRequests: stats.EnvoyCounter(base + "total"),
-		}
-		if h := c.GetIpTagHeader(); h != nil {
-			f.header, f.appendTags = strings.ToLower(h.GetHeader()),
-				h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
-			if !callout.CanSendHeader(f.header, "") {
-				return nil, fmt.Errorf("ip_tag_header.header: %q cannot be set", f.header)
+	return filter.NewCompilerWithStatPrefix(
+		func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
+			if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
+				return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
 			}
-		}
-		for _, t := range c.GetIpTags() {
-			tag := ipTag{name: t.GetIpTagName(), hits: stats.EnvoyCounter(base + t.GetIpTagName() + ".hit")}
-			for i, r := range t.GetIpList() {
-				a, err := netip.ParseAddr(r.GetAddressPrefix())
-				if err != nil {
-					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", tag.name, i, err)
-				}
-				p, err := a.Prefix(int(r.GetPrefixLen().GetValue()))
-				if err != nil {
-					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", tag.name, i, err)
-				}
-				tag.networks = append(tag.networks, p)
+			base += "ip_tagging."
+			f := &httpFilter{
+				Named: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
+				untaggedRequests: stats.EnvoyCounter(base + "no_hit"),
+				totalRequests:    stats.EnvoyCounter(base + "total"),
 			}
-			f.tags = append(f.tags, tag)
-		}
-		return f, nil
-	})
+			if h := c.GetIpTagHeader(); h != nil {
+				f.tagHeaderName, f.appendTags = strings.ToLower(h.GetHeader()),
+					h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
+				if !callout.CanSendHeader(f.tagHeaderName, "") {
+					return nil, fmt.Errorf("ip_tag_header.header: %q cannot be set", f.tagHeaderName)
+				}
+			}
+			for _, t := range c.GetIpTags() {
+				tag := ipTag{name: t.GetIpTagName(), hitCounter: stats.EnvoyCounter(base + t.GetIpTagName() + ".hit")}
+				for i, r := range t.GetIpList() {
+					a, err := netip.ParseAddr(r.GetAddressPrefix())
+					if err != nil {
+						return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", tag.name, i, err)
+					}
+					p, err := a.Prefix(int(r.GetPrefixLen().GetValue()))
+					if err != nil {
+						return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", tag.name, i, err)
+					}
+					tag.networks = append(tag.networks, p)
+				}
+				f.tags = append(f.tags, tag)
+			}
+			return f, nil
+		})
 }
 
 type ipTag struct {
-	name     string
-	networks []netip.Prefix
-	hits     *metrics.Counter
+	name       string
+	networks   []netip.Prefix
+	hitCounter *metrics.Counter
 }
 
 type httpFilter struct {
 	filter.Named
 	requestType                     tagv3.IPTagging_RequestType
-	header                          string
+	tagHeaderName                   string
 	appendTags                      bool // keep the header's existing value
 	tags                            []ipTag
 	untaggedRequests, totalRequests *metrics.Counter
@@ -90,7 +92,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		for _, n := range f.tags[i].networks {
 			if n.Contains(client) {
 				found = append(found, f.tags[i].name)
-				f.tags[i].hits.Inc()
+				f.tags[i].hitCounter.Inc()
 				break
 			}
 		}
@@ -100,16 +102,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		f.untaggedRequests.Inc()
 	}
 	fields := &x.Request.Fields
-	existing, present := fields.Joined(f.header)
+	existing, present := fields.Joined(f.tagHeaderName)
 	switch {
 	case len(found) == 0 && (f.appendTags || !present):
 		return filter.Continue
 	case len(found) == 0:
-		fields.DelName(f.header)
+		fields.DelByName(f.tagHeaderName)
 	case f.appendTags && present:
-		fields.SetName(f.header, existing+","+strings.Join(found, ","))
+		fields.SetByName(f.tagHeaderName, existing+","+strings.Join(found, ","))
 	default:
-		fields.SetName(f.header, strings.Join(found, ","))
+		fields.SetByName(f.tagHeaderName, strings.Join(found, ","))
 	}
 	x.ClearRoute()
 	return filter.Continue

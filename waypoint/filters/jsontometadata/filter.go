@@ -48,13 +48,13 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
 		f := &httpFilter{Named: name}
 		var err error
-		if f.request, err = compile(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
+		if f.requestRules, err = compileRuleSet(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
 			return nil, fmt.Errorf("request_rules.%w", err)
 		}
-		if f.response, err = compile(c.GetResponseRules(), stats, "json_to_metadata.rs."); err != nil {
+		if f.responseRules, err = compileRuleSet(c.GetResponseRules(), stats, "json_to_metadata.rs."); err != nil {
 			return nil, fmt.Errorf("response_rules.%w", err)
 		}
-		if f.request == nil && f.response == nil {
+		if f.requestRules == nil && f.responseRules == nil {
 			return nil, errors.New("request_rules or response_rules is required")
 		}
 		return f, nil
@@ -73,11 +73,11 @@ type ruleSet struct {
 }
 
 type rule struct {
-	path                          []string
-	onPresent, onMissing, onError *jsonv3.JsonToMetadata_KeyValuePair
+	jsonPath                                     []string
+	entryIfPresent, entryIfMissing, entryOnError *jsonv3.JsonToMetadata_KeyValuePair
 }
 
-func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base string) (*ruleSet, error) {
+func compileRuleSet(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base string) (*ruleSet, error) {
 	if c == nil {
 		return nil, nil //nolint:nilnil // a nil ruleSet has no rules
 	}
@@ -102,15 +102,17 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 		}
 	}
 	for i, r := range c.GetRules() {
-		compiled := rule{onPresent: r.GetOnPresent(), onMissing: r.GetOnMissing(), onError: r.GetOnError()}
+		compiled := rule{
+			entryIfPresent: r.GetOnPresent(), entryIfMissing: r.GetOnMissing(), entryOnError: r.GetOnError(),
+		}
 		for _, k := range r.GetSelectors() {
-			compiled.path = append(compiled.path, k.GetKey())
+			compiled.jsonPath = append(compiled.jsonPath, k.GetKey())
 		}
 		switch {
-		case compiled.onPresent == nil && compiled.onMissing == nil && compiled.onError == nil:
+		case compiled.entryIfPresent == nil && compiled.entryIfMissing == nil && compiled.entryOnError == nil:
 			return nil, fmt.Errorf("rules[%d]: on_present, on_missing or on_error is required", i)
-		case compiled.onMissing != nil && compiled.onMissing.GetValue() == nil,
-			compiled.onError != nil && compiled.onError.GetValue() == nil:
+		case compiled.entryIfMissing != nil && compiled.entryIfMissing.GetValue() == nil,
+			compiled.entryOnError != nil && compiled.entryOnError.GetValue() == nil:
 			return nil, fmt.Errorf("rules[%d]: on_missing and on_error require a value", i)
 		}
 		s.rules = append(s.rules, compiled)
@@ -120,14 +122,14 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 
 type httpFilter struct {
 	filter.Named
-	request, response *ruleSet
+	requestRules, responseRules *ruleSet
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if f.request == nil {
+	if f.requestRules == nil {
 		return filter.Continue
 	}
-	if f.request.apply(x, x.Request) != nil {
+	if f.requestRules.applyToBody(x, x.Request) != nil {
 		return filter.Abandon
 	}
 	x.ClearRoute()
@@ -135,21 +137,21 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if f.response != nil {
-		_ = f.response.apply(x, x.Response) // the exchange handles a failed body read
+	if f.responseRules != nil {
+		_ = f.responseRules.applyToBody(x, x.Response) // the exchange handles a failed body read
 	}
 }
 
 // apply evaluates the rules against the body of the message with headers h. It
 // returns an error only if the body cannot be read.
-func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
+func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 	w := metadataBatch{target: &x.Metadata}
 	defer w.commit()
 	t := h.Fields.Value(header.ContentType)
 	if t == "" && !s.allowEmptyContentType ||
 		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
 		s.contentTypeMismatches.Inc()
-		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
+		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 		return nil
 	}
 	var body []byte
@@ -164,10 +166,10 @@ func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 	switch {
 	case len(body) == 0:
 		s.noBodyCount.Inc()
-		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onMissing })
+		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryIfMissing })
 	case !complete || protojson.Unmarshal(body, root) != nil:
 		s.invalidJSONCount.Inc()
-		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
+		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 	default:
 		s.successCount.Inc()
 		for i := range s.rules {
@@ -181,8 +183,8 @@ func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 // together. Deferring the writes lets preserve_existing_metadata_value see only
 // the values that existed before the filter ran.
 type metadataBatch struct {
-	target  *filter.Metadata
-	pending []metadataWrite
+	target        *filter.Metadata
+	pendingWrites []metadataWrite
 }
 
 type metadataWrite struct {
@@ -191,14 +193,16 @@ type metadataWrite struct {
 }
 
 func (w *metadataBatch) commit() {
-	for _, v := range w.pending {
+	for _, v := range w.pendingWrites {
 		w.target.Set(v.namespace, v.key, v.value)
 	}
 }
 
-func (w *metadataBatch) addForEachRule(rules []rule, selectEntry func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair) {
+func (w *metadataBatch) queueWriteForEachRule(
+	rules []rule, selectEntry func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair,
+) {
 	for i := range rules {
-		w.add(selectEntry(&rules[i]), nil)
+		w.queueWrite(selectEntry(&rules[i]), nil)
 	}
 }
 
@@ -207,23 +211,23 @@ func (w *metadataBatch) addForEachRule(rules []rule, selectEntry func(r *rule) *
 // Envoy, if on_present has a fixed value, only the property's parent object has
 // to exist.
 func (w *metadataBatch) applyRule(r *rule, in *structpb.Value) {
-	last := len(r.path) - 1
+	last := len(r.jsonPath) - 1
 	if isScalar(in) {
-		w.add(r.onMissing, nil)
+		w.queueWrite(r.entryIfMissing, nil)
 		return
 	}
-	for _, key := range r.path[:last] {
+	for _, key := range r.jsonPath[:last] {
 		if in = in.GetStructValue().GetFields()[key]; in.GetStructValue() == nil {
-			w.add(r.onMissing, nil)
+			w.queueWrite(r.entryIfMissing, nil)
 			return
 		}
 	}
-	found := in.GetStructValue().GetFields()[r.path[last]]
-	if !isScalar(found) && r.onPresent.GetValue() == nil {
-		w.add(r.onMissing, nil)
+	found := in.GetStructValue().GetFields()[r.jsonPath[last]]
+	if !isScalar(found) && r.entryIfPresent.GetValue() == nil {
+		w.queueWrite(r.entryIfMissing, nil)
 		return
 	}
-	w.add(r.onPresent, found)
+	w.queueWrite(r.entryIfPresent, found)
 }
 
 func isScalar(v *structpb.Value) bool {
@@ -237,7 +241,7 @@ func isScalar(v *structpb.Value) bool {
 // add queues the metadata write that the entry e specifies. If e has a fixed
 // value, that value is written. Otherwise the argument found is converted to
 // e's type and written. e may be nil.
-func (w *metadataBatch) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
+func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
 	if e == nil {
 		return
 	}
@@ -251,7 +255,7 @@ func (w *metadataBatch) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *struct
 		found = convertValue(e.GetType(), found)
 	}
 	if found != nil {
-		w.pending = append(w.pending, metadataWrite{in, e.GetKey(), found})
+		w.pendingWrites = append(w.pendingWrites, metadataWrite{in, e.GetKey(), found})
 	}
 }
 

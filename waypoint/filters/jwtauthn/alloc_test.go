@@ -13,7 +13,7 @@ import (
 // TestCachedTokensDoNotAllocate verifies that the filter does not allocate for
 // a request with a cached token or without a token.
 func TestCachedTokensDoNotAllocate(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	for _, lines := range [][]string{nil, {bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe"}`))}} {
@@ -33,7 +33,7 @@ func TestCachedTokensDoNotAllocate(t *testing.T) {
 }
 
 func BenchmarkCachedToken(b *testing.B) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(b, w.providerJSON(b, ""), "")
 	x := New("GET", "/", bearerHeader(w.sign(b, "RS256", `{"iss":"me","sub":"joe"}`)))
 	sent := &message.Head{}

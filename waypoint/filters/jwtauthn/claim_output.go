@@ -21,22 +21,22 @@ import (
 
 // A claimOutput describes how a provider exposes a token's claims in headers
 // and metadata.
-type claimOutput struct {
+type claimForwarding struct {
 	payloadHeader        string // forward_payload_header; may be empty
-	padPayload           bool
+	padPayloadBase64     bool
 	claimHeaders         []claimHeader
 	headerNames          []string // all headers that the provider sets
 	spaceDelimitedClaims []string // claims to split into lists at spaces
 }
 
 type claimHeader struct {
-	header string
-	path   []string
+	headerName string
+	claimPath  []string
 }
 
-func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
-	o = claimOutput{
-		padPayload:           c.GetPadForwardPayloadHeader(),
+func newClaimOutput(c *jwtv3.JwtProvider) (o claimForwarding, notes []string) {
+	o = claimForwarding{
+		padPayloadBase64:     c.GetPadForwardPayloadHeader(),
 		spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims(),
 	}
 	// A claim must not set a header that controls message framing or names the
@@ -77,21 +77,21 @@ func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
 // upstream, as alternating names and values. If a claim is not a legal header
 // value, the second result is the name of the first affected header, and the
 // request must be rejected.
-func (o *claimOutput) buildHeaders(t *parsedToken) (list []string, invalid string) {
+func (o *claimForwarding) buildHeaders(t *parsedToken) (list []string, invalid string) {
 	if o.payloadHeader != "" {
 		v := t.encodedPayload
-		if o.padPayload {
+		if o.padPayloadBase64 {
 			v += strings.Repeat("=", (4-len(v)%4)%4)
 		}
 		list = append(list, o.payloadHeader, v)
 	}
 	for _, c := range o.claimHeaders {
-		switch s := claimHeaderValue(filter.ValueAtPath(t.claims, c.path)); {
+		switch s := claimHeaderValue(filter.ValueAtPath(t.claims, c.claimPath)); {
 		case s == "":
 		case strings.ContainsFunc(s, isControlChar): // a line break would inject a header
-			invalid = cmp.Or(invalid, c.header)
+			invalid = cmp.Or(invalid, c.headerName)
 		default:
-			list = append(list, c.header, s)
+			list = append(list, c.headerName, s)
 		}
 	}
 	return list, invalid
@@ -125,7 +125,7 @@ func claimHeaderValue(v *structpb.Value) string {
 
 // normalizeClaims returns the claims as policies see them, with each
 // space-delimited claim split into a list. It does not modify claims.
-func (o *claimOutput) normalizeClaims(claims *structpb.Struct) *structpb.Struct {
+func (o *claimForwarding) splitSpaceDelimitedClaims(claims *structpb.Struct) *structpb.Struct {
 	out := claims
 	for _, name := range o.spaceDelimitedClaims {
 		v, ok := claims.GetFields()[name].GetKind().(*structpb.Value_StringValue)

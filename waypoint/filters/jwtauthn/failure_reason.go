@@ -12,11 +12,12 @@ import (
 // failure log. The explanation quotes claims of the token, which are
 // unverified.
 func (c *requestVerification) failureReason(s verifyStatus) (failures.Cause, string) {
-	if c.jwksFailure != "" && (s == statusFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
-		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailure+"; "+c.describeIssuer(), "; ")
+	if c.jwksFailureReason != "" &&
+		(s == statusJWKSFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
+		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailureReason+"; "+c.describeIssuer(), "; ")
 	}
 	reason := s.String()
-	if t := c.lastClaims; t != nil {
+	if t := c.lastTokenClaims; t != nil {
 		switch s {
 		case statusExpired:
 			reason += " since " + formatUnixTime(t.expiresAt)
@@ -33,10 +34,10 @@ func (c *requestVerification) failureReason(s verifyStatus) (failures.Cause, str
 }
 
 func (c *requestVerification) describeIssuer() string {
-	if c.lastClaims == nil || c.lastClaims.issuer == "" {
+	if c.lastTokenClaims == nil || c.lastTokenClaims.issuer == "" {
 		return ""
 	}
-	return fmt.Sprintf("issuer %q", c.lastClaims.issuer[:min(len(c.lastClaims.issuer), 100)])
+	return fmt.Sprintf("issuer %q", c.lastTokenClaims.issuer[:min(len(c.lastTokenClaims.issuer), 100)])
 }
 
 func formatUnixTime(seconds uint64) string {

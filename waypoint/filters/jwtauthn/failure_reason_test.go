@@ -32,15 +32,17 @@ func TestFailureReason(t *testing.T) {
 			statusUnknownIssuer, &registeredClaims{issuer: strings.Repeat("i", 101)}, "",
 			`Jwt issuer is not configured; issuer "` + strings.Repeat("i", 100) + `"`,
 		},
-		{statusMissing, nil, "", `Jwt is missing`},
+		{statusTokenMissing, nil, "", `Jwt is missing`},
 		{statusVerificationFailed, me, "", `Jwt verification fails; issuer "me"`},
 		{statusVerificationFailed, me, unfetched, `keys: istiod could not fetch the JWKS; issuer "me"`},
 		{statusUnknownKey, me, unfetched, `keys: istiod could not fetch the JWKS; issuer "me"`},
-		{statusFetchFailed, nil, unfetched, `keys: istiod could not fetch the JWKS`},
+		{statusJWKSFetchFailed, nil, unfetched, `keys: istiod could not fetch the JWKS`},
 		// A different token, whose provider has keys.
 		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`},
 	} {
-		cause, got := (&requestVerification{lastClaims: tt.about, jwksFailure: tt.unfetched}).failureReason(tt.status)
+		cause, got := (&requestVerification{
+			lastTokenClaims: tt.about, jwksFailureReason: tt.unfetched,
+		}).failureReason(tt.status)
 		if cause == failures.TokenKeysMissing {
 			got = "keys: " + got
 		} else if cause != failures.TokenRefused {
@@ -55,11 +57,11 @@ func TestFailureReason(t *testing.T) {
 // TestPlaceholderKeyIsReported verifies that a JWKS that istiod could not fetch
 // is reported when the filter is compiled, and again for each rejected token.
 func TestPlaceholderKeyIsReported(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	keys := `{\"keys\":[{\"e\":\"AQAB\",\"kty\":\"RSA\",\"n\":\"` +
-		base64.RawURLEncoding.EncodeToString([]byte(placeholderModulusPrefix+"https://keys.example")) + `\"}]}`
+		base64.RawURLEncoding.EncodeToString([]byte(istiodPlaceholderModulusPrefix+"https://keys.example")) + `\"}]}`
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"`+keys+`"}}`, "")
-	if n := Notes(f); len(n) != 1 || !strings.Contains(n[0],
+	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0],
 		`local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
 		t.Errorf("notes %q", n)
 	}

@@ -63,24 +63,24 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 // HTTP returns the compiler for the JWT authentication filter. All filters that
 // it creates share fetched keys and the cache of verified tokens.
 func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
-	m := &sharedState{clusters: o.Clusters, outages: o.Outages}
-	out := filter.NewStatsCompiler(
+	m := &keyAndTokenCaches{clusters: o.Clusters, outages: o.OutageTracker}
+	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
 			return compileFilter(base, name, c, o.Stats, m)
 		})
-	return filter.WithPerRoute(out, func(c *jwtv3.PerRouteConfig) (any, error) {
+	return filter.WithPerRouteConfig(out, func(c *jwtv3.PerRouteConfig) (any, error) {
 		if c.GetDisabled() {
-			return routeRequirement(""), nil
+			return routeRequirementName(""), nil
 		}
-		return routeRequirement(c.GetRequirementName()), nil
+		return routeRequirementName(c.GetRequirementName()), nil
 	})
 }
 
 type httpFilter struct {
 	filter.Named
 	filter.NoteList
-	shared   *sharedState
-	counters *filterCounters
+	keyAndTokenCaches *keyAndTokenCaches
+	counters          *filterCounters
 
 	providers              map[string]*provider
 	onlyConfiguredProvider *provider      // nil unless there is exactly one provider
@@ -89,34 +89,34 @@ type httpFilter struct {
 
 	rules                     []requirementRule
 	requirementsByName        map[string]*requirement // requirement_map
-	requirementNames          string                  // sorted and comma-separated, for errors
+	joinedRequirementNames    string                  // sorted and comma-separated, for errors
 	requirementsByFilterState map[string]*requirement // filter_state_rules
 	// Selects an entry of requirementsByFilterState.
 	filterStateKey       string
-	bypassPreflight      bool
+	bypassCORSPreflight  bool
 	stripFailureResponse bool // strip_failure_response
 }
 
 // A requirementRule is a compiled RequirementRule.
 type requirementRule struct {
-	match    *route.Match
-	requires *requirement
+	match       *route.Match
+	requirement *requirement
 }
 
 // A routeRequirement is a compiled PerRouteConfig. It is the name of a
 // requirement, or empty if the route requires no token.
-type routeRequirement string
+type routeRequirementName string
 
 func compileFilter(
-	base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *sharedState,
+	base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *keyAndTokenCaches,
 ) (filter.HTTP, error) {
 	f := &httpFilter{
-		Named: name, shared: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
+		Named: name, keyAndTokenCaches: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
 		requirementsByName: map[string]*requirement{}, requirementsByFilterState: map[string]*requirement{},
-		filterStateKey:   c.GetFilterStateRules().GetName(),
-		requirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
-		bypassPreflight:  c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
+		filterStateKey:         c.GetFilterStateRules().GetName(),
+		joinedRequirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
+		bypassCORSPreflight:    c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
 	}
 	if err := f.compileProviders(c.GetProviders()); err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func compileFilter(
 func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 	var configs []*jwtv3.JwtProvider
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		p, notes, err := newProvider(all[name], f.shared)
+		p, notes, err := newProvider(all[name], f.keyAndTokenCaches)
 		if err != nil {
 			return fmt.Errorf("providers[%q].%w", name, err)
 		}
@@ -155,7 +155,7 @@ func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 			f.NoteList = append(f.NoteList, fmt.Sprintf("providers[%q].%s", name, n))
 		}
 		f.providers[name] = p
-		f.tokenDerivedHeaders = append(f.tokenDerivedHeaders, p.claimOutput.headerNames...)
+		f.tokenDerivedHeaders = append(f.tokenDerivedHeaders, p.claimForwarding.headerNames...)
 		configs = append(configs, all[name])
 		if len(all) == 1 {
 			f.onlyConfiguredProvider = p
@@ -198,21 +198,21 @@ type requestVerification struct {
 	clientAborted bool // the client disconnected during a JWKS fetch
 	// lastClaims holds the unverified claims of the most recently checked
 	// token. It is nil if no token could be parsed.
-	lastClaims *registeredClaims
+	lastTokenClaims *registeredClaims
 	// jwksFailure describes why the keys for a token could not be fetched. It
 	// is empty if keys were available.
-	jwksFailure string
+	jwksFailureReason string
 	// invalidHeader is the name of a header that cannot be set because a claim
 	// of a valid token is not a legal header value. It is empty if there is no
 	// such header.
-	invalidHeader string
+	invalidClaimHeaderName string
 }
 
 // Request verifies the tokens that the request is required to have, and sends a
 // local reply if the requirement is not met.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	f.removeTokenDerivedHeaders(x)
-	if f.bypassPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
+	if f.bypassCORSPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
 		f.counters.preflightBypassed.Inc()
 		f.counters.allowed.Inc()
 		return filter.Continue
@@ -221,8 +221,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if err != nil {
 		f.counters.denied.Inc()
 		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(),
-			Details: responseCodeDetails(err.Error()),
-			Cause:   failures.RefusedConfig, Reason: err.Error()}
+			ResponseCodeDetails: responseCodeDetails(err.Error()),
+			Cause:               failures.RefusedConfig, Reason: err.Error()}
 		if f.stripFailureResponse {
 			reply.Body = ""
 		}
@@ -247,8 +247,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return x.Reply(reply)
 	}
 	f.counters.allowed.Inc()
-	if c.invalidHeader != "" {
-		return x.Reply(invalidHeaderReply(c.invalidHeader))
+	if c.invalidClaimHeaderName != "" {
+		return x.Reply(invalidClaimHeaderReply(c.invalidClaimHeaderName))
 	}
 	return filter.Continue
 }
@@ -258,20 +258,20 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // the filter state. It returns an error if the route names an unknown
 // requirement.
 func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
-	if name, ok := x.PerRoute(f.Name()).(routeRequirement); ok {
+	if name, ok := x.PerRoute(f.Name()).(routeRequirementName); ok {
 		if name == "" {
 			return nil, nil
 		}
 		r := f.requirementsByName[string(name)]
 		if r == nil {
 			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
-				f.requirementNames) //nolint:staticcheck // same message as Envoy
+				f.joinedRequirementNames) //nolint:staticcheck // same message as Envoy
 		}
 		return r, nil
 	}
 	for _, r := range f.rules {
 		if r.match.Matches(x.Request) {
-			return r.requires, nil
+			return r.requirement, nil
 		}
 	}
 	if f.filterStateKey != "" {
@@ -289,7 +289,7 @@ func (f *httpFilter) removeTokenDerivedHeaders(x *filter.Exchange) {
 	fields := &x.Request.Fields
 	before := fields.Len()
 	for _, name := range f.tokenDerivedHeaders {
-		fields.DelName(name)
+		fields.DelByName(name)
 	}
 	if fields.Len() < before {
 		x.ClearRoute()
@@ -309,7 +309,7 @@ func isPreflight(h *message.Head) bool {
 // authentication with status s. path is the request's path before any tokens
 // were removed from it.
 func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus) filter.Reply {
-	r := filter.Reply{Status: http.StatusUnauthorized, Details: responseCodeDetails(s.String())}
+	r := filter.Reply{Status: http.StatusUnauthorized, ResponseCodeDetails: responseCodeDetails(s.String())}
 	if s == statusWrongAudience {
 		r.Status = http.StatusForbidden
 	}
@@ -317,8 +317,8 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 		return r
 	}
 	r.Body = s.String()
-	challenge := `Bearer realm="` + challengeRealm(h, path) + `"`
-	if s != statusMissing {
+	challenge := `Bearer realm="` + wwwAuthenticateRealm(h, path) + `"`
+	if s != statusTokenMissing {
 		challenge += `, error="invalid_token"`
 	}
 	r.Headers = []string{"www-authenticate", challenge}
@@ -327,12 +327,12 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 
 // invalidHeaderReply returns Envoy's local reply for a claim that cannot be
 // copied to header, for example because it contains a line break.
-func invalidHeaderReply(header string) filter.Reply {
+func invalidClaimHeaderReply(header string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header,
-		Flag:    telemetry.FlagDownstreamProtocolError,
-		Details: "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
-		Cause:   failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
+		ResponseFlag:        telemetry.FlagDownstreamProtocolError,
+		ResponseCodeDetails: "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
+		Cause:               failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
 	}
 }
 
@@ -343,7 +343,7 @@ const maxRealmPathLen = 256
 // challengeRealm returns the URL that the client originally requested, for use
 // as the www-authenticate realm. Quotes and backslashes are escaped, so that
 // the value cannot terminate the quoted string.
-func challengeRealm(h *message.Head, path string) string {
+func wwwAuthenticateRealm(h *message.Head, path string) string {
 	if original, ok := h.Get("x-envoy-original-path"); ok {
 		path = original
 	}
@@ -373,7 +373,7 @@ func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 
 // recordFetch counts a JWKS fetch that ended with err. c is nil for background
 // fetches, which are not counted.
-func (c *filterCounters) recordFetch(err error) {
+func (c *filterCounters) recordJWKSFetch(err error) {
 	switch {
 	case c == nil:
 	case err == nil:

@@ -20,7 +20,7 @@ import (
 // for a RequestAuthentication. A request without a token passes, a valid token
 // identifies the user, and an invalid token is rejected.
 func TestRequestAuthentication(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t,
 		`,"normalize_payload_in_metadata":{"space_delimited_claims":["scope"]},"clear_route_cache":true,
 		"claim_to_headers":[{"header_name":"X-Sub","claim_name":"sub"},{"header_name":"x-plan","claim_name":"account.plan"}]`),
@@ -60,7 +60,7 @@ func TestRequestAuthentication(t *testing.T) {
 		t.Fatal("an expired token passes")
 	}
 	r := x.TakeReply()
-	if got := fmt.Sprint(r.Status, r.Body, r.Details,
+	if got := fmt.Sprint(r.Status, r.Body, r.ResponseCodeDetails,
 		r.Headers); got != `401Jwt is expiredjwt_authn_access_denied{Jwt_is_expired}`+
 		`[www-authenticate Bearer realm="http://shop.example/a?b", error="invalid_token"]` {
 		t.Error(got)
@@ -68,7 +68,7 @@ func TestRequestAuthentication(t *testing.T) {
 }
 
 func TestAlgorithms(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	for alg := range keySpecsByAlg {
 		keys, _ := json.Marshal(w.jwksJSON(t, alg))
 		f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
@@ -91,7 +91,7 @@ func TestAlgorithms(t *testing.T) {
 // TestAlgorithmConfusionIsRejected verifies that a public key cannot be used as
 // an HMAC secret, and that unsigned tokens are rejected.
 func TestAlgorithmConfusionIsRejected(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	var plain map[string][]map[string]any
 	if err := json.Unmarshal([]byte(w.jwksJSON(t, "RS256", "ES256", "EdDSA")), &plain); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 		}
 	}
 	for i, secret := range secrets {
-		forged := signCompact(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
+		forged := signCompactJWS(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
 		if got := runFilter(f, New("GET", "/", bearerHeader(forged))); got != "401 Jwt verification fails" {
 			t.Errorf("secret %d: %q", i, got)
 		}
@@ -136,7 +136,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 // TestInvalidTokensAreRejected verifies the response to malformed tokens and to
 // tokens that the provider does not accept.
 func TestInvalidTokensAreRejected(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t,
 		`,"audiences":["shop","https://api.example/"],"subjects":{"prefix":"j"},"max_lifetime":"3600s"`), "")
 	soon, encode := unixTimeAfter(time.Minute), base64.RawURLEncoding.EncodeToString
@@ -206,7 +206,7 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 // TestTokenLocations verifies how tokens are extracted from default and custom
 // headers, query parameters and cookies.
 func TestTokenLocations(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
 	byDefault := w.buildFilter(t, w.providerJSON(t, `,"forward":true`), "")
 	chosen := w.buildFilter(t,
@@ -252,7 +252,7 @@ func TestTokenLocations(t *testing.T) {
 // TestTokenIsRemovedFromQuery verifies that a token in the query does not reach
 // the backend if the provider does not forward tokens.
 func TestTokenIsRemovedFromQuery(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f, token := w.buildFilter(t, w.providerJSON(t, ""), ""), w.sign(t, "RS256", `{"iss":"me"}`)
 	for path, want := range map[string]string{
 		"/?access_token=" + token:                      "/",
@@ -269,7 +269,7 @@ func TestTokenIsRemovedFromQuery(t *testing.T) {
 // TestRequirements verifies how rules, per-route configuration and filter state
 // determine the tokens that a request needs.
 func TestRequirements(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	keys, _ := json.Marshal(w.jwksJSON(t, "ES256"))
 	config := `,"requirement_map":{"both":{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}},"q":{"provider_name":"q"}},
 		"filter_state_rules":{"name":"who","requires":{"q":{"provider_name":"q"}}},"bypass_cors_preflight":true,
@@ -304,7 +304,7 @@ func TestRequirements(t *testing.T) {
 	}
 
 	x := New("GET", "/else")
-	x.State.Set("who", "q", filter.NotShared)
+	x.State.Set("who", "q", filter.NotSharedWithUpstream)
 	if got := runFilter(f, x); got != "401 Jwt is missing" {
 		t.Errorf("by filter state: %q", got)
 	}
@@ -317,7 +317,7 @@ func TestRequirements(t *testing.T) {
 		`{"requirement_name":"x"}`: "403 Failed JWT authentication: Wrong requirement_name: x. It should be one " +
 			"of [both,q]",
 	} {
-		perRoute, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, config))
+		perRoute, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, config))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -334,7 +334,7 @@ func TestRequirements(t *testing.T) {
 // TestClaimsInHeaders verifies how claims of each JSON type are formatted as
 // header values.
 func TestClaimsInHeaders(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	var to []string
 	for _, name := range []string{"s", "i", "max", "f", "b", "l", "o", "e", "crlf", "none"} {
 		to = append(to, fmt.Sprintf(`{"header_name":"x-%s","claim_name":"%s"}`, name, name))
@@ -344,7 +344,7 @@ func TestClaimsInHeaders(t *testing.T) {
 	f := w.buildFilter(t,
 		w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+
 			strings.Join(to, ",")+`]`), "")
-	if n := Notes(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
+	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
 		t.Errorf("notes %q", n)
 	}
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
@@ -374,7 +374,7 @@ func TestClaimsInHeaders(t *testing.T) {
 // TestUnsupportedConfigIsRejected verifies that unsupported configuration fails
 // to compile, so that the filter chain fails closed.
 func TestUnsupportedConfigIsRejected(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	for config, want := range map[string]string{
 		`{"providers":{"p":{"local_jwks":{"filename":"/keys"}}}}`:                                                  `providers["p"].local_jwks: must be inline`,
 		`{"providers":{"p":{"remote_jwks":{"http_uri":{"uri":"keys","cluster":"c","timeout":"1s"}}}}}`:             `providers["p"].remote_jwks.http_uri.uri: "keys"`,
@@ -393,7 +393,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	// requests without a token still pass.
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`,
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-	if n := Notes(f); len(n) != 1 {
+	if n := IgnoredSettingWarnings(f); len(n) != 1 {
 		t.Errorf("notes %q", n)
 	}
 	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",

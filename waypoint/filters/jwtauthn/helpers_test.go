@@ -57,10 +57,10 @@ func (i testIssuer) sign(t testing.TB, alg, payload string, headers ...string) s
 	for k := 0; k < len(headers); k += 2 {
 		o.WithHeader(jose.HeaderKey(headers[k]), headers[k+1])
 	}
-	return signCompact(t, jose.SigningKey{Algorithm: jose.SignatureAlgorithm(alg), Key: i[alg]}, payload, o)
+	return signCompactJWS(t, jose.SigningKey{Algorithm: jose.SignatureAlgorithm(alg), Key: i[alg]}, payload, o)
 }
 
-func signCompact(t testing.TB, k jose.SigningKey, payload string, o *jose.SignerOptions) string {
+func signCompactJWS(t testing.TB, k jose.SigningKey, payload string, o *jose.SignerOptions) string {
 	t.Helper()
 	s, err := jose.NewSigner(k, o)
 	if err != nil {
@@ -96,20 +96,20 @@ func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
 }
 
 // A testEnv compiles filters that share fetched keys and the token cache.
-type testEnv struct {
+type jwtFilterFixture struct {
 	filter.Compiler[filter.HTTP]
 	testIssuer
 	stats *metrics.Stats
 }
 
-func newTestEnv(clusters *cluster.Manager) *testEnv {
+func newJWTFilterFixture(clusters *cluster.Manager) *jwtFilterFixture {
 	s := metrics.NewStats()
-	return &testEnv{HTTP(deps.Deps{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
+	return &jwtFilterFixture{HTTP(deps.Deps{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
 }
 
 // providerJSON returns the JSON of a provider for the issuer "me", with an
 // inline RS256 key and the additional fields.
-func (w *testEnv) providerJSON(t testing.TB, fields string) string {
+func (w *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
 	t.Helper()
 	keys, err := json.Marshal(w.jwksJSON(t, "RS256"))
 	if err != nil {
@@ -122,7 +122,7 @@ func (w *testEnv) providerJSON(t testing.TB, fields string) string {
 // buildFilter compiles a filter that has provider under the name "p", and the
 // additional fields. If fields has no rules, all requests require a token from
 // p.
-func (w *testEnv) buildFilter(t testing.TB, provider, fields string) filter.HTTP {
+func (w *jwtFilterFixture) buildFilter(t testing.TB, provider, fields string) filter.HTTP {
 	t.Helper()
 	if !strings.Contains(fields, `"rules"`) {
 		fields += `,"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]`

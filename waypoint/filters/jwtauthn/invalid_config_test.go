@@ -13,7 +13,7 @@ import (
 // configuration produces no filter, so that no request passes unchecked, and
 // that the error names the field.
 func TestInvalidConfigErrorNamesField(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	good := w.providerJSON(t, "")
 	const uses = `,"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]`
 	for config, want := range map[string]string{
@@ -44,7 +44,7 @@ func TestInvalidConfigErrorNamesField(t *testing.T) {
 			t.Errorf("%s: %v, %v; want %q", config, f, err, want)
 		}
 	}
-	if _, err := w.NewRoute(&jwtv3.JwtAuthentication{}); err == nil {
+	if _, err := w.NewPerRouteConfig(&jwtv3.JwtAuthentication{}); err == nil {
 		t.Error("the configuration of a filter is taken for that of a route")
 	}
 }

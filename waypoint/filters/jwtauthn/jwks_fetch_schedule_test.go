@@ -29,39 +29,40 @@ import (
 
 // A fetchSimulation is a test environment with an in-memory JWKS endpoint,
 // running in simulated time.
-type fetchSimulation struct {
-	*testEnv
+type jwksFetchSimulation struct {
+	*jwtFilterFixture
 	clusters   *cluster.Manager
 	outages    callout.OutageTracker
 	startTime  time.Time
 	authHeader string // header with a token valid for the initial keys
 
-	mu         sync.Mutex
-	status     int // 0 means that the server never responds
-	body       string
-	fetchTimes []time.Duration // relative to startTime
+	mu             sync.Mutex
+	responseStatus int // 0 means that the server never responds
+	responseBody   string
+	fetchTimes     []time.Duration // relative to startTime
 }
 
 // runFetchSimulation runs test with a new fetchSimulation in simulated time.
-func runFetchSimulation(t *testing.T, test func(*testing.T, *fetchSimulation)) {
+func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &fetchSimulation{
-			testEnv: &testEnv{testIssuer: sharedTestIssuer(), stats: metrics.NewStats()}, startTime: time.Now(),
+		s := &jwksFetchSimulation{
+			jwtFilterFixture: &jwtFilterFixture{testIssuer: sharedTestIssuer(), stats: metrics.NewStats()},
+			startTime:        time.Now(),
 		}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
-		s.Compiler = HTTP(deps.Deps{Stats: s.stats, Clusters: s.clusters, Outages: &s.outages})
+		s.Compiler = HTTP(deps.Deps{Stats: s.stats, Clusters: s.clusters, OutageTracker: &s.outages})
 		s.authHeader = bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`))
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
-		s.pushCluster("keys")
+		s.configureJWKSCluster("keys")
 		test(t, s)
 	})
 }
 
 // pushCluster configures a cluster with the given name for the JWKS endpoint.
 // The cluster's address is never really dialed.
-func (s *fetchSimulation) pushCluster(name string) {
+func (s *jwksFetchSimulation) configureJWKSCluster(name string) {
 	const at, many = "127.0.0.1:1", 1 << 30
 	s.clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{name: {
 		Name: name, CircuitBreakers: compiled.CircuitBreakers{
@@ -76,15 +77,15 @@ func (s *fetchSimulation) pushCluster(name string) {
 	}}})
 }
 
-func (s *fetchSimulation) setResponse(status int, body string) {
+func (s *jwksFetchSimulation) setResponse(status int, body string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.status, s.body = status, body
+	s.responseStatus, s.responseBody = status, body
 }
 
 // DialContext returns an in-memory connection on which the JWKS endpoint serves
 // one request.
-func (s *fetchSimulation) DialContext(context.Context, string, string) (net.Conn, error) {
+func (s *jwksFetchSimulation) DialContext(context.Context, string, string) (net.Conn, error) {
 	client, server := net.Pipe()
 	go func() {
 		defer func() { _ = server.Close() }()
@@ -93,7 +94,7 @@ func (s *fetchSimulation) DialContext(context.Context, string, string) (net.Conn
 		}
 		s.mu.Lock()
 		s.fetchTimes = append(s.fetchTimes, time.Since(s.startTime))
-		status, body := s.status, s.body
+		status, body := s.responseStatus, s.responseBody
 		s.mu.Unlock()
 		if status != 0 {
 			_, _ = fmt.Fprintf(server, "HTTP/1.1 %d \r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s", status,
@@ -106,23 +107,23 @@ func (s *fetchSimulation) DialContext(context.Context, string, string) (net.Conn
 
 // advanceTo advances the simulated clock to d after the start, and waits until
 // all work that is due has finished.
-func (s *fetchSimulation) advanceTo(d time.Duration) {
+func (s *jwksFetchSimulation) advanceTo(d time.Duration) {
 	time.Sleep(time.Until(s.startTime.Add(d)))
 	synctest.Wait()
 }
 
 // observedFetches returns the times at which the JWKS endpoint has received
 // requests.
-func (s *fetchSimulation) observedFetches() []time.Duration {
+func (s *jwksFetchSimulation) observedFetchTimes() []time.Duration {
 	synctest.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.fetchTimes)
 }
 
-func (s *fetchSimulation) checkFetchTimes(t *testing.T, want string) {
+func (s *jwksFetchSimulation) checkFetchTimes(t *testing.T, want string) {
 	t.Helper()
-	if got := fmt.Sprint(s.observedFetches()); got != want {
+	if got := fmt.Sprint(s.observedFetchTimes()); got != want {
 		t.Errorf("fetched at %s, want %s", got, want)
 	}
 }
@@ -146,7 +147,7 @@ func TestKeyRenewalSchedule(t *testing.T) {
 		`,"cache_duration":"20s"`:  15 * time.Second,
 		`,"cache_duration":"6s"`:   3 * time.Second,
 	} {
-		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+		runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 			f := s.buildFilter(t, remoteProviderJSON(fields), "")
 			for _, d := range []time.Duration{
 				0, renewed - time.Millisecond, renewed + time.Millisecond, renewed + time.Second,
@@ -157,7 +158,7 @@ func TestKeyRenewalSchedule(t *testing.T) {
 			s.checkFetchTimes(t, fmt.Sprint([]time.Duration{0, renewed + time.Millisecond}))
 			checkCounters(t, s.stats, "allowed 4, jwks_fetch_success 2, jwt_cache_hit 3, jwt_cache_miss 1")
 		})
-		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+		runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 			f := s.buildFilter(t, remoteProviderJSON(fields+`,"async_fetch":{}`), "")
 			s.advanceTo(2 * renewed)
 			s.checkFetchTimes(t, fmt.Sprint([]time.Duration{0, renewed, 2 * renewed}))
@@ -169,7 +170,7 @@ func TestKeyRenewalSchedule(t *testing.T) {
 // TestRequestsWaitOnlyForExpiredKeys verifies that requests do not wait for a
 // renewal, and wait at most five seconds once the keys have expired.
 func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		f := s.buildFilter(t, strings.Replace(remoteProviderJSON(`,"cache_duration":"100s"`), `"5s"`, `"0s"`, 1), "")
 		checkFilterOutcome(t, f, s.authHeader, "")
 		s.setResponse(0, "")
@@ -194,7 +195,7 @@ func TestJWKSEndpointFailure(t *testing.T) {
 		http.StatusNotFound: "HTTP status 404",
 		http.StatusOK:       "response is not a valid JWKS: not a JSON object", 0: "deadline",
 	} {
-		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+		runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 			f := s.buildFilter(t, remoteProviderJSON(""), "")
 			s.setResponse(status, "sorry")
 			x := New("GET", "/", s.authHeader)
@@ -203,7 +204,7 @@ func TestJWKSEndpointFailure(t *testing.T) {
 				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
 				t.Errorf("%v: %s", r.Cause, r.Reason)
 			}
-			if p := s.outages.Problems(); len(p) != 1 || p[0].Serves != problems.ServesNone ||
+			if p := s.outages.Problems(); len(p) != 1 || p[0].ServingState != problems.ServesNone ||
 				!strings.Contains(p[0].Error, want) {
 				t.Errorf("problems %+v, want %q", p, want)
 			}
@@ -225,7 +226,7 @@ func TestJWKSEndpointFailure(t *testing.T) {
 // TestShortLivedKeysRefetchWithoutDelay verifies that the refetch delay applies
 // only after a failed fetch.
 func TestShortLivedKeysRefetchWithoutDelay(t *testing.T) {
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		f := s.buildFilter(t, remoteProviderJSON(`,"cache_duration":"0.1s"`), "")
 		checkFilterOutcome(t, f, s.authHeader, "")
 		s.advanceTo(100 * time.Millisecond)
@@ -238,7 +239,7 @@ func TestShortLivedKeysRefetchWithoutDelay(t *testing.T) {
 // repeated after failed_refetch_duration. Such fetches are not counted, because
 // no request triggered them.
 func TestFailedAsyncFetchIsRepeated(t *testing.T) {
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
 		f := s.buildFilter(t, remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"3s"}`), "")
 		s.advanceTo(7 * time.Second)
@@ -256,7 +257,7 @@ func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 // if a request needed it, and it does not delay the next fetch.
 func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 	for fields, want := range map[string]int{``: 1, `,"async_fetch":{}`: 0} {
-		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+		runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 			f := s.buildFilter(t,
 				strings.Replace(remoteProviderJSON(fields), `"cluster":"keys"`, `"cluster":"later"`, 1), "")
 			s.advanceTo(0)
@@ -264,7 +265,7 @@ func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 			if p := s.outages.Problems(); len(p) != want {
 				t.Errorf("%s: problems %+v", fields, p)
 			}
-			s.pushCluster("later")
+			s.configureJWKSCluster("later")
 			checkFilterOutcome(t, f, s.authHeader, "")
 		})
 	}
@@ -274,14 +275,14 @@ func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 // up to max_interval, and that retries stop on success or at the timeout.
 func TestFetchRetryBackoff(t *testing.T) {
 	const policy = `,"retry_policy":{"num_retries":100,"retry_back_off":{"base_interval":"0.001s","max_interval":"0.032s"}}`
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		checkFilterOutcome(t, s.buildFilter(t, remoteProviderJSON(policy), ""), s.authHeader, "")
 		s.checkFetchTimes(t, "[0s]")
 	})
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
 		checkFilterOutcome(t, s.buildFilter(t, remoteProviderJSON(policy), ""), s.authHeader, fetchFailedOutcome)
-		times := s.observedFetches()
+		times := s.observedFetchTimes()
 		limit, longest := time.Millisecond, time.Duration(0)
 		for i := 1; i < len(times); i++ {
 			wait := times[i] - times[i-1]
@@ -294,7 +295,7 @@ func TestFetchRetryBackoff(t *testing.T) {
 			t.Errorf("%d attempts, at most %v apart", len(times), longest)
 		}
 	})
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
 		checkFilterOutcome(t,
 			s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
@@ -309,7 +310,7 @@ func TestFetchRetryBackoff(t *testing.T) {
 // for a token with an unknown key, and only if they are at least ten seconds
 // old.
 func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
-	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		f, unknown := s.buildFilter(t, remoteProviderJSON(""), ""), "401 "+statusUnknownKey.String()
 		rotated := bearerHeader(s.sign(t, "HS384", `{"iss":"me"}`))
 		checkFilterOutcome(t, f, s.authHeader, "")
@@ -352,7 +353,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 		`{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"p"},{"allow_missing_or_failed":{}}]}}`,
 	} {
 		for _, haveOlder := range []bool{false, true} {
-			runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
+			runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 				f := s.buildFilter(t, remoteProviderJSON(""),
 					`,"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]`)
 				want := "jwt_cache_miss 1"
@@ -365,7 +366,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 				token := s.sign(t, "HS384", `{"iss":"me"}`)
 				x := New("GET", "/?access_token="+token, bearerHeader(token))
 				leaves := make(chan struct{})
-				CallbacksOf(x).Abort = leaves
+				CallbacksOf(x).ClientAbortSignal = leaves
 				time.AfterFunc(time.Second, func() { close(leaves) })
 				if a := f.Request(x); a != filter.Abandon {
 					t.Errorf("%s: %v", requires, a)

@@ -30,7 +30,7 @@ const (
 	// The lead time is a tenth of the cache duration if that is longer, but at
 	// most half of the cache duration. Requests keep using the existing keys
 	// during the fetch.
-	renewalLeadTime = 5 * time.Second
+	jwksRenewalLeadTime = 5 * time.Second
 	// defaultFetchTimeout limits a fetch if http_uri.timeout is unset. It is
 	// the value that istiod sets.
 	defaultFetchTimeout = 5 * time.Second
@@ -41,7 +41,7 @@ const (
 	// unknownKeyRefetchAge is the minimum age that keys must have before a
 	// token with an unknown key triggers a new fetch. The limit is needed
 	// because any client can create such tokens.
-	unknownKeyRefetchAge = 10 * time.Second
+	minJWKSAgeForRefetch = 10 * time.Second
 )
 
 // A jwksSource is a compiled remote_jwks. It specifies where the keys are and
@@ -88,8 +88,8 @@ type jwksFetcher struct {
 	mu sync.Mutex
 	// fetchDone is closed when the fetch in flight ends. It is nil if no fetch
 	// is in flight.
-	fetchDone        chan struct{}
-	nextFetchAllowed time.Time // earliest start of the next fetch
+	fetchDone         chan struct{}
+	earliestNextFetch time.Time // earliest start of the next fetch
 }
 
 // A fetchedJWKS is the result of a successful fetch.
@@ -128,7 +128,7 @@ func (r *jwksFetcher) refetchKeys(
 	x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {
 	l := r.latestJWKS.Load()
-	if l.keys == stale && now.Sub(l.fetchedAt) >= unknownKeyRefetchAge {
+	if l.keys == stale && now.Sub(l.fetchedAt) >= minJWKSAgeForRefetch {
 		if err := r.waitForFetch(x, r.startFetch(now, c)); errors.Is(err, callout.ErrAborted) {
 			return nil, err
 		}
@@ -156,7 +156,7 @@ func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) err
 func (r *jwksFetcher) startFetch(now time.Time, c *filterCounters) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.fetchDone == nil && !now.Before(r.nextFetchAllowed) {
+	if r.fetchDone == nil && !now.Before(r.earliestNextFetch) {
 		r.fetchDone = make(chan struct{})
 		go r.runFetch(c)
 	}
@@ -177,7 +177,7 @@ func (r *jwksFetcher) runFetch(c *filterCounters) {
 	if known || !r.asyncFetch {
 		r.outages.RecordCall("the JWKS endpoint", r.cluster, true, err)
 	}
-	c.recordFetch(err)
+	c.recordJWKSFetch(err)
 	next := r.refetchDelay
 	if err == nil {
 		next = time.Until(l.renewAt)
@@ -188,7 +188,7 @@ func (r *jwksFetcher) runFetch(c *filterCounters) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil && known {
-		r.nextFetchAllowed = time.Now().Add(r.refetchDelay)
+		r.earliestNextFetch = time.Now().Add(r.refetchDelay)
 	}
 	close(r.fetchDone)
 	r.fetchDone = nil
@@ -228,7 +228,7 @@ func (r *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
 		return nil, fmt.Errorf("cluster %q: response is not a valid JWKS: %w", r.cluster, err)
 	}
 	now := time.Now()
-	early := min(max(renewalLeadTime, r.cacheDuration/10), r.cacheDuration/2)
+	early := min(max(jwksRenewalLeadTime, r.cacheDuration/10), r.cacheDuration/2)
 	return &fetchedJWKS{
 		keys: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(r.cacheDuration - early),
 		expiresAt: now.Add(r.cacheDuration),

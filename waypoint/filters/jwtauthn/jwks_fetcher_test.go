@@ -87,7 +87,7 @@ func remoteProviderJSON(fields string) string {
 // onlyProviderJWKSFetcher returns the JWKS fetcher of the filter's only
 // provider.
 func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher {
-	return f.(*httpFilter).onlyConfiguredProvider.fetcher
+	return f.(*httpFilter).onlyConfiguredProvider.jwksFetcher
 }
 
 // TestConcurrentRequestsShareFetch verifies that concurrent requests wait for a
@@ -95,7 +95,7 @@ func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher {
 func TestConcurrentRequestsShareFetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	s.blockResponses()
-	w := newTestEnv(clusters)
+	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	var wg sync.WaitGroup
@@ -121,7 +121,7 @@ func TestConcurrentRequestsShareFetch(t *testing.T) {
 // causes one new fetch, unless the keys were fetched recently.
 func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
-	w := newTestEnv(clusters)
+	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	rotated := bearerHeader(w.sign(t, "ES256", `{"iss":"me"}`))
 	for range 3 {
@@ -131,7 +131,7 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 		}
 	}
 	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
-	onlyProviderJWKSFetcher(f).latestJWKS.Load().fetchedAt = time.Now().Add(-unknownKeyRefetchAge)
+	onlyProviderJWKSFetcher(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
 	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
 		t.Errorf("after the rotation: %q after %d fetches", got, s.requestCount.Load())
 	}
@@ -141,7 +141,7 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 // its signing key is removed from the JWKS, even if the token is cached.
 func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256", "ES256"))
-	w := newTestEnv(clusters)
+	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	if got := runFilter(f, New("GET", "/", token)); got != "" {
@@ -160,7 +160,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 	w0 := sharedTestIssuer()
 	for _, body := range []string{"", "{", `{"keys":[]}`, "<html>", strings.Repeat("[", 10_000)} {
 		s, clusters := newJWKSServer(t, body)
-		w := newTestEnv(clusters)
+		w := newJWTFilterFixture(clusters)
 		f := w.buildFilter(t, remoteProviderJSON(""),
 			`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 		onlyProviderJWKSFetcher(f).refetchDelay = time.Hour // no refetch until the test allows it
@@ -174,7 +174,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 			t.Errorf("%.10q: %q after %d fetches", body, got, s.requestCount.Load())
 		}
 		s.setBody(w0.jwksJSON(t, "RS256"))
-		onlyProviderJWKSFetcher(f).nextFetchAllowed = time.Now()
+		onlyProviderJWKSFetcher(f).earliestNextFetch = time.Now()
 		if got := runFilter(f, New("GET", "/", token)); got != "" {
 			t.Errorf("%.10q: afterwards %q", body, got)
 		}
@@ -185,7 +185,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 // are being renewed, and that the keys expire if renewal keeps failing.
 func TestKeyRenewalAndExpiry(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
-	w := newTestEnv(clusters)
+	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	send := func() string { return runFilter(f, New("GET", "/", token)) }
@@ -215,7 +215,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 // and that a request stops waiting when its client disconnects.
 func TestSlowJWKSEndpoint(t *testing.T) {
 	s, clusters := newJWKSServer(t, "")
-	w := newTestEnv(clusters)
+	w := newJWTFilterFixture(clusters)
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
@@ -229,8 +229,8 @@ func TestSlowJWKSEndpoint(t *testing.T) {
 	}
 	f = w.buildFilter(t, remoteProviderJSON(`,"cache_duration":"60s"`), "")
 	x := New("GET", "/", token)
-	CallbacksOf(x).Abort = make(chan struct{})
-	close(CallbacksOf(x).Abort)
+	CallbacksOf(x).ClientAbortSignal = make(chan struct{})
+	close(CallbacksOf(x).ClientAbortSignal)
 	if a := f.Request(x); a != filter.Abandon {
 		t.Errorf("a client that left: %v", a)
 	}
@@ -240,7 +240,7 @@ func TestSlowJWKSEndpoint(t *testing.T) {
 // request needs them.
 func TestBackgroundFetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
-	w := newTestEnv(clusters)
+	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -259,12 +259,12 @@ func TestTokenCacheSizeLimit(t *testing.T) {
 	var c tokenCache
 	const size = 10_000
 	for i := range 5 * maxTokenCacheBytes / size {
-		c.put(1, &verifiedToken{raw: fmt.Sprint(i), size: size})
+		c.put(1, &verifiedToken{rawToken: fmt.Sprint(i), sizeBytes: size})
 		if c.get(1, "0") == nil {
 			t.Fatalf("a token that is in use is forgotten after %d others", i)
 		}
 	}
-	if n := (len(c.current) + len(c.previous)) * size; n > maxTokenCacheBytes {
+	if n := (len(c.currentGeneration) + len(c.previousGeneration)) * size; n > maxTokenCacheBytes {
 		t.Errorf("%d bytes", n)
 	}
 	if c.get(1, "1") != nil {

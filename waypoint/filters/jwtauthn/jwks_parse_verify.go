@@ -31,15 +31,15 @@ var keySpecsByAlg = map[string]keySpec{
 type keySet struct{ keys []verificationKey }
 
 type verificationKey struct {
-	id, alg string // an empty value matches any token
+	keyID, alg string // an empty value matches any token
 	keySpec
-	material any // in the form that go-jose expects
+	keyMaterial any // in the form that go-jose expects
 }
 
 // matchesToken reports whether the kid and alg in the header of t are
 // compatible with k. A token without a kid matches keys with any ID.
 func (k *verificationKey) matchesToken(t *parsedToken) bool {
-	return (t.kid == "" || k.id == "" || k.id == t.kid) && (k.alg == "" || k.alg == t.alg)
+	return (t.kid == "" || k.keyID == "" || k.keyID == t.kid) && (k.alg == "" || k.alg == t.alg)
 }
 
 // parseJWKS parses a JWKS, or a JSON object that maps key IDs to PEM
@@ -81,7 +81,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	if k.keyType, ok = stringField(s, "kty"); !ok || k.keyType == "" {
 		return k, errors.New("kty is missing")
 	}
-	k.id, _ = stringField(s, "kid")
+	k.keyID, _ = stringField(s, "kid")
 	k.alg, _ = stringField(s, "alg")
 	if k.curve, ok = stringField(s, "crv"); !ok {
 		return k, errors.New("crv is not a string")
@@ -113,7 +113,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	if secret, ok := jwk.Key.([]byte); ok && len(secret) == 0 || !ok && !jwk.Valid() {
 		return k, errors.New("invalid key")
 	}
-	k.material = jwk.Key
+	k.keyMaterial = jwk.Key
 	return k, nil
 }
 
@@ -135,7 +135,7 @@ func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 		if !ok {
 			return nil, fmt.Errorf("certificate %q has no RSA key", id)
 		}
-		set.keys = append(set.keys, verificationKey{id: id, keySpec: keySpec{keyType: "RSA"}, material: public})
+		set.keys = append(set.keys, verificationKey{keyID: id, keySpec: keySpec{keyType: "RSA"}, keyMaterial: public})
 	}
 	if len(set.keys) == 0 {
 		return nil, errors.New("field [keys] is missing")
@@ -146,7 +146,7 @@ func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 // verify checks the signature of t against the keys in s. It returns
 // statusValid if a key verifies the signature, statusUnknownKey if no key
 // matches the token's kid and alg, and statusVerificationFailed otherwise.
-func (s *keySet) verify(t *parsedToken) verifyStatus {
+func (s *keySet) verifySignature(t *parsedToken) verifyStatus {
 	if !slices.ContainsFunc(s.keys, func(k verificationKey) bool { return k.matchesToken(t) }) {
 		return statusUnknownKey
 	}
@@ -166,7 +166,7 @@ func (s *keySet) verify(t *parsedToken) verifyStatus {
 		if !k.matchesToken(t) || k.keyType != wants.keyType || wants.curve != "" && k.curve != wants.curve {
 			continue
 		}
-		if _, err := jws.Verify(k.material); err == nil {
+		if _, err := jws.Verify(k.keyMaterial); err == nil {
 			return statusValid
 		}
 	}

@@ -74,7 +74,7 @@ func TestJWKSFormats(t *testing.T) {
 		}
 	}
 	// A certificate's key verifies the tokens that have its ID as their kid.
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	keys, err := json.Marshal(`{"a":` + i.certificateJSON(t, "RS256") + `}`)
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func TestDecodeSegment(t *testing.T) {
 		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none",
 		"Y": "none", "YQ=a": "none",
 	} {
-		got, ok := decodeSegment(text)
+		got, ok := decodeTokenSegment(text)
 		if ok != (want != "none") || ok && string(got) != want {
 			t.Errorf("%q: %q %t", text, got, ok)
 		}
@@ -124,7 +124,7 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 		x := New("GET", c.path)
 		if c.cookie != "" {
 			x = New("GET", "/", "x: t=0", "cookie: "+strings.ReplaceAll(c.cookie, "|", "\x00"))
-			x.Request.Fields.DelName("cookie")
+			x.Request.Fields.DelByName("cookie")
 			for _, line := range strings.Split(c.cookie, "|") {
 				x.Request.Fields.Append("cookie", line)
 			}
@@ -150,7 +150,7 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 // token is checked by the provider for its issuer, or else by a provider that
 // accepts any issuer.
 func TestOptionalTokenProviderSelection(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	keys, err := json.Marshal(w.jwksJSON(t, "ES256"))
 	if err != nil {
 		t.Fatal(err)
@@ -213,7 +213,7 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 // is stored as metadata, that the route is cleared if it may depend on the
 // claims, and that each use of the token is counted.
 func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me","aud":["http://shop.example/"],"scope":"  "}`))
 	for fields, cleared := range map[string]int{
 		`,"clear_route_cache":true`: 1, ``: 0,
@@ -255,7 +255,7 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 // the client requested before any rewrite, and that strip_failure_response
 // omits the response body.
 func TestWWWAuthenticateChallenge(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t, ""), "")
 	for _, c := range []struct {
 		path, headers, want string
@@ -282,7 +282,7 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 	if got := runFilter(silent, x); got != "401 " {
 		t.Errorf("%q", got)
 	}
-	route, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, `{"requirement_name":"none"}`))
+	route, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, `{"requirement_name":"none"}`))
 	if err != nil {
 		t.Fatal(err)
 	}

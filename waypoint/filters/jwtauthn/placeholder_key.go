@@ -16,25 +16,25 @@ import (
 const (
 	// placeholderModulusPrefix starts the RSA modulus of the placeholder key in
 	// older Istio releases. The URL of the JWKS endpoint follows it.
-	placeholderModulusPrefix = "Error-IstiodFailedToFetchJwksUri-"
+	istiodPlaceholderModulusPrefix = "Error-IstiodFailedToFetchJwksUri-"
 	// placeholderModulusSHA256 is the SHA-256 hash of the RSA modulus of the
 	// placeholder key in newer Istio releases, which is the same for every URL.
-	placeholderModulusSHA256 = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
+	istiodPlaceholderModulusSHA256 = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
 )
 
 // placeholderReason returns an explanation if s is the placeholder that istiod
 // sends for keys that it could not fetch. The explanation includes the JWKS URL
 // if istiod provided it. For a real key set, placeholderReason returns "".
-func (s *keySet) placeholderReason() string {
-	k, isRSA := s.keys[0].material.(*rsa.PublicKey)
+func (s *keySet) explainIstiodPlaceholderKey() string {
+	k, isRSA := s.keys[0].keyMaterial.(*rsa.PublicKey)
 	if !isRSA {
 		return ""
 	}
 	modulus := k.N.Bytes()
-	switch server, old := strings.CutPrefix(string(modulus), placeholderModulusPrefix); {
+	switch server, old := strings.CutPrefix(string(modulus), istiodPlaceholderModulusPrefix); {
 	case old && server != "":
 		return "istiod could not fetch the JWKS from " + server
-	case old || fmt.Sprintf("%x", sha256.Sum256(modulus)) == placeholderModulusSHA256:
+	case old || fmt.Sprintf("%x", sha256.Sum256(modulus)) == istiodPlaceholderModulusSHA256:
 		return "istiod could not fetch the JWKS"
 	}
 	return ""

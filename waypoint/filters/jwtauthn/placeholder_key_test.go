@@ -10,9 +10,9 @@ import (
 // e2e/diagnostics tests against a real istiod.
 func TestOldIstiodPlaceholderKey(t *testing.T) {
 	for modulus, want := range map[string]string{
-		placeholderModulusPrefix +
+		istiodPlaceholderModulusPrefix +
 			"https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
-		placeholderModulusPrefix:        "istiod could not fetch the JWKS",
+		istiodPlaceholderModulusPrefix:  "istiod could not fetch the JWKS",
 		"the modulus of somebody's key": "",
 	} {
 		set, err := parseJWKS([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` +
@@ -20,8 +20,8 @@ func TestOldIstiodPlaceholderKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if set.placeholderReason() != want {
-			t.Errorf("%s: %s", modulus, set.placeholderReason())
+		if set.explainIstiodPlaceholderKey() != want {
+			t.Errorf("%s: %s", modulus, set.explainIstiodPlaceholderKey())
 		}
 	}
 }
@@ -37,15 +37,15 @@ func TestNewIstiodPlaceholderKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if set.placeholderReason() != "istiod could not fetch the JWKS" {
-		t.Errorf("%s", set.placeholderReason())
+	if set.explainIstiodPlaceholderKey() != "istiod could not fetch the JWKS" {
+		t.Errorf("%s", set.explainIstiodPlaceholderKey())
 	}
 }
 
 func TestNonRSAKeysAreNotPlaceholders(t *testing.T) {
 	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
 		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil ||
-			set.placeholderReason() != "" {
+			set.explainIstiodPlaceholderKey() != "" {
 			t.Errorf("%s is taken for one, or %v", alg, err)
 		}
 	}

@@ -29,20 +29,20 @@ type provider struct {
 	id                uint64
 	issuer            string
 	audiences         audienceList
-	subjects          *route.NameMatcher // nil allows any subject
+	subjectMatcher    *route.NameMatcher // nil allows any subject
 	clockSkewSeconds  uint64
 	requireExpiration bool          // tokens must have an exp claim
-	maxLifetime       time.Duration // limits the remaining lifetime; 0 means no limit
-	locations         tokenLocations
+	maxTokenLifetime  time.Duration // limits the remaining lifetime; 0 means no limit
+	tokenLocations    tokenLocations
 
-	localKeys *keySet      // nil without a valid local JWKS
-	fetcher   *jwksFetcher // nil if the keys are local
+	localKeys   *keySet      // nil without a valid local JWKS
+	jwksFetcher *jwksFetcher // nil if the keys are local
 
-	forwardToken                       bool
-	claimOutput                        claimOutput
-	clearRoute                         bool
-	payloadMetadataKey                 string // empty if the payload is not stored
-	headerMetadataKey, failedStatusKey string // metadata keys; empty if not stored
+	forwardToken                               bool
+	claimForwarding                            claimForwarding
+	clearRouteCache                            bool
+	payloadMetadataKey                         string // empty if the payload is not stored
+	headerMetadataKey, failedStatusMetadataKey string // metadata keys; empty if not stored
 }
 
 // An audienceList holds the normalized audiences that a token may have. An
@@ -72,31 +72,31 @@ func normalizeAudience(s string) string {
 	return strings.TrimSuffix(s, "/")
 }
 
-func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []string, err error) {
+func newProvider(c *jwtv3.JwtProvider, m *keyAndTokenCaches) (p *provider, notes []string, err error) {
 	p = &provider{
 		id: m.lastProviderID.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
 		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), defaultClockSkewSeconds),
 		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil,
-		maxLifetime:       c.GetMaxLifetime().AsDuration(),
-		locations:         newTokenLocations(c), forwardToken: c.GetForward(), clearRoute: c.GetClearRouteCache(),
+		maxTokenLifetime:  c.GetMaxLifetime().AsDuration(),
+		tokenLocations:    newTokenLocations(c), forwardToken: c.GetForward(), clearRouteCache: c.GetClearRouteCache(),
 		payloadMetadataKey: c.GetPayloadInMetadata(), headerMetadataKey: c.GetHeaderInMetadata(),
-		failedStatusKey: c.GetFailedStatusInMetadata(),
+		failedStatusMetadataKey: c.GetFailedStatusInMetadata(),
 	}
 	if s := c.GetSubjects(); s != nil {
 		names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{s}})
 		if err != nil {
 			return nil, nil, fmt.Errorf("subjects: %w", err)
 		}
-		p.subjects = &names
+		p.subjectMatcher = &names
 	}
-	p.claimOutput, notes = newClaimOutput(c)
+	p.claimForwarding, notes = newClaimOutput(c)
 	switch keys := c.GetJwksSourceSpecifier().(type) {
 	case *jwtv3.JwtProvider_RemoteJwks:
 		s, err := newJWKSSource(keys.RemoteJwks)
 		if err != nil {
 			return nil, nil, fmt.Errorf("remote_jwks.%w", err)
 		}
-		p.fetcher = m.fetcherFor(s)
+		p.jwksFetcher = m.fetcherFor(s)
 	case *jwtv3.JwtProvider_LocalJwks:
 		text, err := callout.InlineData(keys.LocalJwks)
 		if err != nil {
@@ -106,7 +106,7 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 		// a token still pass.
 		if p.localKeys, err = parseJWKS(text); err != nil {
 			notes = append(notes, "local_jwks: all tokens will be rejected: "+err.Error())
-		} else if reason := p.localKeys.placeholderReason(); reason != "" {
+		} else if reason := p.localKeys.explainIstiodPlaceholderKey(); reason != "" {
 			notes = append(notes,
 				"local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+reason)
 		}
@@ -119,13 +119,13 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 // modified.
 type verifiedToken struct {
 	registeredClaims
-	raw             string
-	verifiedBy      *keySet // keys that verified the signature
-	headers         []string
-	invalidHeader   string          // header with an illegal value, if any
-	payloadMetadata *structpb.Value // nil without payload_in_metadata
-	headerMetadata  *structpb.Value
-	size            int // approximate memory use in bytes
+	rawToken               string
+	verifyingKeySet        *keySet // keys that verified the signature
+	claimHeaderPairs       []string
+	invalidClaimHeaderName string          // header with an illegal value, if any
+	payloadMetadata        *structpb.Value // nil without payload_in_metadata
+	headerMetadata         *structpb.Value
+	sizeBytes              int // approximate memory use in bytes
 }
 
 // verifyToken verifies the extracted token f for the request that c describes,
@@ -135,48 +135,48 @@ type verifiedToken struct {
 func (p *provider) verifyToken(
 	c *requestVerification, f *extractedToken, audiences audienceList,
 ) (*verifiedToken, verifyStatus) {
-	a := c.filter.shared.tokenCache.get(p.id, f.raw)
+	a := c.filter.keyAndTokenCaches.tokenCache.get(p.id, f.rawToken)
 	c.filter.counters.recordCacheLookup(a != nil)
 	var t *parsedToken
 	if a != nil {
-		c.lastClaims = &a.registeredClaims
+		c.lastTokenClaims = &a.registeredClaims
 	} else {
 		var s verifyStatus
 		// Clone the string, because it may stay in the cache for long and is a
 		// slice of a larger buffer.
-		if t, s = parseToken(strings.Clone(f.raw)); s != statusValid {
+		if t, s = parseToken(strings.Clone(f.rawToken)); s != statusValid {
 			return nil, s
 		}
-		c.lastClaims = &t.registeredClaims
+		c.lastTokenClaims = &t.registeredClaims
 	}
-	if s := p.validateClaims(c, f, c.lastClaims, audiences); s != statusValid {
+	if s := p.validateClaims(c, f, c.lastTokenClaims, audiences); s != statusValid {
 		return nil, s
 	}
 	set, s := p.currentKeys(c)
 	if s != statusValid {
 		return nil, s
 	}
-	if a != nil && a.verifiedBy == set {
+	if a != nil && a.verifyingKeySet == set {
 		return a, statusValid
 	}
 	if t == nil { // cached, but the keys have changed
-		if t, s = parseToken(a.raw); s != statusValid {
+		if t, s = parseToken(a.rawToken); s != statusValid {
 			return nil, s
 		}
 	}
-	if s = set.verify(t); s == statusUnknownKey && p.fetcher != nil {
+	if s = set.verifySignature(t); s == statusUnknownKey && p.jwksFetcher != nil {
 		if set, s = p.refetchKeys(c, set); s == statusValid {
-			s = set.verify(t)
+			s = set.verifySignature(t)
 		}
 	}
 	if s != statusValid {
 		if set != nil {
-			c.jwksFailure = cmp.Or(set.placeholderReason(), c.jwksFailure)
+			c.jwksFailureReason = cmp.Or(set.explainIstiodPlaceholderKey(), c.jwksFailureReason)
 		}
 		return nil, s
 	}
 	a = p.newVerifiedToken(t, set)
-	c.filter.shared.tokenCache.put(p.id, a)
+	c.filter.keyAndTokenCaches.tokenCache.put(p.id, a)
 	return a, statusValid
 }
 
@@ -190,7 +190,7 @@ func (p *provider) validateClaims(
 		return statusUnknownIssuer
 	}
 	now := uint64(max(c.now.Unix(), 0))
-	if s := t.checkTimes(now, p.clockSkewSeconds); s != statusValid {
+	if s := t.checkValidityPeriod(now, p.clockSkewSeconds); s != statusValid {
 		return s
 	}
 	if audiences == nil {
@@ -199,11 +199,11 @@ func (p *provider) validateClaims(
 	switch {
 	case !audiences.allowsAny(t.audiences):
 		return statusWrongAudience
-	case p.subjects != nil && !p.subjects.Match(t.subject):
+	case p.subjectMatcher != nil && !p.subjectMatcher.Match(t.subject):
 		return statusVerificationFailed
 	case p.requireExpiration && !t.hasExpiry:
 		return statusVerificationFailed
-	case p.maxLifetime > 0 && t.expiresAt > now && t.expiresAt-now >= uint64(p.maxLifetime/time.Second):
+	case p.maxTokenLifetime > 0 && t.expiresAt > now && t.expiresAt-now >= uint64(p.maxTokenLifetime/time.Second):
 		return statusVerificationFailed
 	case f.hasDuplicate && p.forwardToken:
 		return statusMultipleTokens
@@ -212,16 +212,16 @@ func (p *provider) validateClaims(
 }
 
 func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
-	if p.fetcher == nil {
+	if p.jwksFetcher == nil {
 		if p.localKeys == nil {
 			return nil, statusNoValidKeys
 		}
 		return p.localKeys, statusValid
 	}
-	set, err := p.fetcher.currentKeys(c.exchange, c.now, c.filter.counters)
+	set, err := p.jwksFetcher.currentKeys(c.exchange, c.now, c.filter.counters)
 	if err != nil {
-		c.jwksFailure = "the waypoint could not fetch the JWKS from " + p.fetcher.scheme + "://" +
-			p.fetcher.authority + p.fetcher.path
+		c.jwksFailureReason = "the waypoint could not fetch the JWKS from " + p.jwksFetcher.scheme + "://" +
+			p.jwksFetcher.authority + p.jwksFetcher.path
 	}
 	return set, c.recordFetchResult(err)
 }
@@ -229,7 +229,7 @@ func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
 // refetchKeys returns a key set that is newer than the given one, fetching it
 // if that is allowed. If there is none, it returns statusUnknownKey.
 func (p *provider) refetchKeys(c *requestVerification, set *keySet) (*keySet, verifyStatus) {
-	newer, err := p.fetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
+	newer, err := p.jwksFetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
 		return nil, statusUnknownKey
 	}
@@ -243,26 +243,26 @@ func (c *requestVerification) recordFetchResult(err error) verifyStatus {
 		return statusValid
 	}
 	c.clientAborted = c.clientAborted || errors.Is(err, callout.ErrAborted)
-	return statusFetchFailed
+	return statusJWKSFetchFailed
 }
 
 // newVerifiedToken computes the headers and metadata for the token t, and
 // estimates their size for the cache. The argument set holds the keys that
 // verified the token.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
-	a := &verifiedToken{registeredClaims: t.registeredClaims, raw: t.raw, verifiedBy: set}
-	a.headers, a.invalidHeader = p.claimOutput.buildHeaders(t)
-	a.size = tokenOverheadBytes + len(t.raw)
-	for _, h := range a.headers {
-		a.size += len(h)
+	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifyingKeySet: set}
+	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.buildHeaders(t)
+	a.sizeBytes = tokenOverheadBytes + len(t.rawToken)
+	for _, h := range a.claimHeaderPairs {
+		a.sizeBytes += len(h)
 	}
 	if p.payloadMetadataKey != "" {
-		a.payloadMetadata = structpb.NewStructValue(p.claimOutput.normalizeClaims(t.claims))
-		a.size += estimateValueSize(a.payloadMetadata)
+		a.payloadMetadata = structpb.NewStructValue(p.claimForwarding.splitSpaceDelimitedClaims(t.claims))
+		a.sizeBytes += estimateValueSize(a.payloadMetadata)
 	}
 	if p.headerMetadataKey != "" {
 		a.headerMetadata = structpb.NewStructValue(t.header)
-		a.size += estimateValueSize(a.headerMetadata)
+		a.sizeBytes += estimateValueSize(a.headerMetadata)
 	}
 	return a
 }
@@ -270,11 +270,11 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 // applyToRequest adds the headers and metadata of a verified token to the
 // request. Unless the provider forwards tokens, it also removes the token from
 // its location f.
-func (p *provider) applyToRequest(c *requestVerification, f *extractedToken, a *verifiedToken) {
+func (p *provider) addClaimsToRequest(c *requestVerification, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
-	c.invalidHeader = cmp.Or(c.invalidHeader, a.invalidHeader)
-	for i := 0; i < len(a.headers); i += 2 {
-		h.Fields.Append(a.headers[i], a.headers[i+1])
+	c.invalidClaimHeaderName = cmp.Or(c.invalidClaimHeaderName, a.invalidClaimHeaderName)
+	for i := 0; i < len(a.claimHeaderPairs); i += 2 {
+		h.Fields.Append(a.claimHeaderPairs[i], a.claimHeaderPairs[i+1])
 	}
 	if !p.forwardToken {
 		f.removeToken(h)
@@ -285,7 +285,7 @@ func (p *provider) applyToRequest(c *requestVerification, f *extractedToken, a *
 	if a.payloadMetadata != nil {
 		c.exchange.Metadata.Set(metadataNamespace, p.payloadMetadataKey, a.payloadMetadata)
 	}
-	if p.clearRoute && (a.payloadMetadata != nil || len(a.headers) > 0) {
+	if p.clearRouteCache && (a.payloadMetadata != nil || len(a.claimHeaderPairs) > 0) {
 		c.exchange.ClearRoute()
 	}
 }
@@ -293,7 +293,7 @@ func (p *provider) applyToRequest(c *requestVerification, f *extractedToken, a *
 // removeTokenDerivedHeaders removes from h the headers that only this
 // provider's tokens may set.
 func (p *provider) removeTokenDerivedHeaders(h *message.Head) {
-	for _, name := range p.claimOutput.headerNames {
-		h.Fields.DelName(name)
+	for _, name := range p.claimForwarding.headerNames {
+		h.Fields.DelByName(name)
 	}
 }

@@ -35,7 +35,7 @@ func checkCounters(t *testing.T, stats *metrics.Stats, want string) {
 
 // hmacProviderJSON returns the JSON of a provider for the given issuer, with an
 // inline HS256 key and the additional fields.
-func (w *testEnv) hmacProviderJSON(t *testing.T, issuer, fields string) string {
+func (w *jwtFilterFixture) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 	t.Helper()
 	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.jwksJSON(t, "HS256")) +
 		`}` + fields + `}`
@@ -44,7 +44,7 @@ func (w *testEnv) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 // filterRequiring returns a filter that applies one JWT requirement to all
 // requests. The arguments providers and requires hold the JSON of the providers
 // and of the requirement.
-func (w *testEnv) filterRequiring(t *testing.T, providers, requires string) filter.HTTP {
+func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, requires string) filter.HTTP {
 	t.Helper()
 	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
 		`{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
@@ -69,9 +69,9 @@ func TestCounters(t *testing.T) {
 		{"OPTIONS", "", []string{method}, "denied 1"},
 		{"GET", "", []string{origin, method}, "denied 1"},
 	} {
-		w, x := newTestEnv(nil), New(c.method, "/", c.headers...)
+		w, x := newJWTFilterFixture(nil), New(c.method, "/", c.headers...)
 		if c.route != "" {
-			route, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, c.route))
+			route, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, c.route))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -89,8 +89,8 @@ func TestCounters(t *testing.T) {
 // headers that are derived from tokens, even if no token is required. The route
 // is selected again without them.
 func TestForgedClaimHeadersAreRemoved(t *testing.T) {
-	w := newTestEnv(nil)
-	f := w.filterRequiring(t, `"p":`+w.hmacProviderJSON(t, "me", `,"forward_payload_header":"x-all"`)+
+	w := newJWTFilterFixture(nil)
+	f := w.buildFilterWithRequirement(t, `"p":`+w.hmacProviderJSON(t, "me", `,"forward_payload_header":"x-all"`)+
 		`,"q":`+w.hmacProviderJSON(t, "you", `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`), `{}`)
 	for name, forged := range map[string]bool{"x-all": true, "x-sub": true, "x-other": false} {
 		x := New("GET", "/", name+": 1")
@@ -105,13 +105,13 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 // TestClaimHeadersAreSetOnce verifies that a provider that verifies the same
 // token twice sets its headers only once.
 func TestClaimHeadersAreSetOnce(t *testing.T) {
-	w := newTestEnv(nil)
-	f := w.filterRequiring(t, `"p":`+
+	w := newJWTFilterFixture(nil)
+	f := w.buildFilterWithRequirement(t, `"p":`+
 		w.hmacProviderJSON(t, "me", `,"forward":true,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
 		`{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"p"}]}}`)
 	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
 	got := runFilter(f, x)
-	if sub, _ := x.Request.Joined("x-sub"); got != "" || sub != "joe" {
+	if sub, _ := x.Request.JoinedHeaderValues("x-sub"); got != "" || sub != "joe" {
 		t.Errorf("%q, x-sub %q", got, sub)
 	}
 }
@@ -119,7 +119,7 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 // TestTokenTimeClaims verifies that time claims are enforced to the second. The
 // allowed clock skew is one minute unless the provider sets another value.
 func TestTokenTimeClaims(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	for _, c := range []struct {
 		fields, claims string
 		now            int64
@@ -161,7 +161,7 @@ func outcomeForStatus(s verifyStatus) string {
 // providers fail. An invalid token takes precedence over an unknown issuer,
 // which takes precedence over a missing token.
 func TestFailureStatusPrecedence(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
 		w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
 	tokens := map[verifyStatus]string{
@@ -177,9 +177,10 @@ func TestFailureStatusPrecedence(t *testing.T) {
 	}{
 		{either, statusExpired, statusUnknownIssuer, statusExpired},
 		{either, statusUnknownIssuer, statusExpired, statusExpired},
-		{either, statusExpired, statusMissing, statusExpired}, {either, statusMissing, statusExpired, statusExpired},
-		{either, statusUnknownIssuer, statusMissing, statusUnknownIssuer},
-		{either, statusMissing, statusUnknownIssuer, statusUnknownIssuer},
+		{either, statusExpired, statusTokenMissing, statusExpired},
+		{either, statusTokenMissing, statusExpired, statusExpired},
+		{either, statusUnknownIssuer, statusTokenMissing, statusUnknownIssuer},
+		{either, statusTokenMissing, statusUnknownIssuer, statusUnknownIssuer},
 		{either, statusExpired, statusBadFormat, statusBadFormat}, {either, statusValid, statusExpired, statusValid},
 		// The last token is checked first, so its error is reported.
 		{whatever, statusExpired, statusBadFormat, statusBadFormat},
@@ -188,11 +189,12 @@ func TestFailureStatusPrecedence(t *testing.T) {
 	} {
 		x := New("GET", "/")
 		for name, s := range map[string]verifyStatus{"x-p": c.p, "x-q": c.q} {
-			if s != statusMissing {
+			if s != statusTokenMissing {
 				x.Request.Fields.Append(name, tokens[s])
 			}
 		}
-		if got := runFilter(w.filterRequiring(t, providers, c.requires), x); got != outcomeForStatus(c.want) {
+		if got := runFilter(w.buildFilterWithRequirement(t, providers, c.requires),
+			x); got != outcomeForStatus(c.want) {
 			t.Errorf("%s: %v and %v: %q, want %v", c.requires, c.p, c.q, got, c.want)
 		}
 	}
@@ -202,7 +204,7 @@ func TestFailureStatusPrecedence(t *testing.T) {
 // Envoy's code and message. A failure that belongs to no specific provider is
 // recorded only if the filter has exactly one provider.
 func TestFailedStatusInMetadata(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	one := `"p":` + w.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
 	two := one + `,"q":` + w.hmacProviderJSON(t, "other", `,"failed_status_in_metadata":"failed"`)
 	old, others := w.sign(t, "HS256", `{"iss":"me","exp":1}`), w.sign(t, "HS256", `{"iss":"you"}`)
@@ -228,7 +230,7 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		if c.token != "" {
 			x = New("GET", "/", bearerHeader(c.token))
 		}
-		w.filterRequiring(t, c.providers, c.requires).Request(x)
+		w.buildFilterWithRequirement(t, c.providers, c.requires).Request(x)
 		got := ""
 		if x.Metadata.Struct(metadataNamespace) != nil {
 			got = fmt.Sprint(x.Metadata.Get(metadataNamespace, "failed", "code").GetNumberValue(), " ",
@@ -258,7 +260,7 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 	for _, l := range newTokenLocations(providers...) {
 		place := []string{
 			locationHeader: "header", locationQuery: "query", locationCookie: "cookie",
-		}[l.kind] + " " + l.name + l.prefix + ": "
+		}[l.kind] + " " + l.name + l.headerValuePrefix + ": "
 		for _, issuer := range []string{"a", "b", "c", "d"} {
 			if l.allowsIssuer(issuer) {
 				place += issuer
@@ -275,7 +277,7 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 // TestPayloadHeaderPadding verifies that the payload header has base64 padding
 // only if pad_forward_payload_header is set.
 func TestPayloadHeaderPadding(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	for padded, encoding := range map[bool]*base64.Encoding{true: base64.URLEncoding, false: base64.RawURLEncoding} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me",
 			`,"forward_payload_header":"x-all","pad_forward_payload_header":`+strconv.FormatBool(padded)), "")
@@ -294,7 +296,7 @@ func TestPayloadHeaderPadding(t *testing.T) {
 // spaces and tabs, but no other control characters. An empty or null claim
 // produces no header.
 func TestClaimHeaderValueValidation(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t,
 		w.hmacProviderJSON(t, "me",
 			`,"claim_to_headers":[{"header_name":"x-a","claim_path":[{"key":"a"}]},{"header_name":"x-b","claim_name":"a"}]`), "")
@@ -319,7 +321,7 @@ func TestClaimHeaderValueValidation(t *testing.T) {
 // TestClaimForReservedHeaderIsDropped verifies that a claim is not copied to a
 // header that the filter may not set, such as host.
 func TestClaimForReservedHeaderIsDropped(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t,
 		w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
 	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me"}`)))
@@ -336,8 +338,8 @@ func TestSpaceDelimitedClaims(t *testing.T) {
 	if s != statusValid {
 		t.Fatal(s)
 	}
-	o := claimOutput{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
-	if got := fmt.Sprint(o.normalizeClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
+	o := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
+	if got := fmt.Sprint(o.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
 		t.Errorf("policies see %s", got)
 	}
 	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {

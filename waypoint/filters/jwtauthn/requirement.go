@@ -22,7 +22,7 @@ const (
 	// requireIfPresent is an allow_missing or allow_missing_or_failed without
 	// other alternatives. It checks the tokens of all providers but requires
 	// none.
-	requireIfPresent
+	requireValidIfPresent
 	requireAny
 	requireAll
 )
@@ -49,9 +49,9 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 		return f.compileProviderRequirement(t.ProviderAndAudiences.GetProviderName(),
 			t.ProviderAndAudiences.GetAudiences())
 	case *jwtv3.JwtRequirement_AllowMissing:
-		return requirement{kind: requireIfPresent}, nil
+		return requirement{kind: requireValidIfPresent}, nil
 	case *jwtv3.JwtRequirement_AllowMissingOrFailed:
-		return requirement{kind: requireIfPresent, allowFailed: true}, nil
+		return requirement{kind: requireValidIfPresent, allowFailed: true}, nil
 	case *jwtv3.JwtRequirement_RequiresAll:
 		r.kind = requireAll
 		r.children, err = f.compileRequirements(t.RequiresAll.GetRequirements())
@@ -94,7 +94,7 @@ func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r require
 		}
 	}
 	if len(real) == 0 {
-		r.kind = requireIfPresent
+		r.kind = requireValidIfPresent
 	}
 	r.children, err = f.compileRequirements(real)
 	return r, err
@@ -106,8 +106,8 @@ func (r *requirement) evaluate(c *requestVerification) verifyStatus {
 	switch r.kind {
 	case requireOneProvider:
 		return r.evaluateProvider(c)
-	case requireIfPresent:
-		return r.evaluateIfPresent(c)
+	case requireValidIfPresent:
+		return r.verifyPresentTokens(c)
 	case requireAll:
 		for i := range r.children {
 			if s := r.children[i].evaluate(c); s != statusValid {
@@ -115,7 +115,7 @@ func (r *requirement) evaluate(c *requestVerification) verifyStatus {
 			}
 		}
 	case requireAny:
-		return r.evaluateAny(c)
+		return r.evaluateRequiresAny(c)
 	}
 	return statusValid
 }
@@ -124,18 +124,18 @@ func (r *requirement) evaluate(c *requestVerification) verifyStatus {
 // If all children fail, it returns the most specific status. An invalid token
 // takes precedence over an unknown issuer, which takes precedence over a
 // missing token.
-func (r *requirement) evaluateAny(c *requestVerification) verifyStatus {
-	worst := statusMissing
+func (r *requirement) evaluateRequiresAny(c *requestVerification) verifyStatus {
+	worst := statusTokenMissing
 	for i := range r.children {
 		s := r.children[i].evaluate(c)
 		if s == statusValid || c.clientAborted {
 			return s
 		}
-		if s != statusMissing && s != statusUnknownIssuer || worst == statusMissing {
+		if s != statusTokenMissing && s != statusUnknownIssuer || worst == statusTokenMissing {
 			worst = s
 		}
 	}
-	if r.allowFailed || r.allowMissing && worst == statusMissing {
+	if r.allowFailed || r.allowMissing && worst == statusTokenMissing {
 		return statusValid
 	}
 	return worst
@@ -143,7 +143,7 @@ func (r *requirement) evaluateAny(c *requestVerification) verifyStatus {
 
 // typicalMaxTokens is the number of tokens per request that can be extracted
 // without allocating. Requests rarely have more.
-const typicalMaxTokens = 4
+const typicalMaxTokensPerRequest = 4
 
 // evaluateProvider requires a valid token from r.provider. All tokens in the
 // provider's locations must be valid, because the upstream might otherwise use
@@ -151,36 +151,36 @@ const typicalMaxTokens = 4
 func (r *requirement) evaluateProvider(c *requestVerification) verifyStatus {
 	p := r.provider
 	p.removeTokenDerivedHeaders(c.exchange.Request)
-	var list [typicalMaxTokens]extractedToken
-	tokens := p.locations.findTokens(c.exchange.Request, list[:0])
+	var list [typicalMaxTokensPerRequest]extractedToken
+	tokens := p.tokenLocations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
-		return c.recordFailure(c.filter.onlyConfiguredProvider, statusMissing)
+		return c.recordFailure(c.filter.onlyConfiguredProvider, statusTokenMissing)
 	}
 	for i := range slices.Backward(tokens) {
 		a, s := p.verifyToken(c, &tokens[i], r.audiences)
 		if s != statusValid {
 			return c.recordFailure(p, s)
 		}
-		p.applyToRequest(c, &tokens[i], a)
+		p.addClaimsToRequest(c, &tokens[i], a)
 	}
 	return statusValid
 }
 
 // evaluateIfPresent verifies the tokens that the request has in any provider's
 // locations. It succeeds if there are no tokens.
-func (r *requirement) evaluateIfPresent(c *requestVerification) verifyStatus {
-	var list [typicalMaxTokens]extractedToken
+func (r *requirement) verifyPresentTokens(c *requestVerification) verifyStatus {
+	var list [typicalMaxTokensPerRequest]extractedToken
 	tokens := c.filter.tokenLocations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
 		return statusValid
 	}
 	first := statusValid
 	for i := range slices.Backward(tokens) {
-		p, s := c.filter.providerForToken(tokens[i].raw)
+		p, s := c.filter.providerForToken(tokens[i].rawToken)
 		if s == statusValid {
 			var a *verifiedToken
 			if a, s = p.verifyToken(c, &tokens[i], nil); s == statusValid {
-				p.applyToRequest(c, &tokens[i], a)
+				p.addClaimsToRequest(c, &tokens[i], a)
 				continue
 			}
 		}
@@ -224,8 +224,8 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 // recordFailure writes s to the dynamic metadata if p sets
 // failed_status_in_metadata, and returns s. p may be nil.
 func (c *requestVerification) recordFailure(p *provider, s verifyStatus) verifyStatus {
-	if p != nil && p.failedStatusKey != "" {
-		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusKey,
+	if p != nil && p.failedStatusMetadataKey != "" {
+		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusMetadataKey,
 			structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{
 				"code": structpb.NewNumberValue(float64(s)), "message": structpb.NewStringValue(s.String()),
 			}}))

@@ -13,7 +13,7 @@ import (
 
 // sharedState holds the state that all JWT filters share and that outlives a
 // configuration: fetched keys and verified tokens.
-type sharedState struct {
+type keyAndTokenCaches struct {
 	clusters   *cluster.Manager
 	outages    *callout.OutageTracker
 	tokenCache tokenCache
@@ -26,7 +26,7 @@ type sharedState struct {
 
 // fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
 // With async_fetch, a new fetcher starts fetching immediately.
-func (m *sharedState) fetcherFor(s jwksSource) *jwksFetcher {
+func (m *keyAndTokenCaches) fetcherFor(s jwksSource) *jwksFetcher {
 	r, _ := m.jwksFetchers.GetOrCreate(s, func() (*jwksFetcher, error) {
 		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, outages: m.outages}
 		if s.asyncFetch {
@@ -57,9 +57,9 @@ const maxTokenCacheBytes = 8 << 20
 // map. A token in the previous map is therefore evicted unless it is used
 // again. The zero value is an empty cache.
 type tokenCache struct {
-	mu                sync.RWMutex
-	current, previous map[tokenCacheKey]*verifiedToken
-	currentSize       int // in bytes
+	mu                                    sync.RWMutex
+	currentGeneration, previousGeneration map[tokenCacheKey]*verifiedToken
+	currentGenerationBytes                int // in bytes
 }
 
 type tokenCacheKey struct {
@@ -72,10 +72,10 @@ type tokenCacheKey struct {
 func (c *tokenCache) get(provider uint64, text string) *verifiedToken {
 	k := tokenCacheKey{provider, text}
 	c.mu.RLock()
-	a := c.current[k]
+	a := c.currentGeneration[k]
 	aged := a == nil
 	if aged {
-		a = c.previous[k]
+		a = c.previousGeneration[k]
 	}
 	c.mu.RUnlock()
 	if a != nil && aged {
@@ -87,14 +87,15 @@ func (c *tokenCache) get(provider uint64, text string) *verifiedToken {
 func (c *tokenCache) put(provider uint64, a *verifiedToken) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := tokenCacheKey{provider, a.raw}
-	if _, known := c.current[k]; known {
-		c.current[k] = a
+	k := tokenCacheKey{provider, a.rawToken}
+	if _, known := c.currentGeneration[k]; known {
+		c.currentGeneration[k] = a
 		return
 	}
-	if c.current == nil || c.currentSize+a.size > maxTokenCacheBytes/2 {
-		c.previous, c.current, c.currentSize = c.current, map[tokenCacheKey]*verifiedToken{}, 0
+	if c.currentGeneration == nil || c.currentGenerationBytes+a.sizeBytes > maxTokenCacheBytes/2 {
+		c.previousGeneration, c.currentGeneration, c.currentGenerationBytes = c.currentGeneration,
+			map[tokenCacheKey]*verifiedToken{}, 0
 	}
-	c.current[k] = a
-	c.currentSize += a.size
+	c.currentGeneration[k] = a
+	c.currentGenerationBytes += a.sizeBytes
 }

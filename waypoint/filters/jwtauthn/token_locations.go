@@ -23,14 +23,14 @@ const (
 // A tokenLocation is a header, query parameter or cookie in which a request may
 // carry a token.
 type tokenLocation struct {
-	kind         locationKind
-	name, prefix string // prefix applies only to headers
-	issuers      []string
-	anyIssuer    bool
+	kind                    locationKind
+	name, headerValuePrefix string // prefix applies only to headers
+	issuers                 []string
+	allowsAnyIssuer         bool
 }
 
 func (l *tokenLocation) allowsIssuer(issuer string) bool {
-	return l.anyIssuer || slices.Contains(l.issuers, issuer)
+	return l.allowsAnyIssuer || slices.Contains(l.issuers, issuer)
 }
 
 // tokenLocations is a list of token locations in the order in which Envoy
@@ -42,7 +42,7 @@ type tokenLocations []tokenLocation
 // location.
 type extractedToken struct {
 	*tokenLocation
-	raw string
+	rawToken string
 	// hasDuplicate is true if the request has another query parameter or cookie
 	// with the same name. The upstream might use that unverified value instead.
 	hasDuplicate bool
@@ -54,14 +54,14 @@ func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 	for _, p := range providers {
 		add := func(k locationKind, name, prefix string) {
 			i := slices.IndexFunc(all, func(l tokenLocation) bool {
-				return l.kind == k && l.name == name && l.prefix == prefix
+				return l.kind == k && l.name == name && l.headerValuePrefix == prefix
 			})
 			if i < 0 {
 				i = len(all)
-				all = append(all, tokenLocation{kind: k, name: name, prefix: prefix})
+				all = append(all, tokenLocation{kind: k, name: name, headerValuePrefix: prefix})
 			}
 			all[i].issuers = append(all[i].issuers, p.GetIssuer())
-			all[i].anyIssuer = all[i].anyIssuer || p.GetIssuer() == ""
+			all[i].allowsAnyIssuer = all[i].allowsAnyIssuer || p.GetIssuer() == ""
 		}
 		for _, h := range p.GetFromHeaders() {
 			add(locationHeader, strings.ToLower(h.GetName()), h.GetValuePrefix())
@@ -78,7 +78,8 @@ func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b tokenLocation) int {
-		return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.name+a.prefix, b.name+b.prefix))
+		return cmp.Or(cmp.Compare(a.kind, b.kind),
+			strings.Compare(a.name+a.headerValuePrefix, b.name+b.headerValuePrefix))
 	})
 	return all
 }
@@ -92,11 +93,11 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 		ok := false
 		switch l.kind {
 		case locationHeader:
-			f.raw, ok = l.extractFromHeader(h)
+			f.rawToken, ok = l.extractFromHeader(h)
 		case locationQuery:
-			f.raw, f.hasDuplicate, ok = h.QueryParam(l.name, message.PercentDecode)
+			f.rawToken, f.hasDuplicate, ok = h.QueryParam(l.name, message.PercentDecode)
 		case locationCookie:
-			f.raw, f.hasDuplicate, ok = h.Cookie(l.name)
+			f.rawToken, f.hasDuplicate, ok = h.Cookie(l.name)
 		}
 		if ok {
 			list = append(list, f)
@@ -109,10 +110,10 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 // values joined into one. The token is everything after the first occurrence of
 // l.prefix, at any position in the value.
 func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool) {
-	if text, ok = h.Joined(l.name); !ok || l.prefix == "" {
+	if text, ok = h.JoinedHeaderValues(l.name); !ok || l.headerValuePrefix == "" {
 		return text, ok
 	}
-	_, text, ok = strings.Cut(text, l.prefix)
+	_, text, ok = strings.Cut(text, l.headerValuePrefix)
 	return text, ok
 }
 
@@ -121,7 +122,7 @@ func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool
 func (l *tokenLocation) removeToken(h *message.Head) {
 	switch l.kind {
 	case locationHeader:
-		h.Fields.DelName(l.name)
+		h.Fields.DelByName(l.name)
 	case locationQuery:
 		h.DelQueryParam(l.name)
 	case locationCookie:

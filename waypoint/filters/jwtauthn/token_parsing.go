@@ -16,7 +16,7 @@ const maxJSONDepth = 100
 // A parsedToken is a JWT that has been parsed but not verified.
 type parsedToken struct {
 	registeredClaims
-	raw            string // as received
+	rawToken       string // as received
 	compactJWS     string // whole token, without signature padding
 	encodedPayload string // second segment, as received
 	header, claims *structpb.Struct
@@ -40,8 +40,8 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	if first == "" || second == "" || third == "" || strings.Contains(third, ".") {
 		return nil, statusBadFormat
 	}
-	t := &parsedToken{raw: text, encodedPayload: second}
-	header, ok := decodeSegment(first)
+	t := &parsedToken{rawToken: text, encodedPayload: second}
+	header, ok := decodeTokenSegment(first)
 	if !ok {
 		return nil, statusBadHeaderBase64
 	}
@@ -57,7 +57,7 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	if t.kid, ok = stringField(t.header, "kid"); !ok {
 		return nil, statusBadKid
 	}
-	claims, ok := decodeSegment(second)
+	claims, ok := decodeTokenSegment(second)
 	if !ok {
 		return nil, statusBadPayloadBase64
 	}
@@ -67,7 +67,7 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	if s := t.parseRegisteredClaims(); s != statusValid {
 		return nil, s
 	}
-	if _, ok = decodeSegment(third); !ok {
+	if _, ok = decodeTokenSegment(third); !ok {
 		return nil, statusBadSignatureBase64
 	}
 	t.compactJWS = first + "." + second + "." + strings.TrimRight(third, "=")
@@ -118,7 +118,7 @@ func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 
 // checkTimes checks the token's nbf and exp claims against now, which is in
 // Unix seconds. It tolerates a clock skew of skew seconds.
-func (t *registeredClaims) checkTimes(now, skew uint64) verifyStatus {
+func (t *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
 	if now+skew < t.notBefore {
 		return statusNotYetValid
 	}
@@ -135,7 +135,7 @@ const asciiWhitespace = " \t\r\n\v\f"
 
 // decodeSegment decodes one base64url segment of a token, with or without
 // padding. It returns false if the segment is invalid.
-func decodeSegment(section string) ([]byte, bool) {
+func decodeTokenSegment(section string) ([]byte, bool) {
 	if strings.ContainsAny(section, asciiWhitespace) {
 		section = strings.Join(strings.Fields(section), "")
 	}

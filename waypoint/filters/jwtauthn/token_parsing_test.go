@@ -90,7 +90,7 @@ func TestKeyMatchingByKidAndAlg(t *testing.T) {
 			t.Fatalf("%s %v: %v", c.alg, c.members, err)
 		}
 		token, _ := parseToken(sharedTestIssuer().sign(t, c.alg, `{}`))
-		if got := set.verify(token); got != c.want {
+		if got := set.verifySignature(token); got != c.want {
 			t.Errorf("%s %v: %v, want %v", c.alg, c.members, got, c.want)
 		}
 	}
@@ -110,12 +110,12 @@ func TestKidRestrictsVerificationKey(t *testing.T) {
 		i.sign(t, "HS256", `{}`):                  statusValid,
 		i.sign(t, "HS256", `{}`, "kid", "a"):      statusVerificationFailed,
 		i.sign(t, "HS256", `{}`, "jwk", "no key"): statusVerificationFailed,
-		signCompact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): statusValid,
+		signCompactJWS(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): statusValid,
 		// base64 decoding would skip the newline.
 		i.sign(t, "HS256", `{}`) + "\n": statusVerificationFailed,
 	} {
 		token, _ := parseToken(text)
-		if got := set.verify(token); got != want {
+		if got := set.verifySignature(token); got != want {
 			t.Errorf("%q: %v, want %v", text, got, want)
 		}
 	}
@@ -145,7 +145,7 @@ func TestUnusableKeyErrors(t *testing.T) {
 // TestCachedTokenSize verifies that a cached token's size includes all of its
 // headers and metadata, and that a cached token is not verified again.
 func TestCachedTokenSize(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
 	for fields, more := range map[string]int{
 		``: 0,
@@ -155,12 +155,12 @@ func TestCachedTokenSize(t *testing.T) {
 	} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
 		checkFilterOutcome(t, f, bearerHeader(token), "")
-		kept := f.shared.tokenCache.get(f.onlyConfiguredProvider.id, token)
-		if want := 512 + len(token) + more; kept == nil || kept.size != want {
+		kept := f.keyAndTokenCaches.tokenCache.get(f.onlyConfiguredProvider.id, token)
+		if want := 512 + len(token) + more; kept == nil || kept.sizeBytes != want {
 			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
 		}
 		checkFilterOutcome(t, f, bearerHeader(token), "")
-		if f.shared.tokenCache.get(f.onlyConfiguredProvider.id, token) != kept {
+		if f.keyAndTokenCaches.tokenCache.get(f.onlyConfiguredProvider.id, token) != kept {
 			t.Errorf("%s: it was verified again", fields)
 		}
 	}
@@ -172,24 +172,24 @@ func TestCachedTokenSize(t *testing.T) {
 func TestTokenCacheGenerations(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {
-		a := &verifiedToken{raw: fmt.Sprint(n), size: 1 << 20}
+		a := &verifiedToken{rawToken: fmt.Sprint(n), sizeBytes: 1 << 20}
 		c.put(1, a)
 		return a
 	}
 	for n := range 4 {
 		put(n)
-		if again := put(n); c.get(1, again.raw) != again {
+		if again := put(n); c.get(1, again.rawToken) != again {
 			t.Errorf("token %d is not replaced", n)
 		}
 	}
-	if len(c.current) != 4 || len(c.previous) != 0 {
-		t.Errorf("%d young and %d old tokens, want 4 and 0", len(c.current), len(c.previous))
+	if len(c.currentGeneration) != 4 || len(c.previousGeneration) != 0 {
+		t.Errorf("%d young and %d old tokens, want 4 and 0", len(c.currentGeneration), len(c.previousGeneration))
 	}
 	for n := range 4 {
 		put(4 + n)
 	}
-	if len(c.current) != 4 || len(c.previous) != 4 {
-		t.Errorf("%d young and %d old tokens, want 4 and 4", len(c.current), len(c.previous))
+	if len(c.currentGeneration) != 4 || len(c.previousGeneration) != 4 {
+		t.Errorf("%d young and %d old tokens, want 4 and 4", len(c.currentGeneration), len(c.previousGeneration))
 	}
 }
 
@@ -197,7 +197,7 @@ func TestTokenCacheGenerations(t *testing.T) {
 // claims of a rejected token. It must blame the keys only if they could not be
 // fetched.
 func TestRejectionReasonIncludesClaims(t *testing.T) {
-	w := newTestEnv(nil)
+	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t, ""), "")
 	for token, want := range map[string]string{
 		w.sign(t, "HS256",

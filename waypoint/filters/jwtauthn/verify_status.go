@@ -7,7 +7,7 @@ type verifyStatus uint8
 
 const (
 	statusValid verifyStatus = iota
-	statusMissing
+	statusTokenMissing
 	statusNotYetValid
 	statusExpired
 	statusBadFormat
@@ -35,16 +35,16 @@ const (
 	statusVerificationFailed
 	statusMultipleTokens
 
-	statusNoValidKeys verifyStatus = 31
-	statusUnknownKey  verifyStatus = 32
-	statusFetchFailed verifyStatus = 40
+	statusNoValidKeys     verifyStatus = 31
+	statusUnknownKey      verifyStatus = 32
+	statusJWKSFetchFailed verifyStatus = 40
 )
 
 // statusMessages holds Envoy's message for each status. The message is sent as
 // the response body and appears in the response code details.
 var statusMessages = [...]string{
 	statusValid:              "OK",
-	statusMissing:            "Jwt is missing",
+	statusTokenMissing:       "Jwt is missing",
 	statusNotYetValid:        "Jwt not yet valid",
 	statusExpired:            "Jwt is expired",
 	statusBadFormat:          "Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections",
@@ -73,7 +73,7 @@ var statusMessages = [...]string{
 	statusMultipleTokens:     "Found multiple Jwt tokens",
 	statusNoValidKeys:        "Jwks doesn't have any valid public key",
 	statusUnknownKey:         "Jwks doesn't have key to match kid or alg from Jwt",
-	statusFetchFailed:        "Jwks remote fetch is failed",
+	statusJWKSFetchFailed:    "Jwks remote fetch is failed",
 }
 
 func (s verifyStatus) String() string { return statusMessages[s] }

@@ -46,16 +46,16 @@ func newBucket(s bucketConfig, now time.Duration) *bucket {
 // tokenEpsilon is the amount by which a token may be incomplete and still count
 // as whole. It compensates for the rounding errors of adding tokens in small
 // fractions.
-const tokenEpsilon = 1e-6
+const tokenRoundingTolerance = 1e-6
 
 // take removes n tokens and returns true, or removes nothing and returns false
 // if fewer are available. As in Envoy, it returns false if n is 0, so a request
 // that costs nothing is rate limited.
-func (b *bucket) take(n float64, now time.Duration) bool {
+func (b *bucket) tryTakeTokens(n float64, now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.refill(now)
-	if n == 0 || b.tokens+tokenEpsilon < n {
+	if n == 0 || b.tokens+tokenRoundingTolerance < n {
 		return false
 	}
 	b.tokens = max(b.tokens-n, 0)
@@ -73,11 +73,11 @@ func (b *bucket) refill(now time.Duration) {
 
 // peek returns the number of whole tokens in the bucket, and the number of
 // seconds until a token is available.
-func (b *bucket) peek(now time.Duration) (remaining uint64, seconds int64) {
+func (b *bucket) remainingAndWaitSeconds(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.refill(now)
-	if remaining = uint64(b.tokens + tokenEpsilon); remaining > 0 {
+	if remaining = uint64(b.tokens + tokenRoundingTolerance); remaining > 0 {
 		return remaining, 0
 	}
 	next := time.Duration((1 - b.tokens) / b.tokensPerNanosecond)

@@ -65,23 +65,23 @@ func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
 // filters from one compiler share.
 type sharedFilterDeps struct {
 	deps.Deps
-	cache *limiterCache
-	now   func() time.Duration
-	randN func(n uint64) uint64
+	limiterCache *limiterCache
+	now          func() time.Duration
+	randN        func(n uint64) uint64
 }
 
 func newCompiler(o deps.Deps, now func() time.Duration, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	s := &sharedFilterDeps{Deps: o, cache: &limiterCache{}, now: now, randN: randN}
+	s := &sharedFilterDeps{Deps: o, limiterCache: &limiterCache{}, now: now, randN: randN}
 	out := filter.NewCompiler(func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTP, error) {
-		c, err := s.compile(string(name), config)
+		c, err := s.compileSettings(string(name), config)
 		return &httpFilter{Named: name, sharedFilterDeps: s, rateLimitSettings: c}, err
 	})
-	out.NewRouteAt = func(location string, config proto.Message) (any, error) {
+	out.NewPerRouteConfigAtLocation = func(location string, config proto.Message) (any, error) {
 		c, err := filter.ConfigAs[*localv3.LocalRateLimit](config)
 		if err != nil {
 			return nil, err
 		}
-		routeSettings, err := s.compile("route "+location, c)
+		routeSettings, err := s.compileSettings("route "+location, c)
 		if err != nil {
 			return nil, err
 		}
@@ -99,24 +99,24 @@ type rateLimitSettings struct {
 	limitConfig *limitConfig
 	limiters    *limiterSet
 
-	enabled, enforced callout.Fraction // 0% by default, as in Envoy
-	perConnection     bool
+	enabledFraction, enforcedFraction callout.Fraction // 0% by default, as in Envoy
+	perConnection                     bool
 
 	rateLimits           []route.RateLimit // if empty, the route's rate_limits apply
-	stage                uint32
+	rateLimitStage       uint32
 	virtualHostLimitMode route.HostLimitMode
 
-	rejectionStatus                  int
-	grpcStatus                       telemetry.GRPCStatus
-	responseHeaders                  route.HeaderOps // response_headers_to_add
-	headersWhenNotEnforced           route.HeaderOps // request_headers_to_add_when_not_enforced
-	sendLimitHeaders, sendRetryAfter bool
+	rejectionStatus                       int
+	grpcStatus                            telemetry.GRPCStatus
+	responseHeaders                       route.HeaderOps // response_headers_to_add
+	headersWhenNotEnforced                route.HeaderOps // request_headers_to_add_when_not_enforced
+	sendXRateLimitHeaders, sendRetryAfter bool
 
 	// These fields are the filter's counters.
-	enabledCount, okCount, limitedCount, enforcedCount, shadowCount *metrics.Counter
+	enabledCount, okCount, limitedCount, enforcedCount, shadowLimitedCount *metrics.Counter
 }
 
-func (s *sharedFilterDeps) compile(location string, c *localv3.LocalRateLimit) (*rateLimitSettings, error) {
+func (s *sharedFilterDeps) compileSettings(location string, c *localv3.LocalRateLimit) (*rateLimitSettings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
 		return nil, errors.New(
 			"local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
@@ -125,15 +125,16 @@ func (s *sharedFilterDeps) compile(location string, c *localv3.LocalRateLimit) (
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &rateLimitSettings{
-		enabled:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}),
-		enforced:      callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
-		perConnection: c.GetLocalRateLimitPerDownstreamConnection(),
-		stage:         c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
-		sendLimitHeaders: c.GetEnableXRatelimitHeaders() == ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
-		sendRetryAfter:   c.GetEnableRetryAfterHeader(),
-		enabledCount:     counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"),
-		enforcedCount: counter("enforced"),
-		shadowCount:   counter("shadow_mode"),
+		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}),
+		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
+		perConnection:    c.GetLocalRateLimitPerDownstreamConnection(),
+		rateLimitStage:   c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
+		sendXRateLimitHeaders: c.GetEnableXRatelimitHeaders() ==
+			ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
+		sendRetryAfter: c.GetEnableRetryAfterHeader(),
+		enabledCount:   counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"),
+		enforcedCount:      counter("enforced"),
+		shadowLimitedCount: counter("shadow_mode"),
 	}
 	if code := c.GetStatus().GetCode(); code >= http.StatusBadRequest {
 		out.rejectionStatus = int(code)
@@ -151,7 +152,7 @@ func (s *sharedFilterDeps) compile(location string, c *localv3.LocalRateLimit) (
 	if out.limitConfig, err = newLimitConfig(c); err != nil {
 		return nil, err
 	}
-	if err = out.compileLimitsAndHeaders(c, s.Routes); err != nil {
+	if err = out.compileLimitsAndHeaders(c, s.RouteOptions); err != nil {
 		return nil, err
 	}
 	out.limiters, err = s.limitersFor(location, c)
@@ -188,8 +189,8 @@ func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o
 func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 	const defaultMaxDynamic = 20 // Envoy's default max_dynamic_descriptors
 	p := &limitConfig{
-		maxDynamicBuckets:    xdsvalue.ValueOr(c.GetMaxDynamicDescriptors(), defaultMaxDynamic),
-		alwaysConsumeDefault: xdsvalue.ValueOr(c.GetAlwaysConsumeDefaultTokenBucket(), true),
+		maxDynamicBuckets:          xdsvalue.ValueOr(c.GetMaxDynamicDescriptors(), defaultMaxDynamic),
+		alwaysConsumeDefaultBucket: xdsvalue.ValueOr(c.GetAlwaysConsumeDefaultTokenBucket(), true),
 	}
 	if b := c.GetTokenBucket(); b != nil {
 		all, err := newBucketConfig(b)
@@ -214,7 +215,7 @@ func (s *sharedFilterDeps) limitersFor(location string, c *localv3.LocalRateLimi
 	if err != nil {
 		return nil, err
 	}
-	return s.cache.getOrCreateSet(location + "\x00" + string(b)), nil
+	return s.limiterCache.getOrCreateSet(location + "\x00" + string(b)), nil
 }
 
 type httpFilter struct {
@@ -226,8 +227,8 @@ type httpFilter struct {
 // Request takes a token for the request. If none is available and the limit is
 // enforced, it sends a local reply.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.PerRouteOr(x, f.Name(), f.rateLimitSettings)
-	if !s.enabled.SampleWith(f.randN) {
+	s := filter.PerRouteConfigOr(x, f.Name(), f.rateLimitSettings)
+	if !s.enabledFraction.SampleWithRand(f.randN) {
 		return filter.Continue
 	}
 	s.enabledCount.Inc()
@@ -236,37 +237,39 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if s.perConnection {
 		w.connID = x.Conn.ID
 	}
-	v := s.limiters.limiterFor(w, s.limitConfig, now).takeTokens(s.descriptors(x), now)
+	v := s.limiters.limiterFor(w, s.limitConfig, now).takeTokens(s.requestDescriptors(x), now)
 	if v.bucket != nil &&
-		(v.headerMode == route.LimitHeadersOn || v.headerMode == route.LimitHeadersDefault && s.sendLimitHeaders) {
-		x.SetLocal(f, v.bucket)
+		(v.limitHeaderMode == route.LimitHeadersOn ||
+			v.limitHeaderMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders) {
+		x.SetPerFilterValue(f, v.bucket)
 	}
-	if !v.limited && !v.shadowLimited {
+	if !v.limited && !v.limitedInShadowMode {
 		s.okCount.Inc()
 		return filter.Continue
 	}
 	s.limitedCount.Inc()
 	if !v.limited {
-		s.shadowCount.Inc()
+		s.shadowLimitedCount.Inc()
 		return filter.Continue
 	}
-	if !s.enforced.SampleWith(f.randN) {
+	if !s.enforcedFraction.SampleWithRand(f.randN) {
 		s.headersWhenNotEnforced.Apply(x.Request, x.Record)
 		return filter.Continue
 	}
 	s.enforcedCount.Inc()
 	return x.Reply(filter.Reply{
-		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited", Details: "local_rate_limited",
-		Flag:    telemetry.FlagRateLimited,
-		Headers: s.replyHeaders(x, v.bucket, now), Cause: failures.RateLimited,
+		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited",
+		ResponseCodeDetails: "local_rate_limited",
+		ResponseFlag:        telemetry.FlagRateLimited,
+		Headers:             s.limitedReplyHeaders(x, v.bucket, now), Cause: failures.RateLimited,
 	})
 }
 
 // descriptors returns the rate limit descriptors of the request x. It returns
 // nil if no descriptor limits are configured, because the result would be
 // unused.
-func (s *rateLimitSettings) descriptors(x *filter.Exchange) (list []route.Descriptor) {
-	if len(s.limitConfig.limits) == 0 {
+func (s *rateLimitSettings) requestDescriptors(x *filter.Exchange) (list []route.Descriptor) {
+	if len(s.limitConfig.descriptorLimits) == 0 {
 		return nil
 	}
 	if len(s.rateLimits) > 0 {
@@ -282,7 +285,7 @@ func (s *rateLimitSettings) descriptors(x *filter.Exchange) (list []route.Descri
 	routeLimits, host := matched.RateLimits(s.virtualHostLimitMode)
 	for _, limits := range [2][]route.RateLimit{routeLimits, host} {
 		for i := range limits {
-			if l := &limits[i]; l.Stage == s.stage && l.DisableKey == "" {
+			if l := &limits[i]; l.Stage == s.rateLimitStage && l.DisableKey == "" {
 				list = l.AppendDescriptor(list, x)
 			}
 		}
@@ -293,22 +296,22 @@ func (s *rateLimitSettings) descriptors(x *filter.Exchange) (list []route.Descri
 // replyHeaders returns the headers of the local reply to a rate-limited
 // request, as alternating names and values. b is the bucket that limited the
 // request and may be nil.
-func (s *rateLimitSettings) replyHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {
+func (s *rateLimitSettings) limitedReplyHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {
 	list := s.responseHeaders.HeaderPairs(x.Record)
 	if !s.sendRetryAfter || s.rejectionStatus != http.StatusTooManyRequests || b == nil {
 		return list
 	}
-	_, seconds := b.peek(now)
+	_, seconds := b.remainingAndWaitSeconds(now)
 	return callout.AppendRetryAfter(list, max(seconds, 1))
 }
 
 // Response adds the x-ratelimit-* headers if they are enabled for the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	b, ok := x.Local(f).(*bucket)
+	b, ok := x.PerFilterValue(f).(*bucket)
 	if !ok {
 		return
 	}
-	remaining, seconds := b.peek(f.now())
+	remaining, seconds := b.remainingAndWaitSeconds(f.now())
 	h := &x.Response.Fields
 	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.maxTokens), 10))
 	h.Append("x-ratelimit-remaining", strconv.FormatUint(remaining, 10))

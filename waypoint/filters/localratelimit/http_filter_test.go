@@ -58,7 +58,7 @@ func (w *rateLimitFixture) buildFilter(config string) *httpFilter {
 
 func (w *rateLimitFixture) buildRouteConfig(place, config string) any {
 	w.t.Helper()
-	r, err := w.compiler.NewRouteAt(place,
+	r, err := w.compiler.NewPerRouteConfigAtLocation(place,
 		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 	if err != nil {
 		w.t.Fatal(err)
@@ -87,7 +87,7 @@ func sendRequest(f *httpFilter, x *filter.Exchange) string {
 		}
 	}
 	f.Response(x)
-	x.ResetLocals()
+	x.ResetPerFilterValues()
 	out := fmt.Sprint(status)
 	for name, value := range x.Response.Fields.Lines {
 		out += " " + name + "=" + value
@@ -140,7 +140,8 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 		t.Fatal("not limited")
 	}
 	r := x.TakeReply()
-	if r.Body != "local_rate_limited" || r.Details != "local_rate_limited" || r.Flag != telemetry.FlagRateLimited {
+	if r.Body != "local_rate_limited" || r.ResponseCodeDetails != "local_rate_limited" ||
+		r.ResponseFlag != telemetry.FlagRateLimited {
 		t.Errorf("%+v", r)
 	}
 }
@@ -234,7 +235,7 @@ func TestPerRouteBuckets(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, at(other)), "200 200 429")
 	w.expectEqual(sendRequests(3, f, at(off)), "200 200 200")
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
-	if _, err := w.compiler.NewRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{},
+	if _, err := w.compiler.NewPerRouteConfigAtLocation("", ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
 		t.Errorf("a route without a bucket: %v", err)
 	}
@@ -257,7 +258,7 @@ func TestBucketsSurvivePush(t *testing.T) {
 	runtime.KeepAlive(f) // the old config stays active during a push
 
 	// The buckets of a configuration are released when it is no longer in use.
-	m := w.buildFilter(twoTokenBucket).cache
+	m := w.buildFilter(twoTokenBucket).limiterCache
 	for range 100 {
 		runtime.GC()
 		if m.Len() == 0 {
@@ -276,13 +277,13 @@ func TestIdleLimitersAreRemoved(t *testing.T) {
 	chain := func(i int) func() *filter.Exchange {
 		return func() *filter.Exchange { return newRequest(fmt.Sprint("chain ", i)) }
 	}
-	for i := range minSweepThreshold {
+	for i := range minIdleSweepThreshold {
 		sendRequests(1, f, chain(i))
 	}
 	w.now += 2 * time.Minute // refill, then a minute of idle time
 	sendRequests(2, f, chain(0))
-	sendRequests(1, f, chain(minSweepThreshold))
-	if n := len(f.rateLimitSettings.limiters.byKey); n != 2 {
+	sendRequests(1, f, chain(minIdleSweepThreshold))
+	if n := len(f.rateLimitSettings.limiters.limitersByKey); n != 2 {
 		t.Errorf("%d limiters are left", n)
 	}
 	w.expectEqual(sendRequests(1, f, chain(0)), "429")
@@ -330,7 +331,7 @@ func TestDescriptors(t *testing.T) {
 				if f.Request(x) == filter.Stop {
 					got = fmt.Sprint(x.TakeReply().Status)
 				}
-				x.ResetLocals()
+				x.ResetPerFilterValues()
 				if got != status {
 					t.Errorf("%s: %q: %s, want %s", kind, headers, got, status)
 				}
@@ -410,7 +411,7 @@ func TestNoAllocation(t *testing.T) {
 	x := defaultRequest()
 	if n := testing.AllocsPerRun(100, func() {
 		f.Request(x)
-		x.ResetLocals()
+		x.ResetPerFilterValues()
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

@@ -18,12 +18,12 @@ import (
 // A limitConfig holds the settings of a rate limit filter that define its token
 // buckets: the default bucket and the limits for descriptors. It is immutable.
 type limitConfig struct {
-	defaultBucketConfig  *bucketConfig // token_bucket, or nil if unset
-	alwaysConsumeDefault bool          // always_consume_default_token_bucket
-	limitIndexByKey      map[string]int
-	limits               []descriptorLimit
-	wildcardIndexes      []int  // indexes of the limits with a wildcard
-	maxDynamicBuckets    uint32 // max_dynamic_descriptors
+	defaultBucketConfig        *bucketConfig // token_bucket, or nil if unset
+	alwaysConsumeDefaultBucket bool          // always_consume_default_token_bucket
+	limitIndexByKey            map[string]int
+	descriptorLimits           []descriptorLimit
+	wildcardLimitIndexes       []int  // indexes of the limits with a wildcard
+	maxDynamicBuckets          uint32 // max_dynamic_descriptors
 }
 
 // A descriptorLimit is one entry of the descriptors field, with the
@@ -56,9 +56,9 @@ func (p *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDesc
 		// request has an empty descriptor value.
 		p.limitIndexByKey[key] = i
 		if l.hasWildcard {
-			p.wildcardIndexes = append(p.wildcardIndexes, i)
+			p.wildcardLimitIndexes = append(p.wildcardLimitIndexes, i)
 		}
-		p.limits = append(p.limits, l)
+		p.descriptorLimits = append(p.descriptorLimits, l)
 	}
 	return nil
 }
@@ -93,33 +93,33 @@ type limiter struct {
 	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
 	// bytes is the limiter's estimated memory use. It is included in totalBytes
 	// as long as the limiter is in its [limiterSet].
-	bytes      int
-	totalBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
+	memoryBytes           int
+	limiterSetMemoryBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
 
 // These constants estimate the memory use of a limiter's parts in bytes,
 // including map overhead.
 const (
-	limiterBytes  = 500
-	bucketBytes   = 100
-	lruEntryBytes = 250 // excluding the key
+	limiterOverheadBytes = 500
+	bucketOverheadBytes  = 100
+	lruEntryBytes        = 250 // excluding the key
 )
 
 func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
-	l := &limiter{limitConfig: p, totalBytes: total}
+	l := &limiter{limitConfig: p, limiterSetMemoryBytes: total}
 	if p.defaultBucketConfig != nil {
 		l.defaultBucket = newBucket(*p.defaultBucketConfig, now)
 	}
-	l.trackMemory(limiterBytes)
+	l.trackMemory(limiterOverheadBytes)
 	return l
 }
 
 // trackMemory adds n bytes to the limiter's memory estimate. The caller must
 // hold l.mu, unless l is still being constructed.
 func (l *limiter) trackMemory(n int) {
-	if l.totalBytes != nil {
-		l.bytes += n
-		l.totalBytes.Add(int64(n))
+	if l.limiterSetMemoryBytes != nil {
+		l.memoryBytes += n
+		l.limiterSetMemoryBytes.Add(int64(n))
 	}
 }
 
@@ -129,8 +129,8 @@ func (l *limiter) trackMemory(n int) {
 func (l *limiter) untrackMemory() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.trackMemory(-l.bytes)
-	l.totalBytes = nil
+	l.trackMemory(-l.memoryBytes)
+	l.limiterSetMemoryBytes = nil
 }
 
 // exactBucket returns the bucket of limit i, which has no wildcard. It creates
@@ -143,9 +143,9 @@ func (l *limiter) exactBucket(i int, now time.Duration) *bucket {
 		if l.exactBuckets == nil {
 			l.exactBuckets = map[int]*bucket{}
 		}
-		b = newBucket(l.limits[i].bucketConfig, now)
+		b = newBucket(l.descriptorLimits[i].bucketConfig, now)
 		l.exactBuckets[i] = b
-		l.trackMemory(bucketBytes)
+		l.trackMemory(bucketOverheadBytes)
 	}
 	return b
 }
@@ -153,12 +153,12 @@ func (l *limiter) exactBucket(i int, now time.Duration) *bucket {
 // A bucketLRU holds the buckets of a wildcard limit, one for each recently seen
 // descriptor value.
 type bucketLRU struct {
-	byKey  map[string]*list.Element
-	recent list.List // of *lruEntry, most recently used first
+	entriesByDescriptor map[string]*list.Element
+	recencyList         list.List // of *lruEntry, most recently used first
 }
 
 type lruEntry struct {
-	key string
+	descriptorKey string
 	*bucket
 }
 
@@ -173,20 +173,20 @@ func (l *limiter) wildcardBucket(i int, key []byte, now time.Duration) *bucket {
 		if l.wildcardBuckets == nil {
 			l.wildcardBuckets = map[int]*bucketLRU{}
 		}
-		k = &bucketLRU{byKey: map[string]*list.Element{}}
+		k = &bucketLRU{entriesByDescriptor: map[string]*list.Element{}}
 		l.wildcardBuckets[i] = k
 		l.trackMemory(lruEntryBytes)
 	}
-	if e := k.byKey[string(key)]; e != nil {
-		k.recent.MoveToFront(e)
+	if e := k.entriesByDescriptor[string(key)]; e != nil {
+		k.recencyList.MoveToFront(e)
 		return e.Value.(*lruEntry).bucket
 	}
-	b := &lruEntry{string(key), newBucket(l.limits[i].bucketConfig, now)}
-	k.byKey[b.key] = k.recent.PushFront(b)
-	l.trackMemory(lruEntryBytes + len(b.key))
-	if uint32(k.recent.Len()) > l.maxDynamicBuckets { // at most maxDynamicBuckets+1
-		old := k.recent.Remove(k.recent.Back()).(*lruEntry).key
-		delete(k.byKey, old)
+	b := &lruEntry{string(key), newBucket(l.descriptorLimits[i].bucketConfig, now)}
+	k.entriesByDescriptor[b.descriptorKey] = k.recencyList.PushFront(b)
+	l.trackMemory(lruEntryBytes + len(b.descriptorKey))
+	if uint32(k.recencyList.Len()) > l.maxDynamicBuckets { // at most maxDynamicBuckets+1
+		old := k.recencyList.Remove(k.recencyList.Back()).(*lruEntry).descriptorKey
+		delete(k.entriesByDescriptor, old)
 		l.trackMemory(-lruEntryBytes - len(old))
 	}
 	return b.bucket
@@ -206,7 +206,7 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 		}
 	}
 	for _, k := range l.wildcardBuckets {
-		for e := k.recent.Front(); e != nil; e = e.Next() {
+		for e := k.recencyList.Front(); e != nil; e = e.Next() {
 			if !e.Value.(*lruEntry).isIdleSince(cutoff) {
 				return false
 			}
@@ -217,20 +217,20 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 
 // A limitDecision is the result of checking a request against a limiter.
 type limitDecision struct {
-	limited       bool
-	shadowLimited bool // only a shadow-mode limit was exceeded
+	limited             bool
+	limitedInShadowMode bool // only a shadow-mode limit was exceeded
 	// bucket is the bucket that limited the request, or else the bucket to
 	// describe in the x-ratelimit-* headers. It may be nil.
-	bucket     *bucket
-	headerMode route.LimitHeaderMode
+	bucket          *bucket
+	limitHeaderMode route.LimitHeaderMode
 }
 
 // A bucketMatch is a bucket from which a request must take tokens.
 type bucketMatch struct {
 	*bucket
-	shadowMode bool
-	tokenCost  float64
-	headerMode route.LimitHeaderMode
+	shadowMode      bool
+	tokenCost       float64
+	limitHeaderMode route.LimitHeaderMode
 }
 
 // takeTokens charges a request with the given descriptors. It takes tokens from
@@ -250,17 +250,17 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	slices.SortStableFunc(matches, func(a, b bucketMatch) int {
 		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
 	})
-	passed := limitDecision{bucket: matches[0].bucket, headerMode: matches[0].headerMode}
+	passed := limitDecision{bucket: matches[0].bucket, limitHeaderMode: matches[0].limitHeaderMode}
 	for _, m := range matches {
-		if m.take(m.tokenCost, now) {
+		if m.tryTakeTokens(m.tokenCost, now) {
 			continue
 		}
 		if !m.shadowMode {
-			return limitDecision{limited: true, bucket: m.bucket, headerMode: m.headerMode}
+			return limitDecision{limited: true, bucket: m.bucket, limitHeaderMode: m.limitHeaderMode}
 		}
-		passed.shadowLimited = true
+		passed.limitedInShadowMode = true
 	}
-	if !l.alwaysConsumeDefault {
+	if !l.alwaysConsumeDefaultBucket {
 		return passed
 	}
 	return l.takeDefaultToken(passed, now)
@@ -277,7 +277,7 @@ func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limi
 	if l.defaultBucket.maxTokens == 0 { // no token will ever be available
 		return limitDecision{limited: true}
 	}
-	if !l.defaultBucket.take(1, now) {
+	if !l.defaultBucket.tryTakeTokens(1, now) {
 		return limitDecision{limited: true, bucket: l.defaultBucket}
 	}
 	if passed.bucket == nil {
@@ -287,18 +287,18 @@ func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limi
 }
 
 func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (bucketMatch, bool) {
-	m := bucketMatch{tokenCost: 1, headerMode: d.HeaderMode}
+	m := bucketMatch{tokenCost: 1, limitHeaderMode: d.HeaderMode}
 	if d.HasHits {
 		m.tokenCost = float64(d.Hits)
 	}
 	var keyBuf [128]byte
 	key := appendDescriptorKey(keyBuf[:0], d.Entries)
-	if i, ok := l.limitIndexByKey[string(key)]; ok && !l.limits[i].hasWildcard {
-		m.bucket, m.shadowMode = l.exactBucket(i, now), l.limits[i].shadowMode
+	if i, ok := l.limitIndexByKey[string(key)]; ok && !l.descriptorLimits[i].hasWildcard {
+		m.bucket, m.shadowMode = l.exactBucket(i, now), l.descriptorLimits[i].shadowMode
 		return m, true
 	}
-	for _, i := range l.wildcardIndexes {
-		if c := &l.limits[i]; c.matches(d.Entries) {
+	for _, i := range l.wildcardLimitIndexes {
+		if c := &l.descriptorLimits[i]; c.matches(d.Entries) {
 			m.bucket, m.shadowMode = l.wildcardBucket(i, key, now), c.shadowMode
 			return m, true
 		}

@@ -19,7 +19,7 @@ type limiterCache struct {
 
 func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
 	p, _ := m.GetOrCreate(key, func() (*limiterSet, error) {
-		return &limiterSet{byKey: map[limiterKey]*limiter{}}, nil
+		return &limiterSet{limitersByKey: map[limiterKey]*limiter{}}, nil
 	})
 	return p
 }
@@ -29,9 +29,9 @@ func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
 // in this proxy. In Envoy each chain has separate instances, so each Service
 // port is limited separately.
 type limiterSet struct {
-	mu             sync.RWMutex
-	byKey          map[limiterKey]*limiter
-	sweepThreshold int // size that triggers the next sweep
+	mu                 sync.RWMutex
+	limitersByKey      map[limiterKey]*limiter
+	idleSweepThreshold int // size that triggers the next sweep
 
 	connLimiterBytes atomic.Int64 // memory used by per-connection limiters
 	// evictionThresholdBytes is the value of connLimiterBytes above which
@@ -49,11 +49,11 @@ type limiterKey struct {
 const (
 	// minSweepThreshold is the minimum number of limiters that a set holds
 	// before it is swept for idle limiters.
-	minSweepThreshold = 64
+	minIdleSweepThreshold = 64
 	// idleTimeout is how long a limiter's buckets must have been full before
 	// the limiter is removed. The delay is needed because a request that has
 	// just looked the limiter up may still take a token.
-	idleTimeout = time.Minute
+	limiterIdleTimeout = time.Minute
 	// maxConnLimiterBytes limits the memory used by the per-connection limiters
 	// of a set. Above this limit, some limiters are evicted and later start
 	// with full buckets. It is enough for 30,000 connections with one bucket
@@ -63,17 +63,17 @@ const (
 
 func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Duration) *limiter {
 	p.mu.RLock()
-	l := p.byKey[w]
+	l := p.limitersByKey[w]
 	p.mu.RUnlock()
 	if l != nil && !p.exceedsMemoryLimit() {
 		return l
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.byKey) >= max(p.sweepThreshold, minSweepThreshold) || p.exceedsMemoryLimit() {
+	if len(p.limitersByKey) >= max(p.idleSweepThreshold, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
 		p.removeIdleLimiters(now, w)
 	}
-	if l = p.byKey[w]; l != nil {
+	if l = p.limitersByKey[w]; l != nil {
 		return l
 	}
 	var total *atomic.Int64
@@ -81,7 +81,7 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 		total = &p.connLimiterBytes
 	}
 	l = newLimiter(config, now, total)
-	p.byKey[w] = l
+	p.limitersByKey[w] = l
 	return l
 }
 
@@ -91,16 +91,16 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 // The caller must hold p.mu.
 func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
 	drop := func(w limiterKey, l *limiter) {
-		delete(p.byKey, w)
+		delete(p.limitersByKey, w)
 		l.untrackMemory()
 	}
-	for w, l := range p.byKey {
-		if l.isIdleSince(now - idleTimeout) {
+	for w, l := range p.limitersByKey {
+		if l.isIdleSince(now - limiterIdleTimeout) {
 			drop(w, l)
 		}
 	}
 	if p.exceedsMemoryLimit() {
-		for w, l := range p.byKey {
+		for w, l := range p.limitersByKey {
 			if w.connID != 0 && w != keep {
 				drop(w, l)
 			}
@@ -109,7 +109,7 @@ func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
 			}
 		}
 	}
-	p.sweepThreshold = 2 * len(p.byKey)
+	p.idleSweepThreshold = 2 * len(p.limitersByKey)
 	// A single connection can exceed maxConnLimiterBytes. Raising the limit
 	// avoids a sweep on each of its requests.
 	p.evictionThresholdBytes.Store(max(maxConnLimiterBytes, p.connLimiterBytes.Load()/4*5))

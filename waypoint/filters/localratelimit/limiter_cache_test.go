@@ -77,7 +77,7 @@ func BenchmarkNewConnection(b *testing.B) {
 			for i := 0; b.Loop(); i++ {
 				x := requestFromConn(uint64(i+1), "x-path", "/7")()
 				f.Request(x)
-				x.ResetLocals()
+				x.ResetPerFilterValues()
 			}
 		})
 	}

@@ -30,7 +30,7 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 		}
 		return &networkFilter{
 			Named: name, bucket: bucketForShareKey(shared, c.GetShareKey(), s),
-			disabled:     !callout.IsEnabled(c.GetRuntimeEnabled()),
+			disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
 			limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 		}, nil
 	})
@@ -61,12 +61,12 @@ type networkFilter struct {
 }
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.CountOnce(f) || f.bucket.take(1, monotonicNow()) {
+	if f.disabled || !c.MarkCountedByFilter(f) || f.bucket.tryTakeTokens(1, monotonicNow()) {
 		return nil
 	}
 	f.limitedConns.Inc()
 	return &filter.Denial{
-		Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited,
+		TerminationDetails: "local_ratelimit_close_over_limit", Cause: failures.RateLimited,
 		Reason: "the connection rate exceeds the limit of filter " + f.Name(),
 	}
 }

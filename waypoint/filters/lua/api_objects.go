@@ -17,7 +17,7 @@ import (
 type objectClass uint8
 
 const (
-	handleClass objectClass = iota
+	streamHandleClass objectClass = iota
 	headersClass
 	bufferClass
 	streamInfoClass
@@ -33,17 +33,18 @@ const (
 	counterClass
 	gaugeClass
 	histogramClass
-	classCount
+	objectClassCount
 )
 
 // methods returns the Lua methods of the class, including __pairs if it has
 // one.
 func (c objectClass) methods() vm.Library {
-	return [classCount]func() vm.Library{
-		handleClass: handleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
+	return [objectClassCount]func() vm.Library{
+		streamHandleClass: streamHandleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
 		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
 		connectionInfoClass: connectionInfoMethods, sslClass: sslMethods, dynamicMetadataClass: dynamicMetadataMethods,
-		metadataClass: metadataMethods, routeClass: routeMethods, publicKeyClass: keyMethods, statsClass: statsMethods,
+		metadataClass: metadataMethods, routeClass: routeMethods, publicKeyClass: publicKeyMethods,
+		statsClass:   statsMethods,
 		counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
 	}[c]()
 }
@@ -83,16 +84,16 @@ func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 // wraps data. It returns 1, the number of values pushed. The object may prevent
 // c from being garbage collected.
 func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
-	return t.Return(t.NewUserdata(data, c.state.metatableFor(of), scriptCallSize).Value())
+	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptCallSize).Value())
 }
 
 // runningCall returns the script call that the Lua thread t is running. Lua API
 // objects exist only within script calls.
-func runningCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptCall) }
+func runningScriptCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptCall) }
 
 // receiverData returns the data of the Lua object whose method is being called.
 // It raises an error if the data is not a T.
-func receiverData[T any](t *vm.Thread) T {
+func methodReceiverData[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
 			return data
@@ -106,14 +107,16 @@ func receiverData[T any](t *vm.Thread) T {
 // the current Lua method call. The receiver is the stream handle or an object
 // that describes the handle's request. receiverCall raises a Lua error if the
 // receiver belongs to an invocation other than the running one.
-func receiverCall(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t).checkScope(t) }
+func scriptCallOfReceiver(t *vm.Thread) *scriptCall {
+	return methodReceiverData[*scriptCall](t).checkIsRunningCall(t)
+}
 
 // objectGetterMethod returns the implementation of a Lua getter such as
 // connection:ssl(). The getter returns an API object of the given class, which
 // belongs to the same script invocation as the getter's receiver.
-func objectGetterMethod(of objectClass) vm.NativeFunc {
+func newObjectGetter(of objectClass) vm.NativeFunc {
 	return func(t *vm.Thread) int {
-		c := receiverCall(t)
+		c := scriptCallOfReceiver(t)
 		return c.pushObject(t, of, c)
 	}
 }
@@ -132,28 +135,28 @@ func returnOptionalString(t *vm.Thread, text string, ok bool) int {
 // noopMethod implements the methods in unsupportedMethods that return nothing.
 func noopMethod(*vm.Thread) int { return 0 }
 
-func handleMethods() vm.Library {
+func streamHandleMethods() vm.Library {
 	// configured returns a Lua method whose result is an object that wraps a
 	// part of the configuration.
 	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			c := receiverCall(t)
+			c := scriptCallOfReceiver(t)
 			return c.pushObject(t, of, part(c))
 		}
 	}
 	return vm.Library{
 		"headers": func(t *vm.Thread) int {
-			c := receiverCall(t)
-			if c.headers.Meta == nil {
+			c := scriptCallOfReceiver(t)
+			if c.headersObject.Metatable == nil {
 				c.headerView.call = c
-				c.headers = vm.Userdata{
-					Data: &c.headerView, Meta: c.state.metatableFor(headersClass), Size: scriptCallSize,
+				c.headersObject = vm.Userdata{
+					Data: &c.headerView, Metatable: c.luaState.metatableFor(headersClass), DataBytes: scriptCallSize,
 				}
 			}
-			return t.Return(c.headers.Value())
+			return t.Return(c.headersObject.Value())
 		},
 		"requestHeaders": func(t *vm.Thread) int {
-			c := receiverCall(t)
+			c := scriptCallOfReceiver(t)
 			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
 		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
@@ -164,16 +167,16 @@ func handleMethods() vm.Library {
 		"virtualHost": configured(routeClass, (*scriptCall).virtualHostMetadata),
 		"filterContext": configured(metadataClass,
 			func(c *scriptCall) *structpb.Struct { return c.filterContext }),
-		"streamInfo":           objectGetterMethod(streamInfoClass),
-		"connection":           objectGetterMethod(connectionClass),
-		"connectionStreamInfo": objectGetterMethod(connectionInfoClass),
+		"streamInfo":           newObjectGetter(streamInfoClass),
+		"connection":           newObjectGetter(connectionClass),
+		"connectionStreamInfo": newObjectGetter(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
-			c := receiverCall(t)
+			c := scriptCallOfReceiver(t)
 			return c.pushObject(t, statsClass, c.filter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
-			t.SpendSteps(500) // for matching the routes again
-			receiverCall(t).x.ClearRoute()
+			t.ChargeExecutionSteps(500) // for matching the routes again
+			scriptCallOfReceiver(t).exchange.ClearRoute()
 			return 0
 		},
 		"timestamp": func(t *vm.Thread) int { return t.Return(vm.Number(float64(currentTimestamp(t)))) },
@@ -187,21 +190,21 @@ func handleMethods() vm.Library {
 }
 
 func (c *scriptCall) route() *route.Route {
-	r, _ := c.x.Route()
+	r, _ := c.exchange.Route()
 	matched, _ := r.(*route.Route)
 	return matched
 }
 
 func (c *scriptCall) routeMetadata() *structpb.Struct {
 	if r := c.route(); r != nil {
-		return c.filter.ownMetadataNamespace(r.Metadata)
+		return c.filter.luaFilterMetadata(r.Metadata)
 	}
 	return nil
 }
 
 func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
 	if r := c.route(); r != nil && r.VirtualHost != nil {
-		return c.filter.ownMetadataNamespace(r.VirtualHost.Metadata)
+		return c.filter.luaFilterMetadata(r.VirtualHost.Metadata)
 	}
 	return nil
 }
@@ -218,7 +221,7 @@ func currentTimestamp(t *vm.Thread) int64 {
 
 func base64Escape(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.SpendSteps(len(text) / 4)
+	t.ChargeExecutionSteps(len(text) / 4)
 	t.ChargeTemporaryMemory(len(text) + base64.StdEncoding.EncodedLen(len(text)))
 	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
 }
@@ -227,7 +230,7 @@ func base64Escape(t *vm.Thread) int {
 // ignores white space, and padding may be missing or consist of dots.
 func base64Decode(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.SpendSteps(len(text))
+	t.ChargeExecutionSteps(len(text))
 	t.ChargeTemporaryMemory(2 * len(text))
 	text = strings.Map(func(r rune) rune {
 		switch r {

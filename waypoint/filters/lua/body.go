@@ -8,24 +8,24 @@ import (
 
 // A bodyBuffer is a script's view of a whole body or of one chunk.
 type bodyBuffer struct {
-	call    *scriptCall
-	bytes   []byte // owned by the exchange unless changed
-	changed bool
-	expired bool // the chunk has been forwarded
+	call             *scriptCall
+	bytes            []byte // owned by the exchange unless changed
+	changedByScript  bool
+	alreadyForwarded bool // the chunk has been forwarded
 }
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := receiverCall(t)
+	c := scriptCallOfReceiver(t)
 	c.checkHeadersUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
 		var action filter.Action
-		t.RunUnlocked(func() { bytes, action = callout.ReadWholeBody(c.x, "a Lua script") })
+		t.RunUnlocked(func() { bytes, action = callout.ReadWholeBody(c.exchange, "a Lua script") })
 		if action != filter.Continue {
 			c.abortWith(action)
 		}
-		t.GrantSteps(stepsPerBodyByte * len(bytes))
+		t.RaiseStepLimit(executionStepsPerBodyByte * len(bytes))
 		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
@@ -34,9 +34,9 @@ func readWholeBody(t *vm.Thread) int {
 	return c.pushObject(t, bufferClass, c.body)
 }
 
-func receiverBuffer(t *vm.Thread) *bodyBuffer {
-	b := receiverData[*bodyBuffer](t)
-	if b.call.checkScope(t); b.expired {
+func bodyBufferOfReceiver(t *vm.Thread) *bodyBuffer {
+	b := methodReceiverData[*bodyBuffer](t)
+	if b.call.checkIsRunningCall(t); b.alreadyForwarded {
 		t.Errorf("object used outside of proper scope")
 	}
 	return b
@@ -44,19 +44,19 @@ func receiverBuffer(t *vm.Thread) *bodyBuffer {
 
 func bufferMethods() vm.Library {
 	return vm.Library{
-		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(receiverBuffer(t).bytes))) },
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bodyBufferOfReceiver(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := receiverBuffer(t), t.CheckInt(2), t.CheckInt(3)
+			b, from, n := bodyBufferOfReceiver(t), t.CheckInt(2), t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}
 			return t.Return(t.Bytes(b.bytes[from : from+n]))
 		},
 		"setBytes": func(t *vm.Thread) int {
-			b, text := receiverBuffer(t), t.CheckString(2)
-			t.SpendStepsForBytes(len(text))
-			b.call.chargeMemory(t, len(text)-b.replacementSize())
-			b.bytes, b.changed = []byte(text), true
+			b, text := bodyBufferOfReceiver(t), t.CheckString(2)
+			t.ChargeStepsForBytes(len(text))
+			b.call.chargeMemory(t, len(text)-b.replacedContentBytes())
+			b.bytes, b.changedByScript = []byte(text), true
 			return t.Return(vm.Int(len(text)))
 		},
 	}
@@ -64,8 +64,8 @@ func bufferMethods() vm.Library {
 
 // replacementSize returns the size of the buffer if the script has replaced its
 // contents, and 0 otherwise.
-func (b *bodyBuffer) replacementSize() int {
-	if b.changed {
+func (b *bodyBuffer) replacedContentBytes() int {
+	if b.changedByScript {
 		return len(b.bytes)
 	}
 	return 0

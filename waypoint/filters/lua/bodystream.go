@@ -14,31 +14,31 @@ type bodyStream struct {
 	// mu prevents close from running while Data has unlocked the Lua state.
 	mu          sync.Mutex
 	call        *scriptCall
-	awaitedPart awaitKind
-	ended       bool           // no further chunk follows
+	awaitedPart awaitedBodyPart
+	bodyEnded   bool           // no further chunk follows
 	trailers    *header.Fields // set together with ended
 	// replacedBytes is the size of the last chunk if the script replaced it.
-	replacedBytes int
-	err           error // the script's error, if it failed
+	replacedChunkBytes int
+	err                error // the script's error, if it failed
 }
 
-type awaitKind uint8
+type awaitedBodyPart uint8
 
 const (
-	awaitsNothing awaitKind = iota // the script is running or done
+	awaitsNothing awaitedBodyPart = iota // the script is running or done
 	awaitsChunk
 	awaitsTrailers
 )
 
 // startStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
-func (c *scriptCall) startStream() {
-	if c.state.program.changesBodies {
+func (c *scriptCall) startBodyStream() {
+	if c.luaState.script.mayChangeBodies {
 		c.head.Fields.Del(header.ContentLength)
 	}
-	c.x.AddBodyFilter(c.stream)
-	c.x.OnEnd(c.stream.close)
-	c.detach()
+	c.exchange.AddBodyFilter(c.bodyStream)
+	c.exchange.OnEnd(c.bodyStream.close)
+	c.detachFromRequest()
 }
 
 // Data implements [filter.BodyFilter].
@@ -49,25 +49,25 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if c == nil {
 		return nil, errRequestEnded
 	}
-	s.ended, s.trailers = trailers != nil, trailers
-	if s.awaitedPart == awaitsNothing || s.awaitedPart == awaitsTrailers && !s.ended {
+	s.bodyEnded, s.trailers = trailers != nil, trailers
+	if s.awaitedPart == awaitsNothing || s.awaitedPart == awaitsTrailers && !s.bodyEnded {
 		return p, nil
 	}
-	c.state.Lock()
-	defer c.state.Unlock()
+	c.luaState.Lock()
+	defer c.luaState.Unlock()
 	chunk := &bodyBuffer{call: c, bytes: p}
-	_, s.err = c.resume(c.state.program.stepLimit+stepsPerBodyByte*len(p), func(t *vm.Thread) {
+	_, s.err = c.resume(c.luaState.script.stepLimit+executionStepsPerBodyByte*len(p), func(t *vm.Thread) {
 		awaited := s.awaitedPart
 		s.awaitedPart = awaitsNothing
-		c.chargeMemory(t, -s.replacedBytes)
+		c.chargeMemory(t, -s.replacedChunkBytes)
 		if awaited == awaitsChunk {
 			c.pushObject(t, bufferClass, chunk)
 		} else {
 			c.pushTrailers(t, trailers)
 		}
 	})
-	p, s.replacedBytes = chunk.bytes, chunk.replacementSize()
-	chunk.bytes, chunk.expired = nil, true
+	p, s.replacedChunkBytes = chunk.bytes, chunk.replacedContentBytes()
+	chunk.bytes, chunk.alreadyForwarded = nil, true
 	if s.err != nil {
 		if reply := c.filter.handleError(s.err); reply != nil {
 			return nil, reply
@@ -82,9 +82,9 @@ func (s *bodyStream) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.call
-	c.state.Lock()
-	defer c.state.Unlock()
-	c.closeTask(s.err)
+	c.luaState.Lock()
+	defer c.luaState.Unlock()
+	c.closeLuaThread(s.err)
 	s.call = nil
 	c.clearRequestRefs()
 }
@@ -93,43 +93,43 @@ func (s *bodyStream) close() {
 // the trailers if so.
 func (c *scriptCall) trailersIfBodyEnded() (trailers *header.Fields, ended bool) {
 	switch {
-	case c.pendingChanges != nil:
-		return c.stream.trailers, c.stream.ended
+	case c.pendingMetadata != nil:
+		return c.bodyStream.trailers, c.bodyStream.bodyEnded
 	case c.body != nil:
-		return c.x.Trailer(), true
+		return c.exchange.Trailer(), true
 	}
-	return nil, !c.x.HasBody()
+	return nil, !c.exchange.HasBody()
 }
 
 // awaitBodyPart suspends the script until [bodyStream.Data] resumes it with a
 // chunk or the trailers, as selected by kind.
-func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitKind) int {
-	if !t.IsTask() {
-		abortf("a coroutine cannot wait for body chunks or trailers")
+func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitedBodyPart) int {
+	if !t.IsRootThread() {
+		abortScriptf("a coroutine cannot wait for body chunks or trailers")
 	}
 	n := t.Yield(0)
-	if c.stream == nil {
-		c.stream = &bodyStream{call: c}
+	if c.bodyStream == nil {
+		c.bodyStream = &bodyStream{call: c}
 	}
-	c.stream.awaitedPart = kind
+	c.bodyStream.awaitedPart = kind
 	return n
 }
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := receiverCall(t)
+	c := scriptCallOfReceiver(t)
 	c.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.NewFunction(func(t *vm.Thread) int {
-		if _, ended := c.checkScope(t).trailersIfBodyEnded(); ended {
+		if _, ended := c.checkIsRunningCall(t).trailersIfBodyEnded(); ended {
 			return t.Return(vm.Value{})
 		}
 		return c.awaitBodyPart(t, awaitsChunk)
-	}, c.handle.Value()))
+	}, c.streamHandleObject.Value()))
 }
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := receiverCall(t)
+	c := scriptCallOfReceiver(t)
 	if trailers, ended := c.trailersIfBodyEnded(); ended {
 		return c.pushTrailers(t, trailers)
 	}

@@ -25,38 +25,38 @@ const maxKeyBytes = 2100
 // A publicKey is a key that a script has imported. Its key field is nil if the
 // key could not be parsed, which verifySignature reports later.
 type publicKey struct {
-	key  crypto.PublicKey
-	size int
+	key       crypto.PublicKey
+	sizeBytes int
 }
 
 // importPublicKey implements handle:importPublicKey(der, length). der is a
 // DER-encoded SubjectPublicKeyInfo.
 func importPublicKey(t *vm.Thread) int {
 	imported := &publicKey{}
-	if der := bytesArg(t, 2); len(der) <= maxKeyBytes {
-		t.SpendSteps(5000)
+	if der := truncatedBytesArg(t, 2); len(der) <= maxKeyBytes {
+		t.ChargeExecutionSteps(5000)
 		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
-			imported.key, imported.size = key, len(der)
+			imported.key, imported.sizeBytes = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, receiverCall(t).state.metatableFor(publicKeyClass),
-		256+imported.size).Value())
+	return t.Return(t.NewUserdata(imported, scriptCallOfReceiver(t).luaState.metatableFor(publicKeyClass),
+		256+imported.sizeBytes).Value())
 }
 
 // keyMethods returns the methods of an imported public key. The only method is
 // get, whose result is the key argument of verifySignature.
-func keyMethods() vm.Library {
+func publicKeyMethods() vm.Library {
 	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
 }
 
 // bytesArg returns string argument i, truncated to the length given by argument
 // i+1.
-func bytesArg(t *vm.Thread, i int) []byte {
+func truncatedBytesArg(t *vm.Thread, i int) []byte {
 	s := t.CheckString(i)
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
 		s = s[:n]
 	}
-	t.SpendSteps(len(s) / 2)
+	t.ChargeExecutionSteps(len(s) / 2)
 	t.ChargeTemporaryMemory(len(s))
 	return []byte(s)
 }
@@ -73,8 +73,8 @@ func verifySignature(t *vm.Thread) int {
 	if !ok {
 		key = &publicKey{}
 	}
-	t.SpendSteps(50_000 + key.size*key.size/4)
-	if problem := key.verify(t.CheckString(2), bytesArg(t, 4), bytesArg(t, 6)); problem != "" {
+	t.ChargeExecutionSteps(50_000 + key.sizeBytes*key.sizeBytes/4)
+	if problem := key.verify(t.CheckString(2), truncatedBytesArg(t, 4), truncatedBytesArg(t, 6)); problem != "" {
 		return t.Return(vm.Bool(false), t.String(problem))
 	}
 	return t.Return(vm.Bool(true), vm.Value{})

@@ -15,28 +15,28 @@ import (
 // a body streams. Such a script might run outside the request's goroutine, so
 // it gets a copy of the [filter.Exchange]. The copy's callbacks provide only
 // the route and the trace headers.
-type detachedCallbacks struct {
+type bodyStreamCallbacks struct {
 	filter.Callbacks
 	route        any
 	cluster      string
 	traceHeaders header.Fields
 }
 
-func (d *detachedCallbacks) Route() (any, string) { return d.route, d.cluster }
-func (*detachedCallbacks) ClearRoute()            {}
-func (*detachedCallbacks) OnAbort(func()) bool    { return true }
+func (d *bodyStreamCallbacks) Route() (any, string) { return d.route, d.cluster }
+func (*bodyStreamCallbacks) ClearRoute()            {}
+func (*bodyStreamCallbacks) OnAbort(func()) bool    { return true }
 
-func (d *detachedCallbacks) InjectTrace(request *message.Head) {
+func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 	for name, value := range d.traceHeaders.Lines {
-		request.Fields.SetName(name, value)
+		request.Fields.SetByName(name, value)
 	}
 }
 
 // detach replaces the request state (c.x) and the headers of the script
 // invocation with copies, so that the script can keep running outside the
 // request's goroutine.
-func (c *scriptCall) detach() {
-	x, d, traced := c.x, &detachedCallbacks{}, &message.Head{}
+func (c *scriptCall) detachFromRequest() {
+	x, d, traced := c.exchange, &bodyStreamCallbacks{}, &message.Head{}
 	d.route, d.cluster = x.Route()
 	x.InjectTrace(traced)
 	d.traceHeaders = traced.Fields
@@ -52,17 +52,17 @@ func (c *scriptCall) detach() {
 	head := &message.Head{}
 	head.CopyFrom(c.head)
 
-	c.pendingChanges, _ = x.Local(c.filter).(*pendingMetadataWrites)
-	if c.pendingChanges == nil {
-		c.pendingChanges = &pendingMetadataWrites{changes: map[stateEntryKey]func(*filter.Exchange){}}
-		x.SetLocal(c.filter, c.pendingChanges)
+	c.pendingMetadata, _ = x.PerFilterValue(c.filter).(*pendingMetadataWrites)
+	if c.pendingMetadata == nil {
+		c.pendingMetadata = &pendingMetadataWrites{changes: map[metadataOrFilterStateKey]func(*filter.Exchange){}}
+		x.SetPerFilterValue(c.filter, c.pendingMetadata)
 	}
-	c.x, c.head = clone, head
+	c.exchange, c.head = clone, head
 }
 
 // A stateEntryKey identifies an entry of the dynamic metadata or of the filter
 // state.
-type stateEntryKey struct {
+type metadataOrFilterStateKey struct {
 	isFilterState  bool
 	namespace, key string
 }
@@ -72,7 +72,7 @@ type stateEntryKey struct {
 // when the response arrives and when the request ends.
 type pendingMetadataWrites struct {
 	mu      sync.Mutex
-	changes map[stateEntryKey]func(*filter.Exchange)
+	changes map[metadataOrFilterStateKey]func(*filter.Exchange)
 }
 
 // setStateEntry writes one entry of the dynamic metadata or the filter state.
@@ -80,17 +80,19 @@ type pendingMetadataWrites struct {
 // script's memory for the value. If the script runs on a copy of the request
 // state (see [scriptCall.detach]), the callback is also queued to run on the
 // original.
-func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, apply func(*filter.Exchange)) {
+func (c *scriptCall) setMetadataOrFilterState(
+	t *vm.Thread, key metadataOrFilterStateKey, size int, apply func(*filter.Exchange),
+) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
-	t.SpendSteps(50 + len(c.entrySizes) + size/32)
-	c.chargeMemory(t, size-c.entrySizes[key])
-	if c.entrySizes == nil {
-		c.entrySizes = map[stateEntryKey]int{}
+	t.ChargeExecutionSteps(50 + len(c.metadataEntryBytes) + size/32)
+	c.chargeMemory(t, size-c.metadataEntryBytes[key])
+	if c.metadataEntryBytes == nil {
+		c.metadataEntryBytes = map[metadataOrFilterStateKey]int{}
 	}
-	c.entrySizes[key] = size
-	apply(c.x)
-	if p := c.pendingChanges; p != nil {
+	c.metadataEntryBytes[key] = size
+	apply(c.exchange)
+	if p := c.pendingMetadata; p != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.changes[key] = apply
@@ -101,7 +103,7 @@ func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, ap
 // script has written while the body was streaming. It must be called on the
 // request's goroutine.
 func (f *httpFilter) applyPendingMetadata(x *filter.Exchange) {
-	p, ok := x.Local(f).(*pendingMetadataWrites)
+	p, ok := x.PerFilterValue(f).(*pendingMetadataWrites)
 	if !ok {
 		return
 	}

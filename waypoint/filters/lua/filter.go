@@ -49,16 +49,16 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	stats := newScriptStats(o.Stats)
 	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
-			Named: name, deps: o, stats: stats, namedPrograms: map[string]*loadedScript{},
+			Named: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
 			filterContext: c.GetFilterContext(), clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
-		return f, f.compile(c, scripts)
+		return f, f.compileScripts(c, scripts)
 	})
-	return filter.WithPerRoute(out, func(c *luav3.LuaPerRoute) (any, error) {
+	return filter.WithPerRouteConfig(out, func(c *luav3.LuaPerRoute) (any, error) {
 		code, err := scripts.get("", c.GetSourceCode())
 		return &routeConfig{
-			disabled: c.GetDisabled(), scriptName: c.GetName(), program: code, filterContext: c.GetFilterContext(),
+			disabled: c.GetDisabled(), scriptName: c.GetName(), script: code, filterContext: c.GetFilterContext(),
 		}, err
 	})
 }
@@ -67,16 +67,16 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 type routeConfig struct {
 	disabled      bool
 	scriptName    string // a key of the filter's source_codes
-	program       *loadedScript
+	script        *loadedScript
 	filterContext *structpb.Struct
 }
 
 // Notes lists the unsupported features that the route's script uses.
 func (r *routeConfig) Notes() []string {
-	if r.program == nil {
+	if r.script == nil {
 		return nil
 	}
-	return r.program.unsupportedNotes
+	return r.script.unsupportedFeatureWarnings
 }
 
 // A scriptCache lets Lua filters with the same name and source code share one
@@ -84,13 +84,13 @@ func (r *routeConfig) Notes() []string {
 // extensions with the same source have different filter names, and therefore
 // separate globals.
 type scriptCache struct {
-	deps     *deps.Deps
-	programs filter.WeakCache[scriptKey, loadedScript]
+	deps    *deps.Deps
+	scripts filter.WeakCache[scriptKey, loadedScript]
 }
 
 // A scriptKey identifies a loaded Lua script in a [scriptCache] by filter name
 // and source code. The filter name is "" for a per-route script.
-type scriptKey struct{ filter, source string }
+type scriptKey struct{ filterName, source string }
 
 // get returns the loaded Lua script for the source code in d and the given
 // filter name. It returns nil if d is nil.
@@ -103,8 +103,8 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 		return nil, err
 	}
 	source := string(text)
-	return c.programs.GetOrCreate(scriptKey{name, source}, func() (*loadedScript, error) {
-		return newProgram(source, c.deps)
+	return c.scripts.GetOrCreate(scriptKey{name, source}, func() (*loadedScript, error) {
+		return loadScript(source, c.deps)
 	})
 }
 
@@ -112,8 +112,8 @@ type httpFilter struct {
 	filter.Named
 	deps               *deps.Deps
 	stats              *scriptStats
-	defaultProgram     *loadedScript // nil if only routes have a script
-	namedPrograms      map[string]*loadedScript
+	defaultScript      *loadedScript // nil if only routes have a script
+	namedScripts       map[string]*loadedScript
 	filterContext      *structpb.Struct
 	clearRouteCache    bool
 	executions, errors *metrics.Counter
@@ -122,7 +122,7 @@ type httpFilter struct {
 	lastWarningUnix    atomic.Int64 // Unix time in seconds
 }
 
-func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
+func (f *httpFilter) compileScripts(c *luav3.Lua, scripts *scriptCache) (err error) {
 	source := c.GetDefaultSourceCode()
 	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // deprecated but widely used
 		if source != nil {
@@ -130,11 +130,11 @@ func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
 		}
 		source = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: inline}}
 	}
-	if f.defaultProgram, err = scripts.get(f.Name(), source); err != nil {
+	if f.defaultScript, err = scripts.get(f.Name(), source); err != nil {
 		return err
 	}
 	for name, d := range c.GetSourceCodes() {
-		if f.namedPrograms[name], err = scripts.get(f.Name(), d); err != nil {
+		if f.namedScripts[name], err = scripts.get(f.Name(), d); err != nil {
 			return fmt.Errorf("source_codes[%q]: %w", name, err)
 		}
 	}
@@ -143,11 +143,11 @@ func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
 
 // Notes lists the unsupported features that the filter's scripts use.
 func (f *httpFilter) Notes() (notes []string) {
-	if f.defaultProgram != nil {
-		notes = append(notes, f.defaultProgram.unsupportedNotes...)
+	if f.defaultScript != nil {
+		notes = append(notes, f.defaultScript.unsupportedFeatureWarnings...)
 	}
-	for _, c := range f.namedPrograms {
-		notes = append(notes, c.unsupportedNotes...)
+	for _, c := range f.namedScripts {
+		notes = append(notes, c.unsupportedFeatureWarnings...)
 	}
 	return notes
 }
@@ -155,31 +155,31 @@ func (f *httpFilter) Notes() (notes []string) {
 // programFor returns the Lua script to run for the request x and the
 // filter_context value to pass to it. As in Envoy, no script runs if the route
 // names a script that does not exist.
-func (f *httpFilter) programFor(x *filter.Exchange) (*loadedScript, *structpb.Struct) {
+func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *structpb.Struct) {
 	switch r, ok := x.PerRoute(f.Name()).(*routeConfig); {
 	case !ok:
-		return f.defaultProgram, f.filterContext
+		return f.defaultScript, f.filterContext
 	case r.disabled:
 		return nil, nil
 	case r.scriptName != "":
-		return f.namedPrograms[r.scriptName], cmp.Or(r.filterContext, f.filterContext)
+		return f.namedScripts[r.scriptName], cmp.Or(r.filterContext, f.filterContext)
 	default:
-		return cmp.Or(r.program, f.defaultProgram), cmp.Or(r.filterContext, f.filterContext)
+		return cmp.Or(r.script, f.defaultScript), cmp.Or(r.filterContext, f.filterContext)
 	}
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	code, context := f.programFor(x)
+	code, context := f.scriptForRequest(x)
 	if code == nil || !code.hasOnRequest {
 		return filter.Continue
 	}
-	return (&scriptCall{filter: f, x: x, filterContext: context, head: x.Request}).run(code)
+	return (&scriptCall{filter: f, exchange: x, filterContext: context, head: x.Request}).run(code)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.applyPendingMetadata(x)
-	if code, context := f.programFor(x); code != nil && code.hasOnResponse {
-		(&scriptCall{filter: f, x: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
+	if code, context := f.scriptForRequest(x); code != nil && code.hasOnResponse {
+		(&scriptCall{filter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
 	}
 }
 
@@ -202,6 +202,6 @@ func (f *httpFilter) warn(text, key string, value any) {
 // name.
 const canonicalFilterName = "envoy.filters.http.lua"
 
-func (f *httpFilter) ownMetadataNamespace(m *corev3.Metadata) *structpb.Struct {
+func (f *httpFilter) luaFilterMetadata(m *corev3.Metadata) *structpb.Struct {
 	return cmp.Or(m.GetFilterMetadata()[f.Name()], m.GetFilterMetadata()[canonicalFilterName])
 }

@@ -287,7 +287,7 @@ func TestPerRouteScripts(t *testing.T) {
 		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
 		`{"source_code": {"inline_string": "function envoy_on_request(h) h:headers():add('x-by', h:filterContext():get('a')) end"}, "filter_context": {"a": "route"}}`: "route",
 	} {
-		c, err := HTTP(*f.deps).NewRoute(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
+		c, err := HTTP(*f.deps).NewPerRouteConfig(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
 		if err != nil {
 			t.Errorf("%s: %v", route, err)
 			continue
@@ -315,7 +315,7 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 		f.Request(x)
 		filters, counts = append(filters, f), counts+x.TakeReply().Body
 	}
-	if shared := filters[0].(*httpFilter).defaultProgram == filters[1].(*httpFilter).defaultProgram; !shared ||
+	if shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript; !shared ||
 		counts != "121" {
 		t.Errorf("shared %v, counters %s", shared, counts)
 	}

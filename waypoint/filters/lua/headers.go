@@ -18,28 +18,28 @@ type headerView struct {
 
 // headerOverhead is the memory that a header uses in addition to its name and
 // value, in bytes.
-const headerOverhead = 96
+const headerOverheadBytes = 96
 
 // receiverHeaders returns the script call and the headers behind the Lua
 // headers object whose method is being called. It charges execution steps for
 // searching the headers.
-func receiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
-	f := receiverData[*headerView](t)
-	c := f.call.checkScope(t)
+func headersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+	f := methodReceiverData[*headerView](t)
+	c := f.call.checkIsRunningCall(t)
 	h := callout.NewHeaderView(c.head)
 	if f.trailers != nil {
 		h = callout.HeaderView{Fields: f.trailers}
 	} else if f.isRequest {
-		h = callout.NewHeaderView(c.x.Request)
+		h = callout.NewHeaderView(c.exchange.Request)
 	}
-	t.SpendSteps(h.Fields.Len())
+	t.ChargeExecutionSteps(h.Fields.Len())
 	return c, h
 }
 
 // mutableReceiverHeaders is like receiverHeaders, for methods that modify the
 // headers. It raises an error if the headers have already been forwarded.
-func mutableReceiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
-	c, h := receiverHeaders(t)
+func mutableHeadersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+	c, h := headersOfReceiver(t)
 	if h.Head != nil {
 		c.checkHeadersUnsent(t, "modify the headers")
 		c.headersChanged = true
@@ -49,39 +49,39 @@ func mutableReceiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 
 func headerNameArg(t *vm.Thread) string {
 	name := t.CheckString(2)
-	t.SpendSteps(len(name) / 4)
+	t.ChargeExecutionSteps(len(name) / 4)
 	return strings.ToLower(name)
 }
 
 func headerMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			_, h := receiverHeaders(t)
+			_, h := headersOfReceiver(t)
 			v, ok := h.JoinedValues(headerNameArg(t))
 			return returnOptionalString(t, v, ok)
 		},
 		"getAtIndex": func(t *vm.Thread) int {
-			_, h := receiverHeaders(t)
+			_, h := headersOfReceiver(t)
 			v, ok := h.Get(headerNameArg(t), t.CheckInt(3))
 			return returnOptionalString(t, v, ok)
 		},
 		"getNumValues": func(t *vm.Thread) int {
-			_, h := receiverHeaders(t)
+			_, h := headersOfReceiver(t)
 			for name, n := headerNameArg(t), 0; ; n++ {
 				if _, ok := h.Get(name, n); !ok {
 					return t.Return(vm.Int(n))
 				}
-				t.SpendSteps(h.Fields.Len())
+				t.ChargeExecutionSteps(h.Fields.Len())
 			}
 		},
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			_, h := mutableReceiverHeaders(t)
+			_, h := mutableHeadersOfReceiver(t)
 			h.Del(headerNameArg(t))
 			return 0
 		},
-		"setHttp1ReasonPhrase": noopMethod, "__pairs": headerPairs,
+		"setHttp1ReasonPhrase": noopMethod, "__pairs": iterateHeaders,
 	}
 }
 
@@ -90,23 +90,23 @@ func headerMethods() vm.Library {
 // treating it as an ordinary script error would let a client skip the script's
 // access checks.
 func setHeader(t *vm.Thread, add bool) int {
-	c, h := mutableReceiverHeaders(t)
+	c, h := mutableHeadersOfReceiver(t)
 	name, value := headerNameArg(t), t.CheckString(3)
-	t.SpendSteps(len(value) / 4)
+	t.ChargeExecutionSteps(len(value) / 4)
 	if old, ok := h.Get(name, 0); ok && !add {
 		c.chargeMemory(t, max(len(value)-len(old), 0))
 	} else {
-		c.chargeMemory(t, headerOverhead+len(name)+len(value))
+		c.chargeMemory(t, headerOverheadBytes+len(name)+len(value))
 	}
 	if strings.ContainsAny(value, "\r\n\x00") {
-		abortf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
+		abortScriptf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
 	}
 	switch outcome := h.Set(name, value, add); {
-	case outcome == callout.InvalidPseudoHeader:
-		abortf("cannot set pseudo-header %.100q to %.100q", name, value)
-	case outcome == callout.InvalidHeader:
-		abortf("invalid name or value of header %.100q", name)
-	case outcome == callout.ProtectedHeader && name != "content-length":
+	case outcome == callout.SetHeaderInvalidPseudo:
+		abortScriptf("cannot set pseudo-header %.100q to %.100q", name, value)
+	case outcome == callout.SetHeaderInvalid:
+		abortScriptf("invalid name or value of header %.100q", name)
+	case outcome == callout.SetHeaderProtected && name != "content-length":
 		// setBytes updates content-length.
 		c.filter.warn("ignoring a connection-level header that a Lua script set", "header", name)
 	}
@@ -115,11 +115,11 @@ func setHeader(t *vm.Thread, add bool) int {
 
 // headerPairs implements pairs(headers). It iterates over a copy, so the script
 // may change the headers during the iteration, which Envoy forbids.
-func headerPairs(t *vm.Thread) int {
-	_, h := receiverHeaders(t)
+func iterateHeaders(t *vm.Thread) int {
+	_, h := headersOfReceiver(t)
 	lines := t.NewTable(2*h.Fields.Len()+8, 0)
 	t.Push(lines.Value())
-	h.Lines(func(name, value string) {
+	h.ForEachHeader(func(name, value string) {
 		t.Append(lines, t.String(name))
 		t.Append(lines, t.String(value))
 	})
@@ -136,15 +136,15 @@ func headerPairs(t *vm.Thread) int {
 // eachHeader calls yield for each header in a Lua table whose values are
 // strings or lists of strings. It returns the memory that these headers use, in
 // bytes.
-func eachHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
+func forEachTableHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
 	line := func(key, value vm.Value) {
 		name, nameOK := key.AsString()
 		text, valueOK := value.AsString()
 		if !nameOK || !valueOK {
 			t.Errorf("invalid header table: names must be strings, and values must be strings or lists of strings")
 		}
-		n := headerOverhead + len(name) + len(text)
-		t.SpendSteps(n / 4)
+		n := headerOverheadBytes + len(name) + len(text)
+		t.ChargeExecutionSteps(n / 4)
 		t.ChargeTemporaryMemory(n)
 		size += n
 		yield(strings.ToLower(name), text)

@@ -23,7 +23,7 @@ const (
 	// maxAsyncCalls limits a filter's asynchronous HTTP calls in flight, like a
 	// circuit breaker. A script never learns the result of such a call, so
 	// dropping one cannot change a decision.
-	maxAsyncCalls = 100
+	maxAsyncHTTPCalls = 100
 	// asyncCallOverheadBytes is the memory of a call's goroutine and stream, in
 	// bytes.
 	asyncCallOverheadBytes = 16 << 10
@@ -36,41 +36,41 @@ const (
 type outboundCall struct {
 	clusters             *cluster.Manager
 	cluster              string
-	head                 *message.Head
+	requestHead          *message.Head
 	body                 []byte
 	timeout              time.Duration
 	async                bool
 	keepDuplicateHeaders bool // return repeated headers as lists
 
-	program       *loadedScript // its account must outlive the call
+	script        *loadedScript // its account must outlive the call
 	reservedBytes int
 }
 
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := receiverCall(t)
-	t.SpendSteps(5000)
-	o := &outboundCall{clusters: c.filter.deps.Clusters, cluster: t.CheckString(2), program: c.state.program}
+	c := scriptCallOfReceiver(t)
+	t.ChargeExecutionSteps(5000)
+	o := &outboundCall{clusters: c.filter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
 	}
-	size := o.readHeaders(t)
+	size := o.readHeadersArg(t)
 	body := t.OptString(4, "")
 	o.readOptions(t)
-	t.SpendStepsForBytes(len(body))
+	t.ChargeStepsForBytes(len(body))
 	t.ChargeTemporaryMemory(len(body))
 	o.body = []byte(body)
 
-	c.x.InjectTrace(o.head)
-	o.head.Fields.Set(header.XEnvoyInternal, "true")
+	c.exchange.InjectTrace(o.requestHead)
+	o.requestHead.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
-		o.head.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
-	} else if o.async || c.pendingChanges != nil {
+		o.requestHead.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
+	} else if o.async || c.pendingMetadata != nil {
 		o.timeout = fallbackCallTimeout
 	}
 	if o.async {
-		c.filter.startAsync(o, size+len(body))
+		c.filter.startAsyncHTTPCall(o, size+len(body))
 		return 0
 	}
 	return o.sendAndWait(t, c)
@@ -78,9 +78,9 @@ func httpCall(t *vm.Thread) int {
 
 // readHeaders reads the headers of the outbound request from the script's
 // arguments, and returns their size in bytes.
-func (o *outboundCall) readHeaders(t *vm.Thread) int {
+func (o *outboundCall) readHeadersArg(t *vm.Thread) int {
 	h := &message.Head{Scheme: "http"}
-	size := eachHeader(t, t.CheckTable(3), func(name, value string) {
+	size := forEachTableHeader(t, t.CheckTable(3), func(name, value string) {
 		switch {
 		case name == ":method":
 			h.Method = value
@@ -91,7 +91,7 @@ func (o *outboundCall) readHeaders(t *vm.Thread) int {
 		case name == ":scheme":
 			h.Scheme = value
 		case !callout.IsValidHeader(name, value): // see setHeader
-			abortf("invalid name or value of header %.100q", name)
+			abortScriptf("invalid name or value of header %.100q", name)
 		case !callout.IsFramingHeader(name):
 			h.Fields.Append(name, value)
 		}
@@ -100,9 +100,9 @@ func (o *outboundCall) readHeaders(t *vm.Thread) int {
 		t.Errorf("http call headers must include ':path', ':method', and ':authority'")
 	}
 	if !callout.IsValidHeader(h.Method, h.Path+h.Authority) {
-		abortf("invalid character in ':path', ':method' or ':authority'")
+		abortScriptf("invalid character in ':path', ':method' or ':authority'")
 	}
-	o.head = h
+	o.requestHead = h
 	return size
 }
 
@@ -124,20 +124,20 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 }
 
 func (o *outboundCall) reserveMemory(n int) bool {
-	ok := o.program.memory.Reserve(n)
+	ok := o.script.memory.Reserve(n)
 	if ok {
 		o.reservedBytes += n
 	}
 	return ok
 }
 
-func (o *outboundCall) releaseMemory() { o.program.memory.Release(o.reservedBytes) }
+func (o *outboundCall) releaseMemory() { o.script.memory.Release(o.reservedBytes) }
 
 // send sends the request and returns the response. The size of the response is
 // limited only by the script's memory limit.
 func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) {
-	limit := rpc.BodyLimit{MaxBytes: math.MaxInt32, Reserve: o.reserveMemory}
-	return rpc.DoHTTPWithLimit(ctx, o.clusters, o.cluster, o.head, o.body, limit)
+	limit := rpc.BodyLimit{MaxBytes: math.MaxInt32, ReserveMemory: o.reserveMemory}
+	return rpc.DoHTTPWithLimit(ctx, o.clusters, o.cluster, o.requestHead, o.body, limit)
 }
 
 // sendAndWait sends the request and pushes the response's headers and body on
@@ -150,7 +150,7 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	var err error
 	start := time.Now()
 	t.RunUnlocked(func() {
-		err = callout.Call(c.x, o.timeout, func(ctx context.Context) (err error) {
+		err = callout.Call(c.exchange, o.timeout, func(ctx context.Context) (err error) {
 			head, body, err = o.send(ctx)
 			return err
 		})
@@ -159,8 +159,8 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	case errors.Is(err, callout.ErrAborted) && c.isResponse:
 		// The cause may be a timeout. The client must not get a response that
 		// the script has not finished processing.
-		c.abortWith(c.x.Reply(filter.Reply{
-			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
+		c.abortWith(c.exchange.Reply(filter.Reply{
+			Status: http.StatusGatewayTimeout, ResponseCodeDetails: "lua_aborted", Cause: failures.NoAnswer,
 			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
 		}))
 	case errors.Is(err, callout.ErrAborted):
@@ -181,24 +181,24 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	default:
 		head.Fields.Set(header.XEnvoyUpstreamServiceTime, strconv.FormatInt(time.Since(start).Milliseconds(), 10))
 	}
-	o.pushHeaders(t, head)
+	o.pushResponseHeaders(t, head)
 	if len(body) == 0 {
 		return 1 + t.Return(vm.Value{})
 	}
 	// A detached script gets no extra steps, because nothing else would stop an
 	// endless loop of calls.
-	if c.pendingChanges == nil {
-		t.GrantSteps(stepsPerBodyByte * len(body))
+	if c.pendingMetadata == nil {
+		t.RaiseStepLimit(executionStepsPerBodyByte * len(body))
 	}
 	return 1 + t.Return(t.Bytes(body))
 }
 
 // pushHeaders pushes the response headers as a Lua table. For a repeated header
 // it keeps only the last value, unless the script has requested all values.
-func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
+func (o *outboundCall) pushResponseHeaders(t *vm.Thread, h *message.Head) {
 	table := t.NewTable(0, h.Fields.Len()+1)
 	t.Push(table.Value())
-	callout.NewHeaderView(h).Lines(func(name, text string) {
+	callout.NewHeaderView(h).ForEachHeader(func(name, text string) {
 		value := t.String(text)
 		if earlier := table.Field(name); o.keepDuplicateHeaders && !earlier.IsNil() {
 			list := earlier.Table()
@@ -215,16 +215,16 @@ func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 
 // startAsync sends o on a new goroutine and ignores the result. size is the
 // size of the request in bytes.
-func (f *httpFilter) startAsync(o *outboundCall, size int) {
+func (f *httpFilter) startAsyncHTTPCall(o *outboundCall, size int) {
 	if !o.reserveMemory(asyncCallOverheadBytes + size) {
 		vm.Abort(vm.ErrMemoryLimit)
 	}
-	if f.inFlightAsyncCalls.Add(1) > maxAsyncCalls {
+	if f.inFlightAsyncCalls.Add(1) > maxAsyncHTTPCalls {
 		f.inFlightAsyncCalls.Add(-1)
 		o.releaseMemory()
 		f.errors.Inc()
 		f.warn("dropping an asynchronous HTTP call of a Lua script", "err",
-			fmt.Errorf("%d calls are in flight", maxAsyncCalls))
+			fmt.Errorf("%d calls are in flight", maxAsyncHTTPCalls))
 		return
 	}
 	go func() {

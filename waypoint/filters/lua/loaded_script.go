@@ -26,8 +26,8 @@ const (
 	// script may use, which is a few tenths of a second. stepsPerBodyByte is
 	// added for each byte of a body that the script receives, which is enough
 	// to parse or hash the body in Lua. Waiting costs no steps.
-	baseStepLimit    = 50_000_000
-	stepsPerBodyByte = 300
+	baseExecutionStepLimit    = 50_000_000
+	executionStepsPerBodyByte = 300
 )
 
 // A loadedScript is the source code of a Lua script together with the Lua
@@ -40,8 +40,8 @@ type loadedScript struct {
 	source                      string
 	deps                        *deps.Deps
 	hasOnRequest, hasOnResponse bool // the script defines these functions
-	changesBodies               bool // the source mentions setBytes
-	unsupportedNotes            []string
+	mayChangeBodies             bool // the source mentions setBytes
+	unsupportedFeatureWarnings  []string
 	stepLimit                   int // baseStepLimit, except in tests
 	// metricBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
@@ -61,17 +61,18 @@ type lazyLuaState struct {
 
 // newProgram loads the Lua script in source. It validates the script by running
 // its top-level code once.
-func newProgram(source string, o *deps.Deps) (*loadedScript, error) {
+func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	p := &loadedScript{
-		source: source, deps: o, changesBodies: strings.Contains(source, "setBytes"), stepLimit: baseStepLimit,
-		memory: &memoryAccount{budget: o.Budget}, connHashSeed: maphash.MakeSeed(),
+		source: source, deps: o, mayChangeBodies: strings.Contains(source, "setBytes"),
+		stepLimit: baseExecutionStepLimit,
+		memory:    &memoryAccount{budget: o.MemoryBudget}, connHashSeed: maphash.MakeSeed(),
 		luaStates: make([]lazyLuaState, min(runtime.GOMAXPROCS(0), maxLuaStates)),
 	}
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&memoryAccount{budget: o.Budget, dryRun: true}, p.noteUnsupported)
+	s, err := p.newState(&memoryAccount{budget: o.MemoryBudget, dryRun: true}, p.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
@@ -81,20 +82,20 @@ func newProgram(source string, o *deps.Deps) (*loadedScript, error) {
 }
 
 // acquireState locks and returns the Lua state that serves conn.
-func (p *loadedScript) acquireState(conn *filter.Conn) (*scriptState, error) {
+func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
-	slot := &p.luaStates[maphash.Comparable(p.connHashSeed, conn.Remote)%uint64(len(p.luaStates))]
+	slot := &p.luaStates[maphash.Comparable(p.connHashSeed, conn.RemoteAddr)%uint64(len(p.luaStates))]
 	for {
 		s := slot.state.Load()
 		if s == nil {
-			if err := p.loadStateSlot(slot); err != nil {
+			if err := p.initLazyLuaState(slot); err != nil {
 				return nil, err
 			}
 			continue
 		}
 		s.Lock()
-		if !s.retired {
+		if !s.rejectsNewCalls {
 			return s, nil
 		}
 		s.Unlock()
@@ -102,7 +103,7 @@ func (p *loadedScript) acquireState(conn *filter.Conn) (*scriptState, error) {
 	}
 }
 
-func (p *loadedScript) loadStateSlot(slot *lazyLuaState) error {
+func (p *loadedScript) initLazyLuaState(slot *lazyLuaState) error {
 	slot.loadMu.Lock()
 	defer slot.loadMu.Unlock()
 	if slot.state.Load() != nil {
@@ -116,21 +117,22 @@ func (p *loadedScript) loadStateSlot(slot *lazyLuaState) error {
 // noteUnsupported records a message for the unsupported-configuration report if
 // r, a name that the script uses, is a feature that this proxy does not
 // support.
-func (p *loadedScript) noteUnsupported(r vm.UndeclaredReference) {
+func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	const maxNotes = 20
-	problem := r.Unsupported()
+	problem := r.UnsupportedMessage()
 	if method, ok := strings.CutPrefix(r.Name, ":"); ok && unsupportedMethods[method] != "" {
 		problem = method + " is not supported: " + unsupportedMethods[method]
 	}
-	if problem == "" || len(p.unsupportedNotes) == maxNotes {
+	if problem == "" || len(p.unsupportedFeatureWarnings) == maxNotes {
 		return
 	}
-	if note := fmt.Sprintf("script line %d: %s", r.Line, problem); !slices.Contains(p.unsupportedNotes, note) {
-		p.unsupportedNotes = append(p.unsupportedNotes, note)
+	if note := fmt.Sprintf("script line %d: %s", r.Line,
+		problem); !slices.Contains(p.unsupportedFeatureWarnings, note) {
+		p.unsupportedFeatureWarnings = append(p.unsupportedFeatureWarnings, note)
 	}
 }
 
-const noteReturnsEmpty = "it returns an empty value"
+const emptyResultDescription = "it returns an empty value"
 
 // unsupportedMethods maps each method of Envoy's Lua API that has no effect in
 // this proxy to a description of the behavior here.
@@ -142,10 +144,10 @@ var unsupportedMethods = map[string]string{
 	"validFromPeerCertificate":      "it returns 0",
 	"expirationPeerCertificate":     "it returns 0",
 
-	"serialNumberPeerCertificate": noteReturnsEmpty, "serialNumberPeerCertificateIssuer": noteReturnsEmpty,
-	"sha256PeerCertificateDigest": noteReturnsEmpty, "sha256PeerCertificateIssuerDigest": noteReturnsEmpty,
-	"urlEncodedPemEncodedPeerCertificate":      noteReturnsEmpty,
-	"urlEncodedPemEncodedPeerCertificateChain": noteReturnsEmpty,
-	"issuerPeerCertificate":                    noteReturnsEmpty, "oidsPeerCertificate": noteReturnsEmpty,
-	"oidsLocalCertificate": noteReturnsEmpty,
+	"serialNumberPeerCertificate": emptyResultDescription, "serialNumberPeerCertificateIssuer": emptyResultDescription,
+	"sha256PeerCertificateDigest": emptyResultDescription, "sha256PeerCertificateIssuerDigest": emptyResultDescription,
+	"urlEncodedPemEncodedPeerCertificate":      emptyResultDescription,
+	"urlEncodedPemEncodedPeerCertificateChain": emptyResultDescription,
+	"issuerPeerCertificate":                    emptyResultDescription, "oidsPeerCertificate": emptyResultDescription,
+	"oidsLocalCertificate": emptyResultDescription,
 }

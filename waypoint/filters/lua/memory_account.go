@@ -23,7 +23,7 @@ func (a *memoryAccount) capacity() int64 {
 	if a.budget == nil {
 		return defaultMemoryCapacity
 	}
-	return a.budget.HoldCapacity()
+	return a.budget.MaxReservableBytes()
 }
 
 // maxScriptBytes returns the maximum number of bytes that one script may use at

@@ -7,8 +7,8 @@ import (
 )
 
 // toLua converts a metadata value to a Lua value.
-func toLua(t *vm.Thread, v *structpb.Value) vm.Value {
-	t.SpendSteps(10)
+func metadataValueToLua(t *vm.Thread, v *structpb.Value) vm.Value {
+	t.ChargeExecutionSteps(10)
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		return t.String(k.StringValue)
@@ -21,7 +21,7 @@ func toLua(t *vm.Thread, v *structpb.Value) vm.Value {
 	case *structpb.Value_ListValue:
 		list := t.NewTable(len(k.ListValue.GetValues()), 0)
 		for i, element := range k.ListValue.GetValues() {
-			t.Set(list, vm.Int(i+1), toLua(t, element))
+			t.Set(list, vm.Int(i+1), metadataValueToLua(t, element))
 		}
 		return list.Value()
 	}
@@ -34,7 +34,7 @@ func structToLua(t *vm.Thread, s *structpb.Struct) vm.Value {
 	}
 	table := t.NewTable(0, len(s.GetFields()))
 	for name, v := range s.GetFields() {
-		t.SetField(table, name, toLua(t, v))
+		t.SetField(table, name, metadataValueToLua(t, v))
 	}
 	return table.Value()
 }
@@ -52,17 +52,17 @@ const (
 // A metadataConverter converts Lua values to metadata and adds up the memory of
 // the result.
 type metadataConverter struct {
-	t    *vm.Thread
-	size int
+	thread      *vm.Thread
+	resultBytes int
 }
 
 // convert converts v, which is nested depth levels deep, to a metadata value. A
 // table with the keys 1, 2, 3 and so on becomes a list.
 func (c *metadataConverter) convert(v vm.Value, depth int) *structpb.Value {
 	if depth > maxMetadataNesting {
-		abortf("metadata is nested more than %d levels deep", maxMetadataNesting)
+		abortScriptf("metadata is nested more than %d levels deep", maxMetadataNesting)
 	}
-	c.chargeBytes(valueOverheadBytes)
+	c.accountResultBytes(valueOverheadBytes)
 	switch v.Kind() {
 	case vm.KindNil:
 		return structpb.NewNullValue()
@@ -76,7 +76,7 @@ func (c *metadataConverter) convert(v vm.Value, depth int) *structpb.Value {
 	case vm.KindTable:
 		return c.convertTable(v.Table(), depth+1)
 	}
-	c.t.Errorf("unexpected type '%s' in dynamicMetadata", v.Kind())
+	c.thread.Errorf("unexpected type '%s' in dynamicMetadata", v.Kind())
 	return nil
 }
 
@@ -89,8 +89,8 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 		return structpb.NewListValue(list)
 	}
 	out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	c.chargeBytes(2 * valueOverheadBytes) // the map
-	for key, v := c.t.Next(table, vm.Value{}); !key.IsNil(); key, v = c.t.Next(table, key) {
+	c.accountResultBytes(2 * valueOverheadBytes) // the map
+	for key, v := c.thread.Next(table, vm.Value{}); !key.IsNil(); key, v = c.thread.Next(table, key) {
 		out.Fields[c.convertString(key)] = c.convert(v, depth)
 	}
 	return structpb.NewStructValue(out)
@@ -99,14 +99,14 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 func (c *metadataConverter) convertString(v vm.Value) string {
 	text, ok := v.AsString()
 	if !ok {
-		c.t.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
+		c.thread.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
 	}
-	c.chargeBytes(len(text))
+	c.accountResultBytes(len(text))
 	return text
 }
 
-func (c *metadataConverter) chargeBytes(bytes int) {
-	c.t.SpendSteps(bytes / 8)
-	c.t.ChargeTemporaryMemory(bytes)
-	c.size += bytes
+func (c *metadataConverter) accountResultBytes(bytes int) {
+	c.thread.ChargeExecutionSteps(bytes / 8)
+	c.thread.ChargeTemporaryMemory(bytes)
+	c.resultBytes += bytes
 }

@@ -24,15 +24,16 @@ import (
 func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget) {
 	t.Helper()
 	budget := h2.NewBudget(16 << 20)
-	f := filtertest.MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Budget: budget}), canonicalFilterName,
+	f := filtertest.MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), MemoryBudget: budget}),
+		canonicalFilterName,
 		scriptConfig(source)).(*httpFilter)
-	f.defaultProgram.stepLimit = 5_000_000
+	f.defaultScript.stepLimit = 5_000_000
 	return f, budget
 }
 
 // maxIdleBytes is an upper bound on the memory that a Lua state reserves
 // between requests.
-const maxIdleBytes = 150 << 10
+const maxIdleStateBytes = 150 << 10
 
 func newPOST(body []byte) *filter.Exchange {
 	x := filtertest.New("POST", "/")
@@ -87,7 +88,7 @@ func TestLimitsFailTheRequest(t *testing.T) {
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
 				t.Errorf("stream: passed %q, error %v", passed, err)
 			}
-			if filtertest.CallbacksOf(x).EndRequest(); budget.HeldBytes() > maxIdleBytes {
+			if filtertest.CallbacksOf(x).EndRequest(); budget.HeldBytes() > maxIdleStateBytes {
 				t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 			}
 		})
@@ -141,12 +142,12 @@ func TestSparseTablesAreSmall(t *testing.T) {
 func TestReplacedBodyIsReserved(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
-	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.HeldBytes < 1e6 ||
+	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
 		len(life.ReplacedBody) != 1e6 {
-		t.Errorf("%d bytes are reserved for a body of %d", life.HeldBytes, len(life.ReplacedBody))
+		t.Errorf("%d bytes are reserved for a body of %d", life.ReservedMemoryBytes, len(life.ReplacedBody))
 	}
 	x = newPOST([]byte("a"))
-	filtertest.CallbacksOf(x).BudgetExhausted = true
+	filtertest.CallbacksOf(x).MemoryBudgetExhausted = true
 	if f.Request(x); x.TakeReply().Status != 503 {
 		t.Error("the body was accepted without memory")
 	}
@@ -183,7 +184,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	for _, life := range open {
 		life.EndRequest()
 	}
-	if budget.HeldBytes() > maxIdleBytes {
+	if budget.HeldBytes() > maxIdleStateBytes {
 		t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 	}
 }
@@ -193,7 +194,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
-	budget.Hold(budget.HoldCapacity() - budget.HeldBytes())
+	budget.Hold(budget.MaxReservableBytes() - budget.HeldBytes())
 	for i := range 2000 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
 			t.Fatalf("request %d failed", i)
@@ -248,12 +249,12 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 // blockingCallbacks blocks ReadBody until its release channel is closed.
 type blockingCallbacks struct {
 	*filtertest.FakeCallbacks
-	waiting, release chan struct{}
+	readStarted, unblockRead chan struct{}
 }
 
 func (l *blockingCallbacks) ReadBody(limit int) ([]byte, bool, error) {
-	close(l.waiting)
-	<-l.release
+	close(l.readStarted)
+	<-l.unblockRead
 	return l.FakeCallbacks.ReadBody(limit)
 }
 
@@ -275,9 +276,9 @@ func TestWaitingRequestSharesItsState(t *testing.T) {
 	x.Callbacks = life
 	var wg sync.WaitGroup
 	wg.Go(func() { f.Request(x) })
-	<-life.waiting
+	<-life.readStarted
 	f.Request(filtertest.New("GET", "/"))
-	close(life.release)
+	close(life.unblockRead)
 	wg.Wait()
 	if got := x.TakeReply().Body; !strings.Contains(got, "outside of proper scope") {
 		t.Errorf("got %q", got)
@@ -298,7 +299,7 @@ func TestConnectionsKeepTheirState(t *testing.T) {
 		wg.Go(func() {
 			for i := 1; i <= 200; i++ {
 				x := newPOST([]byte{})
-				x.Conn.Remote = netip.AddrPortFrom(x.Conn.Remote.Addr(), port)
+				x.Conn.RemoteAddr = netip.AddrPortFrom(x.Conn.RemoteAddr.Addr(), port)
 				x.Request.Fields.Append("client", fmt.Sprint(port))
 				f.Request(x)
 				_, err := filtertest.RunBodyFilters(x, nil, "a") // one chunk and the empty last one

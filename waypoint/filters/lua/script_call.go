@@ -20,32 +20,32 @@ import (
 // A scriptCall is one invocation of envoy_on_request or envoy_on_response.
 type scriptCall struct {
 	filter        *httpFilter
-	x             *filter.Exchange
+	exchange      *filter.Exchange
 	head          *message.Head
 	filterContext *structpb.Struct // returned by handle:filterContext()
-	state         *scriptState
+	luaState      *scriptState
 	luaThread     *vm.Thread
 
 	isResponse     bool
 	headersChanged bool
-	action         filter.Action // set together with errRequestEnded
+	abortAction    filter.Action // set together with errRequestEnded
 	body           *bodyBuffer   // nil until the script calls body
 	// stream is nil until the script waits for chunks or trailers.
-	stream *bodyStream
+	bodyStream *bodyStream
 	// pendingChanges is set once the headers have been forwarded. From then on,
 	// x and head are copies.
-	pendingChanges *pendingMetadataWrites
+	pendingMetadata *pendingMetadataWrites
 
 	// addedBytes is the number of bytes that the script has added to the
 	// request. entrySizes holds the part of that total for each metadata or
 	// filter state key.
-	addedBytes int
-	entrySizes map[stateEntryKey]int
+	bytesAddedToRequest int
+	metadataEntryBytes  map[metadataOrFilterStateKey]int
 
 	// Nearly every script uses these two objects, so they share the call's
 	// allocation.
-	handle, headers vm.Userdata
-	headerView      headerView
+	streamHandleObject, headersObject vm.Userdata
+	headerView                        headerView
 }
 
 const scriptCallSize = int(unsafe.Sizeof(scriptCall{}))
@@ -56,33 +56,33 @@ var errRequestEnded = errors.New("the request has ended")
 
 // abortWith aborts the script and makes the filter return the action a.
 func (c *scriptCall) abortWith(a filter.Action) {
-	c.action = a
+	c.abortAction = a
 	vm.Abort(errRequestEnded)
 }
 
 // abortf aborts the script and fails the request. It is used when the script
 // does something that Envoy permits and this proxy does not.
-func abortf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
+func abortScriptf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
 
 // run runs the script until it returns or waits for a part of the body, and
 // returns the filter's action.
 func (c *scriptCall) run(p *loadedScript) filter.Action {
-	x := c.x
+	x := c.exchange
 	c.filter.executions.Inc()
-	s, err := p.acquireState(x.Conn)
+	s, err := p.lockLuaState(x.Conn)
 	if err != nil {
 		return x.Reply(c.filter.failureReply(err))
 	}
-	c.state, c.luaThread = s, s.startTask(c)
-	waiting, err := c.resume(p.stepLimit, c.pushHandler)
+	c.luaState, c.luaThread = s, s.startLuaThread(c)
+	waiting, err := c.resume(p.stepLimit, c.pushHandlerFunction)
 	if !waiting {
-		c.closeTask(err)
+		c.closeLuaThread(err)
 	}
 	s.Unlock()
 
 	action := c.applyResult(err, waiting)
 	if waiting {
-		c.startStream()
+		c.startBodyStream()
 	} else {
 		c.clearRequestRefs()
 	}
@@ -92,28 +92,30 @@ func (c *scriptCall) run(p *loadedScript) filter.Action {
 // closeTask closes the Lua thread that ran this script invocation, which ended
 // with the error err. Closing it may reset the Lua state. The request does not
 // fail in that case, because its script has already run.
-func (c *scriptCall) closeTask(err error) {
-	if err := c.state.closeTask(c.luaThread, err); err != nil {
+func (c *scriptCall) closeLuaThread(err error) {
+	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.filter.errors.Inc()
 		c.filter.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.filter.Name(), "err", err)
 	}
 }
 
-func (c *scriptCall) pushHandler(t *vm.Thread) {
-	handler := c.state.onRequest
+func (c *scriptCall) pushHandlerFunction(t *vm.Thread) {
+	handler := c.luaState.onRequest
 	if c.isResponse {
-		handler = c.state.onResponse
+		handler = c.luaState.onResponse
 	}
-	t.ChargeTaskMemory(scriptCallSize)
-	c.handle = vm.Userdata{Data: c, Meta: c.state.metatableFor(handleClass), Size: scriptCallSize}
-	t.Return(handler, c.handle.Value())
+	t.ChargeRootThreadMemory(scriptCallSize)
+	c.streamHandleObject = vm.Userdata{
+		Data: c, Metatable: c.luaState.metatableFor(streamHandleClass), DataBytes: scriptCallSize,
+	}
+	t.Return(handler, c.streamHandleObject.Value())
 }
 
 // resume continues the script and reports whether it is now waiting for the
 // body.
 func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
 	yielded, err := c.luaThread.Resume(steps, push)
-	if yielded && (c.stream == nil || c.stream.awaitedPart == awaitsNothing) {
+	if yielded && (c.bodyStream == nil || c.bodyStream.awaitedPart == awaitsNothing) {
 		return false, errUnexpectedYield
 	}
 	return yielded, err
@@ -131,22 +133,22 @@ func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
 		if reply := c.filter.handleError(err); reply != nil {
-			return c.x.Reply(*reply)
+			return c.exchange.Reply(*reply)
 		}
 	}
 	// While the script waits, its task accounts for this memory.
-	if c.addedBytes > maxUnreservedBytes && !waiting && !c.x.HoldMemory(c.addedBytes) {
-		return c.x.Reply(c.filter.failureReply(vm.ErrMemoryLimit))
+	if c.bytesAddedToRequest > maxUnreservedBytes && !waiting && !c.exchange.HoldMemory(c.bytesAddedToRequest) {
+		return c.exchange.Reply(c.filter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {
-		return c.action
+		return c.abortAction
 	}
-	if b := c.body; b != nil && b.changed {
-		c.x.SetBody(b.bytes)
+	if b := c.body; b != nil && b.changedByScript {
+		c.exchange.SetBody(b.bytes)
 		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
 	}
 	if c.headersChanged && !c.isResponse && c.filter.clearRouteCache {
-		c.x.ClearRoute()
+		c.exchange.ClearRoute()
 	}
 	return filter.Continue
 }
@@ -158,20 +160,20 @@ func (c *scriptCall) clearRequestRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
 	}
-	c.filter, c.x, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
-	c.stream, c.pendingChanges, c.entrySizes = nil, nil, nil
+	c.filter, c.exchange, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
+	c.bodyStream, c.pendingMetadata, c.metadataEntryBytes = nil, nil, nil
 }
 
 // chargeMemory accounts for n bytes that the script adds to the request.
 func (c *scriptCall) chargeMemory(t *vm.Thread, n int) {
-	t.ChargeTaskMemory(n)
-	c.addedBytes += n
+	t.ChargeRootThreadMemory(n)
+	c.bytesAddedToRequest += n
 }
 
 // handleError counts and logs a script's error. It returns a local reply if the
 // request must fail, and nil if the request continues.
 func (f *httpFilter) handleError(err error) *filter.Reply {
-	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.Unsupported) {
+	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.IsUnsupportedFeature) {
 		return new(f.failureReply(err))
 	}
 	f.errors.Inc()
@@ -189,7 +191,7 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 		return callout.NoMemoryReply(reason)
 	}
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "lua_aborted",
+		Status: http.StatusInternalServerError, Body: "Internal Server Error", ResponseCodeDetails: "lua_aborted",
 		Cause: failures.FilterFailed, Reason: reason,
 	}
 }
@@ -197,7 +199,7 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 // checkScope verifies that c is the script invocation that the Lua thread t is
 // running, and returns c. Otherwise it raises the same Lua error as Envoy,
 // because an API object is valid only during the invocation that created it.
-func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
+func (c *scriptCall) checkIsRunningCall(t *vm.Thread) *scriptCall {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")
 	}
@@ -208,23 +210,23 @@ func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
 // forwarded. The argument action names the attempted operation in the error
 // message.
 func (c *scriptCall) checkHeadersUnsent(t *vm.Thread, action string) {
-	if c.pendingChanges != nil {
+	if c.pendingMetadata != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)
 	}
 }
 
 // respond implements handle:respond(headers, body).
 func respond(t *vm.Thread) int {
-	c := receiverCall(t)
+	c := scriptCallOfReceiver(t)
 	c.checkHeadersUnsent(t, "call respond()")
 	if c.isResponse {
 		t.Errorf("respond not currently supported in the response path")
 	}
 	r := filter.Reply{
-		Details: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
+		ResponseCodeDetails: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
 		Body: t.OptString(3, ""),
 	}
-	size := 2*len(r.Body) + eachHeader(t, t.CheckTable(2), func(name, value string) {
+	size := 2*len(r.Body) + forEachTableHeader(t, t.CheckTable(2), func(name, value string) {
 		if name == ":status" {
 			r.Status, _ = strconv.Atoi(value) // 0 is rejected below
 		} else {
@@ -235,6 +237,6 @@ func respond(t *vm.Thread) int {
 		t.Errorf(":status must be between 200-599")
 	}
 	c.chargeMemory(t, size)
-	c.abortWith(c.x.Reply(r))
+	c.abortWith(c.exchange.Reply(r))
 	return 0
 }

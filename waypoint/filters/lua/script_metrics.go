@@ -14,8 +14,8 @@ import (
 type scriptStats struct {
 	registry *metrics.Stats
 
-	mu      sync.Mutex
-	isGauge map[string]bool // false for a counter
+	mu            sync.Mutex
+	isGaugeByName map[string]bool // false for a counter
 }
 
 const (
@@ -30,29 +30,29 @@ const (
 var errTooManyStats = errors.New("the script exceeded its limit of 1 MiB for the names of statistics")
 
 func newScriptStats(all *metrics.Stats) *scriptStats {
-	return &scriptStats{registry: all, isGauge: map[string]bool{"executions": false, "errors": false}}
+	return &scriptStats{registry: all, isGaugeByName: map[string]bool{"executions": false, "errors": false}}
 }
 
 // register records a script's metric and returns its full name. It aborts the
 // script if the name exists with another type or exceeds maxStatBytes.
 func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
-	t.SpendSteps(50 + len(name))
+	t.ChargeExecutionSteps(50 + len(name))
 	name = strings.Map(func(r rune) rune {
 		if r <= ' ' || r == '{' || r == '}' || r == ':' {
 			return '_'
 		}
 		return r
 	}, name)
-	p := runningCall(t).state.program
+	p := runningScriptCall(t).luaState.script
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch isGauge, known := s.isGauge[name]; {
+	switch isGauge, known := s.isGaugeByName[name]; {
 	case known && isGauge != gauge:
-		abortf("statistic %.100q already exists with another type", name)
+		abortScriptf("statistic %.100q already exists with another type", name)
 	case !known && p.metricBytes+len(name)+statOverheadBytes > maxStatBytes:
 		vm.Abort(errTooManyStats)
 	case !known:
-		s.isGauge[strings.Clone(name)] = gauge
+		s.isGaugeByName[strings.Clone(name)] = gauge
 		p.metricBytes += len(name) + statOverheadBytes
 	}
 	return "http.lua." + name
@@ -65,14 +65,15 @@ type histogram struct{ sum, count *metrics.Counter }
 // statsMethods returns the methods of handle:stats().
 func statsMethods() vm.Library {
 	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
-		s := receiverData[*scriptStats](t)
+		s := methodReceiverData[*scriptStats](t)
 		return s.registry.Counter(s.register(t, t.CheckString(2)+suffix, false))
 	}
 	return vm.Library{
-		"counter": func(t *vm.Thread) int { return runningCall(t).pushObject(t, counterClass, counter(t, "")) },
+		"counter": func(t *vm.Thread) int { return runningScriptCall(t).pushObject(t, counterClass, counter(t, "")) },
 		"gauge": func(t *vm.Thread) int {
-			s := receiverData[*scriptStats](t)
-			return runningCall(t).pushObject(t, gaugeClass, s.registry.Gauge(s.register(t, t.CheckString(2), true)))
+			s := methodReceiverData[*scriptStats](t)
+			return runningScriptCall(t).pushObject(t, gaugeClass,
+				s.registry.Gauge(s.register(t, t.CheckString(2), true)))
 		},
 		"histogram": func(t *vm.Thread) int {
 			switch unit := t.OptString(3, "unspecified"); unit {
@@ -80,7 +81,8 @@ func statsMethods() vm.Library {
 			default:
 				t.Errorf("invalid histogram unit '%.100s'", unit)
 			}
-			return runningCall(t).pushObject(t, histogramClass, histogram{counter(t, "_sum"), counter(t, "_count")})
+			return runningScriptCall(t).pushObject(t, histogramClass,
+				histogram{counter(t, "_sum"), counter(t, "_count")})
 		},
 	}
 }
@@ -96,7 +98,7 @@ func metricDeltaArg(t *vm.Thread) int64 {
 }
 
 func counterMethods() vm.Library {
-	of := receiverData[*metrics.Counter]
+	of := methodReceiverData[*metrics.Counter]
 	return vm.Library{
 		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
 		"add":   func(t *vm.Thread) int { of(t).Add(uint64(metricDeltaArg(t))); return 0 },
@@ -105,7 +107,7 @@ func counterMethods() vm.Library {
 }
 
 func gaugeMethods() vm.Library {
-	of := receiverData[*metrics.Gauge]
+	of := methodReceiverData[*metrics.Gauge]
 	return vm.Library{
 		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
 		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
@@ -118,7 +120,7 @@ func gaugeMethods() vm.Library {
 
 func histogramMethods() vm.Library {
 	return vm.Library{"recordValue": func(t *vm.Thread) int {
-		h := receiverData[histogram](t)
+		h := methodReceiverData[histogram](t)
 		h.sum.Add(uint64(metricDeltaArg(t)))
 		h.count.Inc()
 		return 0

@@ -13,30 +13,30 @@ import (
 // embedded [vm.State] guards all fields.
 type scriptState struct {
 	*vm.State
-	program               *loadedScript
+	script                *loadedScript
 	onRequest, onResponse vm.Value
-	classMetatables       [classCount]*vm.Table // metatables, created on first use
-	openTasks             int
-	retired               bool // no further call may start
+	classMetatables       [objectClassCount]*vm.Table // metatables, created on first use
+	openThreadCount       int
+	rejectsNewCalls       bool // no further call may start
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.
 func (p *loadedScript) newState(memory *memoryAccount, observe func(vm.UndeclaredReference)) (*scriptState, error) {
-	s := &scriptState{State: vm.New(memory), program: p}
+	s := &scriptState{State: vm.New(memory), script: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
 	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
 	s.SetField(resolutions, "MICROSECOND", vm.Int(resolutionMicrosecond))
 	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
 
-	task := s.startTask(nil)
+	task := s.startLuaThread(nil)
 	yielded, err := task.Resume(p.stepLimit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
 	if yielded {
 		err = errUnexpectedYield
 	}
 	// As in Envoy, assigning to these globals later has no effect.
-	s.onRequest, s.onResponse = s.pinFunction("envoy_on_request"), s.pinFunction("envoy_on_response")
-	if retained := s.closeTask(task, err); err == nil {
+	s.onRequest, s.onResponse = s.pinGlobalFunction("envoy_on_request"), s.pinGlobalFunction("envoy_on_response")
+	if retained := s.closeLuaThread(task, err); err == nil {
 		err = retained
 	}
 	if err != nil {
@@ -50,7 +50,7 @@ var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
 // pinFunction returns the global function with the given name and keeps it
 // reachable. It returns Lua's nil if there is no such function.
-func (s *scriptState) pinFunction(name string) vm.Value {
+func (s *scriptState) pinGlobalFunction(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
 		return vm.Value{}
@@ -59,25 +59,25 @@ func (s *scriptState) pinFunction(name string) vm.Value {
 	return v
 }
 
-func (s *scriptState) startTask(c *scriptCall) *vm.Thread {
-	s.openTasks++
-	return s.NewTask(c)
+func (s *scriptState) startLuaThread(c *scriptCall) *vm.Thread {
+	s.openThreadCount++
+	return s.NewRootThread(c)
 }
 
 // closeTask closes the Lua thread of one script invocation, which ended with
 // the error err. If the script's global variables now exceed their memory
 // limit, it returns an error and prevents further invocations on this Lua
 // state.
-func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
-	s.CloseTask(task)
-	p := s.program
-	if limit := p.memory.maxGlobalsBytes(len(p.luaStates)); !s.retired && s.RetainsMoreThan(limit) {
+func (s *scriptState) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
+	s.CloseRootThread(task)
+	p := s.script
+	if limit := p.memory.maxGlobalsBytes(len(p.luaStates)); !s.rejectsNewCalls && s.GlobalsExceedBytes(limit) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
 	// script's counters by sending a request that exceeds a limit.
-	s.retired = s.retired || tooLarge != nil || errors.Is(err, vm.ErrInternal)
-	if s.openTasks--; s.retired && s.openTasks == 0 {
+	s.rejectsNewCalls = s.rejectsNewCalls || tooLarge != nil || errors.Is(err, vm.ErrInternal)
+	if s.openThreadCount--; s.rejectsNewCalls && s.openThreadCount == 0 {
 		s.Close()
 		for i := range p.luaStates {
 			p.luaStates[i].state.CompareAndSwap(s, nil)
@@ -88,11 +88,11 @@ func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 
 // log writes a message of the script to the proxy's log.
 func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
-	log := s.program.deps.Log
+	log := s.script.deps.Log
 	if !log.Enabled(context.Background(), level) {
 		return
 	}
-	t.SpendSteps(1000 + len(text))
+	t.ChargeExecutionSteps(1000 + len(text))
 	t.ChargeTemporaryMemory(3 * len(text)) // for formatting
 	name := canonicalFilterName
 	if c := t.HostData().(*scriptCall); c != nil {

@@ -11,41 +11,46 @@ import (
 
 // metadataMethods returns the Lua methods of a read-only metadata object.
 func metadataMethods() vm.Library {
-	of := receiverData[*structpb.Struct]
+	of := methodReceiverData[*structpb.Struct]
 	return vm.Library{
-		"get":     func(t *vm.Thread) int { return t.Return(toLua(t, of(t).GetFields()[t.CheckString(2)])) },
-		"__pairs": func(t *vm.Thread) int { return structPairs(t, of(t)) },
+		"get": func(t *vm.Thread) int {
+			return t.Return(metadataValueToLua(t, of(t).GetFields()[t.CheckString(2)]))
+		},
+		"__pairs": func(t *vm.Thread) int { return pushStructIterator(t, of(t)) },
 	}
 }
 
 func routeMethods() vm.Library {
 	return vm.Library{
 		"metadata": func(t *vm.Thread) int {
-			return runningCall(t).pushObject(t, metadataClass, receiverData[*structpb.Struct](t))
+			return runningScriptCall(t).pushObject(t, metadataClass, methodReceiverData[*structpb.Struct](t))
 		},
 	}
 }
 
 // structPairs pushes a Lua iterator over a copy of s.
-func structPairs(t *vm.Thread, s *structpb.Struct) int {
-	return t.Return(t.NewFunction(vm.NextEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
+func pushStructIterator(t *vm.Thread, s *structpb.Struct) int {
+	return t.Return(t.NewFunction(vm.NextTableEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
 }
 
 func dynamicMetadataMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			return t.Return(structToLua(t, receiverCall(t).x.Metadata.Struct(t.CheckString(2))))
+			return t.Return(structToLua(t, scriptCallOfReceiver(t).exchange.Metadata.Struct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			c, namespace, key := receiverCall(t), t.CheckString(2), t.CheckString(3)
-			converter := metadataConverter{t: t}
+			c, namespace, key := scriptCallOfReceiver(t), t.CheckString(2), t.CheckString(3)
+			converter := metadataConverter{thread: t}
 			v := converter.convert(t.Arg(4), 0)
-			c.setStateEntry(t, stateEntryKey{namespace: namespace, key: key}, converter.size, func(x *filter.Exchange) {
-				x.Metadata.Set(namespace, key, v)
-			})
+			c.setMetadataOrFilterState(t, metadataOrFilterStateKey{namespace: namespace, key: key},
+				converter.resultBytes, func(x *filter.Exchange) {
+					x.Metadata.Set(namespace, key, v)
+				})
 			return 0
 		},
-		"__pairs": func(t *vm.Thread) int { return structPairs(t, metadataToStruct(&receiverCall(t).x.Metadata)) },
+		"__pairs": func(t *vm.Thread) int {
+			return pushStructIterator(t, metadataToStruct(&scriptCallOfReceiver(t).exchange.Metadata))
+		},
 	}
 }
 
@@ -62,8 +67,8 @@ func metadataToStruct(m *filter.Metadata) *structpb.Struct {
 func streamInfoMethods() vm.Library {
 	text := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			t.SpendSteps(20)
-			return t.Return(t.String(of(receiverCall(t).x)))
+			t.ChargeExecutionSteps(20)
+			return t.Return(t.String(of(scriptCallOfReceiver(t).exchange)))
 		}
 	}
 	return vm.Library{
@@ -74,16 +79,16 @@ func streamInfoMethods() vm.Library {
 			return x.Record.RouteName
 		}),
 		"downstreamDirectRemoteAddress": text(func(x *filter.Exchange) string {
-			return cmp.Or(x.Record.DownstreamDirectRemote, x.Conn.Remote).String()
+			return cmp.Or(x.Record.DownstreamDirectRemote, x.Conn.RemoteAddr).String()
 		}),
 		"downstreamLocalAddress":  text(func(x *filter.Exchange) string { return x.Record.DownstreamLocal.String() }),
 		"downstreamRemoteAddress": text(func(x *filter.Exchange) string { return x.Record.DownstreamRemote.String() }),
 
-		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.Local.String() }),
+		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.LocalAddr.String() }),
 		"requestedServerName":           text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
-		"dynamicMetadata":               objectGetterMethod(dynamicMetadataClass),
-		"downstreamSslConnection":       objectGetterMethod(sslClass),
-		"filterState":                   objectGetterMethod(filterStateClass),
+		"dynamicMetadata":               newObjectGetter(dynamicMetadataClass),
+		"downstreamSslConnection":       newObjectGetter(sslClass),
+		"filterState":                   newObjectGetter(filterStateClass),
 		"dynamicTypedMetadata":          noopMethod,
 		"drainConnectionUponCompletion": noopMethod,
 	}
@@ -92,33 +97,34 @@ func streamInfoMethods() vm.Library {
 func filterStateMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			c := receiverCall(t)
-			t.SpendSteps(len(c.entrySizes))
-			v, ok := c.x.FilterState(t.CheckString(2))
+			c := scriptCallOfReceiver(t)
+			t.ChargeExecutionSteps(len(c.metadataEntryBytes))
+			v, ok := c.exchange.FilterState(t.CheckString(2))
 			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
-			c, key, factory, value := receiverCall(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			c, key, factory, value := scriptCallOfReceiver(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
 				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
-			c.setStateEntry(t, stateEntryKey{isFilterState: true, key: key}, len(value), func(x *filter.Exchange) {
-				x.State.Set(key, value, filter.NotShared)
-			})
+			c.setMetadataOrFilterState(t, metadataOrFilterStateKey{isFilterState: true, key: key}, len(value),
+				func(x *filter.Exchange) {
+					x.State.Set(key, value, filter.NotSharedWithUpstream)
+				})
 			return 0
 		},
 	}
 }
 
 func connectionMethods() vm.Library {
-	return vm.Library{"ssl": objectGetterMethod(sslClass), "streamInfo": objectGetterMethod(streamInfoClass)}
+	return vm.Library{"ssl": newObjectGetter(sslClass), "streamInfo": newObjectGetter(streamInfoClass)}
 }
 
 func connectionInfoMethods() vm.Library {
 	return vm.Library{
 		"dynamicMetadata": func(t *vm.Thread) int {
-			c := receiverCall(t)
-			return c.pushObject(t, metadataClass, metadataToStruct(&c.x.Conn.Metadata))
+			c := scriptCallOfReceiver(t)
+			return c.pushObject(t, metadataClass, metadataToStruct(&c.exchange.Conn.Metadata))
 		},
 		"dynamicTypedMetadata": noopMethod,
 	}
@@ -131,7 +137,7 @@ func sslMethods() vm.Library {
 	list := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			names := t.NewTable(1, 0)
-			if name := of(receiverCall(t).x); name != "" {
+			if name := of(scriptCallOfReceiver(t).exchange); name != "" {
 				t.Append(names, t.String(name))
 			}
 			return t.Return(names.Value())
@@ -140,7 +146,9 @@ func sslMethods() vm.Library {
 	text := func(s string) vm.NativeFunc { return func(t *vm.Thread) int { return t.Return(t.String(s)) } }
 	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
 	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
-	authenticated := func(t *vm.Thread) int { return t.Return(vm.Bool(receiverCall(t).x.Record.PeerPrincipal != "")) }
+	authenticated := func(t *vm.Thread) int {
+		return t.Return(vm.Bool(scriptCallOfReceiver(t).exchange.Record.PeerPrincipal != ""))
+	}
 	return vm.Library{
 		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
 		"uriSanLocalCertificate":       list(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),

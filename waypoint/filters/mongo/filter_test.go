@@ -15,7 +15,7 @@ func TestAllowsConnectionAndReportsIgnoredFields(t *testing.T) {
 	if d := f.Connect(New("GET", "/").Conn); d != nil {
 		t.Errorf("%+v", d)
 	}
-	if n := Notes(f); len(n) != 2 || n[1] != "emit_dynamic_metadata: not supported" {
+	if n := IgnoredSettingWarnings(f); len(n) != 2 || n[1] != "emit_dynamic_metadata: not supported" {
 		t.Errorf("notes %q", n)
 	}
 }

@@ -80,7 +80,8 @@ func Baggage(node *corev3.Node) string {
 			parts = append(parts, key+"="+value)
 		}
 	}
-	add("k8s."+ownerKind(metaString("OWNER"), metaString("WORKLOAD_NAME"))+".name", metaString("WORKLOAD_NAME"))
+	add("k8s."+workloadKindFromOwner(metaString("OWNER"), metaString("WORKLOAD_NAME"))+".name",
+		metaString("WORKLOAD_NAME"))
 	service, app := label("service.istio.io/canonical-name"), label("app", "app.kubernetes.io/name")
 	add("service.name", service)
 	if app != service {
@@ -102,7 +103,7 @@ func Baggage(node *corev3.Node) string {
 // ownerKind returns the workload kind in an owner reference such as
 // "kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint". It returns
 // "pod" if the kind is not recognized.
-func ownerKind(owner, workload string) string {
+func workloadKindFromOwner(owner, workload string) string {
 	rest, ok := strings.CutSuffix(owner, "s/"+workload)
 	if kind := rest[strings.LastIndexByte(rest, '/')+1:]; ok &&
 		(kind == "deployment" || kind == "job" || kind == "cronjob") {
@@ -114,9 +115,9 @@ func ownerKind(owner, workload string) string {
 // A baggageCache caches parsed baggage headers, so that equal headers yield the
 // same *telemetry.Peer. Metrics use that pointer as a key.
 type baggageCache struct {
-	mu        sync.RWMutex
-	byBaggage map[string]*telemetry.Peer
-	keyBytes  int // total length of the keys
+	mu             sync.RWMutex
+	peersByBaggage map[string]*telemetry.Peer
+	totalKeyBytes  int // total length of the keys
 }
 
 // maxCacheBytes limits the total length of the keys in a [baggageCache]. It
@@ -126,7 +127,7 @@ const maxCacheBytes = 2 << 20
 
 func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
 	p.mu.RLock()
-	peer, ok := p.byBaggage[baggage]
+	peer, ok := p.peersByBaggage[baggage]
 	p.mu.RUnlock()
 	if ok {
 		return peer
@@ -135,12 +136,12 @@ func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
 	peer = ParseBaggage(baggage)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if existing, ok := p.byBaggage[baggage]; ok {
+	if existing, ok := p.peersByBaggage[baggage]; ok {
 		return existing
 	}
-	if p.keyBytes += len(baggage); p.byBaggage == nil || p.keyBytes > maxCacheBytes {
-		p.byBaggage, p.keyBytes = map[string]*telemetry.Peer{}, len(baggage)
+	if p.totalKeyBytes += len(baggage); p.peersByBaggage == nil || p.totalKeyBytes > maxCacheBytes {
+		p.peersByBaggage, p.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
 	}
-	p.byBaggage[baggage] = peer
+	p.peersByBaggage[baggage] = peer
 	return peer
 }

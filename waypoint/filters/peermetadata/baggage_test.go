@@ -25,12 +25,12 @@ const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"bagg
 // proxy.
 func TestDiscoveryByBaggage(t *testing.T) {
 	f := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
-	if len(Notes(f)) != 0 {
-		t.Errorf("notes %q", Notes(f))
+	if len(IgnoredSettingWarnings(f)) != 0 {
+		t.Errorf("notes %q", IgnoredSettingWarnings(f))
 	}
 	find := func(remote string, headers ...string) *telemetry.Peer {
 		x := New("CONNECT", "", headers...)
-		x.Conn.Remote = netip.MustParseAddrPort(remote)
+		x.Conn.RemoteAddr = netip.MustParseAddrPort(remote)
 		f.Request(x)
 		if x.Conn.Peer != x.Record.Source {
 			t.Error("the tunnel does not know its client")
@@ -83,8 +83,8 @@ func TestBaggagePropagation(t *testing.T) {
 	const want = "k8s.deployment.name=waypoint,service.name=waypoint,app.name=other,service.version=latest,k8s.namespace.name=shop," +
 		"k8s.cluster.name=east,k8s.instance.name=waypoint-1,cloud.region=eu,cloud.availability_zone=eu-1"
 	o := testOptions
-	if o.Baggage = peermetadata.Baggage(node); o.Baggage != want {
-		t.Errorf("baggage\n%s\nwant\n%s", o.Baggage, want)
+	if o.LocalBaggageHeader = peermetadata.Baggage(node); o.LocalBaggageHeader != want {
+		t.Errorf("baggage\n%s\nwant\n%s", o.LocalBaggageHeader, want)
 	}
 	x := New("GET", "/", "baggage: userId=alice")
 	MustCompile(t, peermetadata.HTTP(o), "n",

@@ -52,13 +52,13 @@ type Options struct {
 	// Peer returns the workload with the given address, or nil if the address
 	// is unknown. It must return the same pointer as long as the workload is
 	// unchanged, because metrics use the pointer as a key.
-	Peer func(netip.Addr) *telemetry.Peer
+	LookupPeer func(netip.Addr) *telemetry.Peer
 	// Network is the name of this proxy's network, from the node metadata
 	// NETWORK. It may be empty.
-	Network string
+	LocalNetworkName string
 	// Baggage is the value of the baggage header that describes this proxy. See
 	// [Baggage].
-	Baggage string
+	LocalBaggageHeader string
 }
 
 // HTTP returns the compiler of the HTTP filter.
@@ -67,12 +67,14 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
 		f := &httpFilter{Named: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
-		f.discoveryMethods = r.readPeerMethods("downstream_discovery", methodWorkloadDiscovery, methodBaggage)
-		r.readPeerMethods("upstream_discovery", methodWorkloadDiscovery, "upstream_filter_state")
-		f.propagateDownstream = len(r.readPeerMethods("downstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
-		f.propagateUpstream = len(r.readPeerMethods("upstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
-		f.sharedWithUpstream = r.field("shared_with_upstream").GetBoolValue()
-		f.NoteList = r.collectNotes()
+		f.discoveryMethods = r.readPeerMethods("downstream_discovery", peerMethodWorkloadDiscovery, peerMethodBaggage)
+		r.readPeerMethods("upstream_discovery", peerMethodWorkloadDiscovery, "upstream_filter_state")
+		f.propagateDownstream = len(r.readPeerMethods("downstream_propagation", peerMethodBaggage)) > 0 &&
+			o.LocalBaggageHeader != ""
+		f.propagateUpstream = len(r.readPeerMethods("upstream_propagation", peerMethodBaggage)) > 0 &&
+			o.LocalBaggageHeader != ""
+		f.sharedWithUpstream = r.consumeField("shared_with_upstream").GetBoolValue()
+		f.NoteList = r.collectWarnings()
 		if f.propagateDownstream {
 			return responseBaggageFilter{f}, nil
 		}
@@ -85,16 +87,16 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 func MetadataExchange(o Options) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.Network, error) {
 		r := configReader{fields: c.GetFields()}
-		r.field("protocol")
-		enabled := r.field("enable_discovery").GetBoolValue()
-		return &networkFilter{Named: name, options: o, discoveryEnabled: enabled, NoteList: r.collectNotes()}, nil
+		r.consumeField("protocol")
+		enabled := r.consumeField("enable_discovery").GetBoolValue()
+		return &networkFilter{Named: name, options: o, discoveryEnabled: enabled, NoteList: r.collectWarnings()}, nil
 	})
 }
 
 // These are the supported methods of peer discovery and propagation.
 const (
-	methodWorkloadDiscovery = "workload_discovery"
-	methodBaggage           = "baggage"
+	peerMethodWorkloadDiscovery = "workload_discovery"
+	peerMethodBaggage           = "baggage"
 )
 
 // A configReader reads the fields of a TypedStruct and tracks which of them
@@ -103,10 +105,10 @@ const (
 type configReader struct {
 	fields         map[string]*structpb.Value
 	consumedFields []string
-	notes          []string
+	warnings       []string
 }
 
-func (r *configReader) field(name string) *structpb.Value {
+func (r *configReader) consumeField(name string) *structpb.Value {
 	camel := camelCase(name)
 	r.consumedFields = append(r.consumedFields, name, camel)
 	if v := r.fields[name]; v != nil {
@@ -120,12 +122,12 @@ func (r *configReader) field(name string) *structpb.Value {
 // name the supported methods. Any other method is skipped and recorded as
 // unsupported configuration.
 func (r *configReader) readPeerMethods(name string, known ...string) (list []string) {
-	for i, method := range r.field(name).GetListValue().GetValues() {
+	for i, method := range r.consumeField(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
 			if j := slices.IndexFunc(known, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
 				list = append(list, known[j])
 			} else {
-				r.notes = append(r.notes, fmt.Sprintf("%s[%d].%s: not supported", name, i, kind))
+				r.warnings = append(r.warnings, fmt.Sprintf("%s[%d].%s: not supported", name, i, kind))
 			}
 		}
 	}
@@ -134,14 +136,14 @@ func (r *configReader) readPeerMethods(name string, known ...string) (list []str
 
 // collectNotes returns the sorted warnings about unsupported configuration.
 // They include a warning for each field that was never read.
-func (r *configReader) collectNotes() []string {
+func (r *configReader) collectWarnings() []string {
 	for name := range r.fields {
 		if !slices.Contains(r.consumedFields, name) {
-			r.notes = append(r.notes, name+": not supported")
+			r.warnings = append(r.warnings, name+": not supported")
 		}
 	}
-	slices.Sort(r.notes)
-	return r.notes
+	slices.Sort(r.warnings)
+	return r.warnings
 }
 
 func camelCase(name string) string {
@@ -173,26 +175,26 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if f.propagateUpstream {
-		x.Request.Fields.Set(header.Baggage, f.options.Baggage)
+		x.Request.Fields.Set(header.Baggage, f.options.LocalBaggageHeader)
 	}
 	return filter.Continue
 }
 
 func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 	network, ok := x.Request.Get("x-forwarded-network")
-	otherNetwork := ok && network != f.options.Network
+	otherNetwork := ok && network != f.options.LocalNetworkName
 	for _, method := range f.discoveryMethods {
 		var peer *telemetry.Peer
 		switch {
-		case method == methodBaggage:
-			if value, ok := x.Request.Get(methodBaggage); ok {
+		case method == peerMethodBaggage:
+			if value, ok := x.Request.Get(peerMethodBaggage); ok {
 				peer = f.baggageCache.lookup(value)
 			}
 		case otherNetwork:
 		case x.Record.Source != nil: // already looked up for the connection
 			peer = x.Record.Source
 		default:
-			peer = f.options.Peer(x.Conn.Remote.Addr().Unmap())
+			peer = f.options.LookupPeer(x.Conn.RemoteAddr.Addr().Unmap())
 		}
 		if peer != nil {
 			return peer
@@ -207,7 +209,7 @@ type responseBaggageFilter struct{ *httpFilter }
 
 // Response sets the baggage header that describes this proxy.
 func (f responseBaggageFilter) Response(x *filter.Exchange) {
-	x.Response.Fields.Set(header.Baggage, f.options.Baggage)
+	x.Response.Fields.Set(header.Baggage, f.options.LocalBaggageHeader)
 }
 
 type networkFilter struct {
@@ -220,7 +222,7 @@ type networkFilter struct {
 // Connect identifies the client's workload. It never denies the connection.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.discoveryEnabled && c.Peer == nil {
-		c.Peer = f.options.Peer(c.Remote.Addr().Unmap())
+		c.Peer = f.options.LookupPeer(c.RemoteAddr.Addr().Unmap())
 	}
 	return nil
 }

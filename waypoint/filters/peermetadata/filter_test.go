@@ -14,7 +14,7 @@ import (
 
 var (
 	webPeer     = &telemetry.Peer{Workload: "web"}
-	testOptions = peermetadata.Options{Network: "here", Peer: func(a netip.Addr) *telemetry.Peer {
+	testOptions = peermetadata.Options{LocalNetworkName: "here", LookupPeer: func(a netip.Addr) *telemetry.Peer {
 		if a == netip.MustParseAddr("10.0.0.1") {
 			return webPeer
 		}
@@ -58,7 +58,7 @@ func TestWorkloadDiscovery(t *testing.T) {
 			f := MustCompile(t, peermetadata.HTTP(testOptions), "waypoint_downstream_peer_metadata",
 				ParseJSON(t, &structpb.Struct{}, c.config))
 			x := New("GET", "/", c.headers...)
-			x.Conn.Remote = netip.MustParseAddrPort(c.remote)
+			x.Conn.RemoteAddr = netip.MustParseAddrPort(c.remote)
 			f.Request(x)
 			if x.Record.Source != c.want {
 				t.Errorf("source %+v, want %+v", x.Record.Source, c.want)
@@ -66,8 +66,8 @@ func TestWorkloadDiscovery(t *testing.T) {
 			if x.Conn.Peer != nil {
 				t.Error("a request wrote to the connection of others")
 			}
-			if !reflect.DeepEqual(Notes(f), c.notes) {
-				t.Errorf("notes %q, want %q", Notes(f), c.notes)
+			if !reflect.DeepEqual(IgnoredSettingWarnings(f), c.notes) {
+				t.Errorf("notes %q, want %q", IgnoredSettingWarnings(f), c.notes)
 			}
 		})
 	}
@@ -91,13 +91,13 @@ func TestMetadataExchange(t *testing.T) {
 	f := MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"enable_discovery":true,"protocol":"istio-peer-exchange"}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || c.Peer != webPeer || len(Notes(f)) != 0 {
-		t.Errorf("peer %+v, notes %q", c.Peer, Notes(f))
+	if f.Connect(c) != nil || c.Peer != webPeer || len(IgnoredSettingWarnings(f)) != 0 {
+		t.Errorf("peer %+v, notes %q", c.Peer, IgnoredSettingWarnings(f))
 	}
 	f = MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
 	c = New("GET", "/").Conn
-	if f.Connect(c) != nil || c.Peer != nil || len(Notes(f)) != 1 {
-		t.Errorf("without enable_discovery: peer %+v, notes %q", c.Peer, Notes(f))
+	if f.Connect(c) != nil || c.Peer != nil || len(IgnoredSettingWarnings(f)) != 1 {
+		t.Errorf("without enable_discovery: peer %+v, notes %q", c.Peer, IgnoredSettingWarnings(f))
 	}
 }

@@ -56,28 +56,28 @@ import (
 func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
 	o := deps.WithDefaults()
 	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) {
-		return compile(name, c, o)
+		return compileFilter(name, c, o)
 	})
-	return filter.WithPerRoute(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
+	return filter.WithPerRouteConfig(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // defaultTimeout is Envoy's default timeout for a call to the rate limit
 // service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
+func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requestType: c.GetRequestType(),
-		timeout:           xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
-		enabled:           callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
-		enforced:          callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
-		overLimitStatus:   http.StatusTooManyRequests,
-		errorStatus:       cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
-		sendLimitHeaders:  c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
-		sendRetryAfter:    c.GetEnableRetryAfterHeader(),
-		sendLimitedHeader: !c.GetDisableXEnvoyRatelimitedHeader(),
-		metadataNamespace: cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"),
-		statPrefix:        c.GetStatPrefix(),
+		Deps: o, Named: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(), requestType: c.GetRequestType(),
+		timeout:                    xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
+		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
+		overLimitStatus:            http.StatusTooManyRequests,
+		errorStatus:                cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
+		sendXRateLimitHeaders:      c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
+		sendRetryAfter:             c.GetEnableRetryAfterHeader(),
+		sendEnvoyRateLimitedHeader: !c.GetDisableXEnvoyRatelimitedHeader(),
+		metadataNamespace:          cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"),
+		statPrefix:                 c.GetStatPrefix(),
 	}
 	if c.GetFailureModeDeny() {
 		f.failureModeDeny = callout.AllRequests
@@ -99,11 +99,12 @@ func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP
 	if f.service, err = rpc.NewService(c.GetRateLimitService().GetGrpcService()); err != nil {
 		return nil, fmt.Errorf("rate_limit_service.grpc_service.%w", err)
 	}
-	if f.rateLimits, f.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes); err != nil {
+	if f.rateLimits, f.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions); err != nil {
 		return nil, err
 	}
 	var notes []string
-	f.responseHeaders, notes, err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o.Routes)
+	f.responseHeaders, notes, err = route.CompileHeaders("response_headers",
+		c.GetResponseHeadersToAdd(), o.RouteOptions)
 	f.NoteList = append(f.NoteList, notes...)
 	return f, err
 }
@@ -125,7 +126,7 @@ func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Deps) (any, error) {
 		r.virtualHostLimitMode = route.HostLimitsIgnore
 	}
 	var err error
-	r.rateLimits, r.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes)
+	r.rateLimits, r.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions)
 	return r, err
 }
 
@@ -136,20 +137,20 @@ type httpFilter struct {
 	service *rpc.Service
 	timeout time.Duration // 0 for no timeout
 
-	domain      string
-	stage       uint32
-	requestType string
-	rateLimits  []route.RateLimit // if empty, the route's rate_limits apply
+	domain         string
+	rateLimitStage uint32
+	requestType    string
+	rateLimits     []route.RateLimit // if empty, the route's rate_limits apply
 
-	enabled, enforced, failureModeDeny callout.Fraction
+	enabledFraction, enforcedFraction, failureModeDeny callout.Fraction
 
-	overLimitStatus, errorStatus                        int
-	grpcStatus                                          telemetry.GRPCStatus
-	responseHeaders                                     route.HeaderOps // response_headers_to_add
-	sendLimitedHeader, sendLimitHeaders, sendRetryAfter bool
-	metadataNamespace, statPrefix                       string
+	overLimitStatus, errorStatus                                      int
+	grpcStatus                                                        telemetry.GRPCStatus
+	responseHeaders                                                   route.HeaderOps // response_headers_to_add
+	sendEnvoyRateLimitedHeader, sendXRateLimitHeaders, sendRetryAfter bool
+	metadataNamespace, statPrefix                                     string
 
-	streamDoneCalls atomic.Int64 // in-flight calls for finished requests
+	inFlightStreamDoneCalls atomic.Int64 // in-flight calls for finished requests
 }
 
 // A requestState holds the data that the filter keeps for a request until it
@@ -161,40 +162,40 @@ type requestState struct {
 
 // Request calls the rate limit service and applies its decision to the request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if !f.enabled.Sample() || !f.matchesRequestType(x) {
+	if !f.enabledFraction.Sample() || !f.matchesRequestType(x) {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
 	if q.skippedLimitsOfOtherPhase {
-		x.SetLocal(f, &requestState{hasStreamDoneLimits: true})
+		x.SetPerFilterValue(f, &requestState{hasStreamDoneLimits: true})
 	}
 	if len(q.descriptors) == 0 {
 		return filter.Continue
 	}
 	a, err := f.callService(x, q.toProto(x))
 	if errors.Is(err, callout.ErrAborted) {
-		x.SetLocal(f, nil)
+		x.SetPerFilterValue(f, nil)
 		return filter.Abandon
 	}
 	f.recordCallResult(err)
 	if err != nil {
-		f.incCounter("error", q.cluster)
+		f.incCounter("error", q.upstreamCluster)
 		if f.failureModeDeny.Sample() {
-			return x.Reply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error",
-				Flag:  telemetry.FlagRateLimitServiceError,
-				Cause: failures.RateLimitService, Reason: err.Error()})
+			return x.Reply(filter.Reply{Status: f.errorStatus, ResponseCodeDetails: "rate_limiter_error",
+				ResponseFlag: telemetry.FlagRateLimitServiceError,
+				Cause:        failures.RateLimitService, Reason: err.Error()})
 		}
-		f.incCounter("failure_mode_allowed", q.cluster)
+		f.incCounter("failure_mode_allowed", q.upstreamCluster)
 		return filter.Continue
 	}
 	x.Metadata.Merge(f.metadataNamespace, a.GetDynamicMetadata())
 	overLimit := a.GetOverallCode() == servicev3.RateLimitResponse_OVER_LIMIT
 	headers := f.headersToAdd(a, q.descriptors, overLimit)
 	if !overLimit {
-		f.incCounter("ok", q.cluster)
+		f.incCounter("ok", q.upstreamCluster)
 	} else {
-		f.incCounter("over_limit", q.cluster)
-		if f.enforced.Sample() {
+		f.incCounter("over_limit", q.upstreamCluster)
+		if f.enforcedFraction.Sample() {
 			return f.replyOverLimit(x, a, headers)
 		}
 	}
@@ -204,7 +205,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetLocal(f, &requestState{headers, q.skippedLimitsOfOtherPhase})
+		x.SetPerFilterValue(f, &requestState{headers, q.skippedLimitsOfOtherPhase})
 	}
 	return filter.Continue
 }
@@ -229,15 +230,15 @@ func (f *httpFilter) replyOverLimit(
 	}
 	return x.Reply(filter.Reply{
 		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()),
-		Details: "request_rate_limited",
-		Flag:    telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
+		ResponseCodeDetails: "request_rate_limited",
+		ResponseFlag:        telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
 	})
 }
 
 // Response adds the response headers that resulted from the call to the rate
 // limit service.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	k, ok := x.Local(f).(*requestState)
+	k, ok := x.PerFilterValue(f).(*requestState)
 	if !ok {
 		return
 	}
@@ -249,8 +250,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish reports the finished request to the service if any of its limits has
 // apply_on_stream_done.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	k, ok := x.Local(f).(*requestState)
-	x.SetLocal(f, nil)
+	k, ok := x.PerFilterValue(f).(*requestState)
+	x.SetPerFilterValue(f, nil)
 	if ok && k.hasStreamDoneLimits {
 		f.reportStreamDone(x)
 	}

@@ -43,7 +43,7 @@ type fakeService struct {
 	hangStarted  chan struct{} // if not nil, a call closes it and hangs
 	requests     []*servicev3.RateLimitRequest
 	lastMetadata metadata.MD
-	calls        chan struct{}
+	callReceived chan struct{}
 }
 
 func (s *fakeService) ShouldRateLimit(
@@ -54,7 +54,7 @@ func (s *fakeService) ShouldRateLimit(
 	s.lastMetadata, _ = metadata.FromIncomingContext(ctx)
 	response, err, hang := s.responseJSON, s.err, s.hangStarted
 	s.mu.Unlock()
-	s.calls <- struct{}{}
+	s.callReceived <- struct{}{}
 	if hang != nil {
 		close(hang)
 		<-ctx.Done()
@@ -68,19 +68,19 @@ func (s *fakeService) ShouldRateLimit(
 }
 
 // update calls change with the service's lock held.
-func (s *fakeService) update(change func(s *fakeService)) {
+func (s *fakeService) updateWithLock(change func(s *fakeService)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(s)
 }
 
 func (s *fakeService) setResponse(response string) {
-	s.update(func(s *fakeService) { s.responseJSON, s.err = response, nil })
+	s.updateWithLock(func(s *fakeService) { s.responseJSON, s.err = response, nil })
 }
 
 // requestCount returns the number of requests that the service has received.
 func (s *fakeService) requestCount() (n int) {
-	s.update(func(s *fakeService) { n = len(s.requests) })
+	s.updateWithLock(func(s *fakeService) { n = len(s.requests) })
 	return n
 }
 
@@ -117,7 +117,7 @@ const filterName = "envoy.filters.http.ratelimit"
 
 func newFixture(t *testing.T) *rateLimitFixture {
 	w := &rateLimitFixture{
-		t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, calls: make(chan struct{}, 100)},
+		t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, callReceived: make(chan struct{}, 100)},
 		stats: metrics.NewStats(),
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -150,7 +150,7 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		"shop":                       to("shop", "127.0.0.1:1", compiled.UpstreamHTTP1),
 	}})
 	w.compiler = HTTP(deps.Deps{
-		Stats: w.stats, Clusters: clusters, Routes: route.Options{NodeCluster: "waypoint.shop"},
+		Stats: w.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
 	})
 	return w
 }
@@ -222,7 +222,7 @@ func TestAllowed(t *testing.T) {
 		`{"overall_code":"OK","request_headers_to_add":[{"key":"X-Plan","value":"gold"},{"key":"transfer-encoding","value":"chunked"}],
 		"response_headers_to_add":[{"key":"x-left","value":"7"},{"key":"content-length","value":"9"}],"dynamic_metadata":{"plan":"gold"}}`)
 	x := w.newRequest(perUserLimits, "x-user: joe")
-	x.State.Set(hitsAddendKey, "4", filter.NotShared)
+	x.State.Set(hitsAddendKey, "4", filter.NotSharedWithUpstream)
 	r, headers := runFilter(f, x)
 	if r != nil || headers != "x-left 7" {
 		t.Errorf("%+v, headers %s", r, headers)
@@ -231,7 +231,7 @@ func TestAllowed(t *testing.T) {
 		t.Errorf("asked %s", got)
 	}
 	var head metadata.MD
-	w.service.update(func(s *fakeService) { head = s.lastMetadata })
+	w.service.updateWithLock(func(s *fakeService) { head = s.lastMetadata })
 	if a, m := head[":authority"], head["x-token"]; a[0] != "limits.shop" || m[0] != "t" {
 		t.Errorf("authority %q, metadata %q", a, m)
 	}
@@ -260,8 +260,8 @@ func TestOverLimit(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
-	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" ||
-		r.Flag != telemetry.FlagRateLimited {
+	if r == nil || r.Status != 429 || r.Body != "slower" || r.ResponseCodeDetails != "request_rate_limited" ||
+		r.ResponseFlag != telemetry.FlagRateLimited {
 		t.Fatalf("%+v", r)
 	}
 	if headers != "content-type text/x x-envoy-ratelimited true" {
@@ -303,15 +303,16 @@ func TestOverLimit(t *testing.T) {
 
 func TestServiceFailure(t *testing.T) {
 	w := newFixture(t)
-	w.service.update(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
+	w.service.updateWithLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
 	for _, to := range []string{serviceCluster, "closed", "http1", "not there"} {
 		if r, _ := runFilter(w.buildFilter(to, ""), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
 			t.Errorf("%s: %+v", to, r)
 		}
 		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`),
 			w.newRequest(perUserLimits, "x-user: joe"))
-		if r == nil || r.Status != 500 || r.Body != "" || headers != "" || r.Details != "rate_limiter_error" ||
-			r.Flag != telemetry.FlagRateLimitServiceError {
+		if r == nil || r.Status != 500 || r.Body != "" || headers != "" ||
+			r.ResponseCodeDetails != "rate_limiter_error" ||
+			r.ResponseFlag != telemetry.FlagRateLimitServiceError {
 			t.Errorf("%s: %+v %s", to, r, headers)
 		}
 	}
@@ -330,10 +331,11 @@ func TestServiceFailure(t *testing.T) {
 
 func TestTimeout(t *testing.T) {
 	w := newFixture(t)
-	w.service.update(func(s *fakeService) { s.hangStarted = make(chan struct{}) })
+	w.service.updateWithLock(func(s *fakeService) { s.hangStarted = make(chan struct{}) })
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even reach the service
-	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Details != "rate_limiter_error" {
+	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil ||
+		r.ResponseCodeDetails != "rate_limiter_error" {
 		t.Errorf("%+v", r)
 	}
 }
@@ -341,15 +343,15 @@ func TestTimeout(t *testing.T) {
 func TestClientDisconnectsDuringCall(t *testing.T) {
 	w := newFixture(t)
 	hang := make(chan struct{})
-	w.service.update(func(s *fakeService) { s.hangStarted = hang })
+	w.service.updateWithLock(func(s *fakeService) { s.hangStarted = hang })
 	x := w.newRequest(perUserLimits, "x-user: joe")
-	CallbacksOf(x).Abort = hang
+	CallbacksOf(x).ClientAbortSignal = hang
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)
 	if r, _ := runFilter(f, x); r != nil {
 		t.Errorf("%+v", r)
 	}
 	w.expectCounters(map[string]uint64{"error": 0})
-	CallbacksOf(x).Aborted = true
+	CallbacksOf(x).ClientAborted = true
 	if _, err := f.(*httpFilter).callService(x, &servicev3.RateLimitRequest{}); !errors.Is(err, callout.ErrAborted) {
 		t.Error(err)
 	}
@@ -368,10 +370,10 @@ func TestRateLimitPrecedence(t *testing.T) {
 		{filterLimits, ``, staged, "shop generic_key=filter"},
 		{filterLimits, `{"rate_limits":[{"actions":[{"remote_address":{}}]}]}`, staged, "shop remote_address=10.0.0.1"},
 	} {
-		w.service.update(func(s *fakeService) { s.requests = nil })
+		w.service.updateWithLock(func(s *fakeService) { s.requests = nil })
 		x := w.newRequest(c.limits)
 		if c.route != "" {
-			r, err := w.compiler.NewRoute(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
+			r, err := w.compiler.NewPerRouteConfig(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -397,7 +399,7 @@ func TestApplyOnStreamDone(t *testing.T) {
 	}
 	x.Record.BytesSent = 123
 	f.(filter.Finisher).Finish(x)
-	<-w.service.calls
+	<-w.service.callReceived
 	w.service.mu.Lock()
 	defer w.service.mu.Unlock()
 	if d := w.service.requests[0].GetDescriptors(); len(d) != 1 || d[0].GetHitsAddend().GetValue() != 123 {

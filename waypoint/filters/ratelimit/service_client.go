@@ -24,9 +24,9 @@ const hitsAddendKey = "envoy.ratelimit.hits_addend"
 // A limitQuery holds the data that is sent to the rate limit service for one
 // request.
 type limitQuery struct {
-	domain      string
-	descriptors []route.Descriptor
-	cluster     string // the request's upstream cluster
+	domain          string
+	descriptors     []route.Descriptor
+	upstreamCluster string // the request's upstream cluster
 	// skippedLimitsOfOtherPhase is true if some limits were skipped because
 	// they apply in the other phase. The two phases are the start of the
 	// request and, with apply_on_stream_done, its end.
@@ -43,7 +43,7 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 	if matched == nil || matched.Forward == nil || f.Clusters.Get(clusterName) == nil {
 		return q
 	}
-	q.domain, q.cluster = f.domain, clusterName
+	q.domain, q.upstreamCluster = f.domain, clusterName
 	rateLimits, hosts := f.rateLimits, route.HostLimitsFallback
 	if routeConfig, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
 		hosts = routeConfig.virtualHostLimitMode
@@ -57,8 +57,8 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 		return q
 	}
 	routeLimits, vhostLimits := matched.RateLimits(hosts)
-	q.addDescriptors(routeLimits, f.stage, x, done)
-	q.addDescriptors(vhostLimits, f.stage, x, done)
+	q.addDescriptors(routeLimits, f.rateLimitStage, x, done)
+	q.addDescriptors(vhostLimits, f.rateLimitStage, x, done)
 	return q
 }
 
@@ -139,13 +139,13 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 	if len(query.descriptors) == 0 {
 		return
 	}
-	if f.streamDoneCalls.Add(1) > maxStreamDoneCalls {
-		f.streamDoneCalls.Add(-1)
+	if f.inFlightStreamDoneCalls.Add(1) > maxStreamDoneCalls {
+		f.inFlightStreamDoneCalls.Add(-1)
 		return
 	}
 	q, timeout := query.toProto(x), cmp.Or(f.timeout, streamDoneTimeout)
 	go func() {
-		defer f.streamDoneCalls.Add(-1)
+		defer f.inFlightStreamDoneCalls.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		f.recordCallResult(f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q,
@@ -154,7 +154,7 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 }
 
 func (f *httpFilter) recordCallResult(err error) {
-	f.Outages.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
+	f.OutageTracker.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
 }
 
 // headersToAdd returns the headers that the rate limit service's response adds
@@ -166,7 +166,7 @@ func (f *httpFilter) headersToAdd(
 	for _, h := range a.GetResponseHeadersToAdd() {
 		list = callout.AppendHeader(list, h.GetKey(), callout.HeaderValue(h))
 	}
-	if overLimit && f.sendLimitedHeader {
+	if overLimit && f.sendEnvoyRateLimitedHeader {
 		list = append(list, "x-envoy-ratelimited", "true")
 	}
 	return append(list, f.rateLimitHeaders(a.GetStatuses(), descriptors)...)
@@ -188,7 +188,7 @@ func (f *httpFilter) rateLimitHeaders(
 		if l == nil {
 			continue
 		}
-		send := f.sendLimitHeaders
+		send := f.sendXRateLimitHeaders
 		if i < len(descriptors) && descriptors[i].HeaderMode != route.LimitHeadersDefault {
 			send = descriptors[i].HeaderMode == route.LimitHeadersOn
 		}

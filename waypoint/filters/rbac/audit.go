@@ -15,15 +15,15 @@ type auditLine struct {
 	Timestamp time.Time `json:"timestamp"`
 	// Filter is the name of the filter that made the decision. gRPC uses this
 	// field for the name of its policy file.
-	Filter      string `json:"policy_name"`
-	MatchedRule string `json:"matched_rule"` // empty if no policy matched
-	Authorized  bool   `json:"authorized"`
-	Shadow      bool   `json:"shadow,omitempty"` // decided by shadow rules, so not enforced
-	Principal   string `json:"principal"`
-	Source      string `json:"source,omitempty"`
-	Destination string `json:"destination,omitempty"`
-	Method      string `json:"method,omitempty"`
-	Authority   string `json:"authority,omitempty"`
+	FilterName       string `json:"policy_name"`
+	MatchedRule      string `json:"matched_rule"` // empty if no policy matched
+	Authorized       bool   `json:"authorized"`
+	IsShadowDecision bool   `json:"shadow,omitempty"` // decided by shadow rules, so not enforced
+	Principal        string `json:"principal"`
+	Source           string `json:"source,omitempty"`
+	Destination      string `json:"destination,omitempty"`
+	Method           string `json:"method,omitempty"`
+	Authority        string `json:"authority,omitempty"`
 	// Path omits the query, which may contain sensitive data.
 	Path string `json:"rpc_method,omitempty"`
 }
@@ -33,8 +33,9 @@ type auditLine struct {
 func writeAuditLine(w io.Writer, name string, q *authzQuery, d *authz.Decision, shadow bool) {
 	r := &q.request
 	line := auditLine{
-		Timestamp: time.Now().UTC(), Filter: name, MatchedRule: d.Policy, Authorized: d.Allowed, Shadow: shadow,
-		Method: r.Method, Authority: r.Authority, Path: withoutQuery(r.Path),
+		Timestamp: time.Now().UTC(), FilterName: name, MatchedRule: d.Policy, Authorized: d.Allowed,
+		IsShadowDecision: shadow,
+		Method:           r.Method, Authority: r.Authority, Path: pathWithoutQuery(r.Path),
 	}
 	line.Principal, _ = q.FilterState(authz.PeerPrincipal)
 	if line.Principal == "" && r.Peer != nil && len(r.Peer.URISANs) > 0 {
@@ -53,7 +54,7 @@ func writeAuditLine(w io.Writer, name string, q *authzQuery, d *authz.Decision, 
 	_, _ = w.Write(append(b, '\n')) // a write error must not affect the decision
 }
 
-func withoutQuery(path string) string {
+func pathWithoutQuery(path string) string {
 	for i := range len(path) {
 		if path[i] == '?' || path[i] == '#' {
 			return path[:i]

@@ -56,12 +56,12 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		conn.NeededLogDetails = c.wanted
 		passes := f.Connect(conn) == nil
 		policy := ""
-		if conn.Authz.Verdict != nil {
-			policy = conn.Authz.Policy
+		if conn.LastAuthzDecision.Verdict != nil {
+			policy = conn.LastAuthzDecision.Policy
 		}
-		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.Authz.Detail == "") ||
-			!strings.Contains(conn.Authz.Detail, c.detail) {
-			t.Errorf("%s: passes %t, policy %q, detail %q", c.config, passes, policy, conn.Authz.Detail)
+		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.LastAuthzDecision.Detail == "") ||
+			!strings.Contains(conn.LastAuthzDecision.Detail, c.detail) {
+			t.Errorf("%s: passes %t, policy %q, detail %q", c.config, passes, policy, conn.LastAuthzDecision.Detail)
 		}
 	}
 }
@@ -102,8 +102,8 @@ func TestReasonKeepsTrailingDot(t *testing.T) {
 			singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
 	conn.RequestedServerName, conn.NeededLogDetails = "shop.example.", telemetry.WantReasons
-	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
-		t.Errorf("denial %v, reason %q", d, conn.Authz.Detail)
+	if d := f.Connect(conn); d != nil || !strings.Contains(conn.LastAuthzDecision.Detail, `"shop.example."`) {
+		t.Errorf("denial %v, reason %q", d, conn.LastAuthzDecision.Detail)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestUnknownDestinationMatchesDeny(t *testing.T) {
 			singlePolicyJSON("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`,
 				matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
-	conn.Local = netip.AddrPort{}
+	conn.LocalAddr = netip.AddrPort{}
 	if f.Connect(conn) == nil {
 		t.Error("passes")
 	}
@@ -185,12 +185,12 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		{"nobody known", func(c *filter.Conn) { c.State = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
 		{
 			"an address that is not known",
-			func(c *filter.Conn) { c.State, c.Remote = filter.State{}, netip.AddrPort{} }, "", "", "",
+			func(c *filter.Conn) { c.State, c.RemoteAddr = filter.State{}, netip.AddrPort{} }, "", "", "",
 		},
 	} {
 		var audit, log strings.Builder
 		events := eventlog.New(slog.New(slog.NewJSONHandler(&log, nil)))
-		o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &audit, Denials: rbac.NewDenialLogger(events)}
+		o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &audit, DenialLogger: rbac.NewDenialLogger(events)}
 		f := MustCompile(t, rbac.Network(o), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
 		conn := New("GET", "/").Conn
@@ -240,7 +240,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 // covers all RBAC filters of the request.
 func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	stats := metrics.NewStats()
-	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStats("inbound", "n",
+	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStatPrefix("inbound", "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]",
 			methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+
 			singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
@@ -309,7 +309,7 @@ func TestPerRouteShadowStatPrefix(t *testing.T) {
 	for prefix, key := range map[string]string{
 		"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result",
 	} {
-		r, err := rbac.HTTP(rbac.Options{}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
+		r, err := rbac.HTTP(rbac.Options{}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 			`{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
 		if err != nil {
 			t.Fatal(err)

@@ -21,7 +21,7 @@ const extAuthzStatPrefix = "istio_ext_authz_"
 //
 // Call NewCustomOutcome once for each policy and result, and reuse the returned
 // value.
-func NewCustomOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *PolicyOutcome {
+func NewCustomPolicyOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *PolicyOutcome {
 	v := &PolicyOutcome{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {
 		return v
@@ -48,7 +48,7 @@ func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *PolicyOutcome, reaso
 
 // RecordConn is like [DenialLogger.RecordRequest], but for a connection.
 func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason string) {
-	if v.record(&c.Authz, reason); !v.Allowed {
+	if v.record(&c.LastAuthzDecision, reason); !v.Allowed {
 		q := newConnQuery(c)
 		defer q.release()
 		d.logDenial(q, v, reason, nil)

@@ -12,7 +12,7 @@ import (
 // names.
 type decisionCounters struct {
 	stats        *metrics.Stats
-	prefix       string // includes the trailing dot
+	statPrefix   string // includes the trailing dot
 	shadowPrefix string // "shadow_", or "" for enforced rules
 
 	allowed, denied *metrics.Counter
@@ -20,7 +20,7 @@ type decisionCounters struct {
 	mu sync.RWMutex
 	// perPolicy holds the denied and the allowed counters, by policy name. As
 	// in Envoy, each counter is created on first use.
-	perPolicy [2]map[string]*metrics.Counter
+	countersByPolicy [2]map[string]*metrics.Counter
 }
 
 // newDecisionCounters creates the counters of allowed and denied requests for
@@ -31,9 +31,10 @@ func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *dec
 	if prefix != "" && !strings.HasSuffix(prefix, ".") {
 		prefix += "."
 	}
-	c := &decisionCounters{stats: stats, prefix: base + prefix, shadowPrefix: shadow}
-	c.allowed, c.denied = stats.EnvoyCounter(c.prefix+shadow+"allowed"), stats.EnvoyCounter(c.prefix+shadow+"denied")
-	c.perPolicy = [2]map[string]*metrics.Counter{{}, {}}
+	c := &decisionCounters{stats: stats, statPrefix: base + prefix, shadowPrefix: shadow}
+	c.allowed, c.denied = stats.EnvoyCounter(c.statPrefix+shadow+"allowed"),
+		stats.EnvoyCounter(c.statPrefix+shadow+"denied")
+	c.countersByPolicy = [2]map[string]*metrics.Counter{{}, {}}
 	return c
 }
 
@@ -51,7 +52,7 @@ func (c *decisionCounters) countDecision(d *authz.Decision, perPolicy bool) {
 // policyCounter returns the counter for the policy and the result of d,
 // creating it if necessary.
 func (c *decisionCounters) policyCounter(d *authz.Decision) *metrics.Counter {
-	by := c.perPolicy[boolToIndex(d.Allowed)]
+	by := c.countersByPolicy[boolToIndex(d.Allowed)]
 	c.mu.RLock()
 	counter := by[d.Policy]
 	c.mu.RUnlock()
@@ -62,7 +63,7 @@ func (c *decisionCounters) policyCounter(d *authz.Decision) *metrics.Counter {
 	defer c.mu.Unlock()
 	if by[d.Policy] == nil {
 		result := [2]string{"denied", "allowed"}[boolToIndex(d.Allowed)]
-		by[d.Policy] = c.stats.EnvoyCounter(c.prefix + "policy." + d.Policy + "." + c.shadowPrefix + result)
+		by[d.Policy] = c.stats.EnvoyCounter(c.statPrefix + "policy." + d.Policy + "." + c.shadowPrefix + result)
 	}
 	return by[d.Policy]
 }

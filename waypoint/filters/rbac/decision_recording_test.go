@@ -52,14 +52,16 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 			"request": `request="GET /" host=shop.example `, "connection": "",
 		} {
 			l, x := newDenialRecorder(), New("GET", "/")
-			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed},
-				c.dryRun, l.Decisions)
+			v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{
+				Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed,
+			},
+				c.dryRun, l.DecisionMetrics)
 			a := &x.Record.Authz
 			if subject == "request" {
-				l.Denials.RecordRequest(x, v, c.reason)
+				l.DenialLogger.RecordRequest(x, v, c.reason)
 			} else {
-				l.Denials.RecordConn(x.Conn, v, c.reason)
-				a = &x.Conn.Authz
+				l.DenialLogger.RecordConn(x.Conn, v, c.reason)
+				a = &x.Conn.LastAuthzDecision
 			}
 			record, line := "", ""
 			if a.Verdict != nil {
@@ -68,7 +70,7 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 			if record != c.record {
 				t.Errorf("%s: record %q, want %q", subject, record, c.record)
 			}
-			if got, want := formatDecisionSeries(l.Decisions), "shop/opa CUSTOM "+c.series+" 1"; got != want {
+			if got, want := formatDecisionSeries(l.DecisionMetrics), "shop/opa CUSTOM "+c.series+" 1"; got != want {
 				t.Errorf("%s: series %q, want %q", subject, got, want)
 			}
 			if c.message != "" {
@@ -86,7 +88,7 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 func TestCustomOutcomeWithoutMetric(t *testing.T) {
 	x := New("GET", "/")
 	rbac.NewDenialLogger(nil).RecordRequest(x,
-		rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
+		rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
 	if got := formatAuthz(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
 		t.Error(got)
 	}
@@ -107,9 +109,9 @@ func TestDenialLogGrouping(t *testing.T) {
 	} {
 		l := newDenialRecorder()
 		for _, d := range []denial{first, second} {
-			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"},
-				false, l.Decisions)
-			l.Denials.RecordRequest(New(d.method, d.path), v, d.reason)
+			v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"},
+				false, l.DecisionMetrics)
+			l.DenialLogger.RecordRequest(New(d.method, d.path), v, d.reason)
 		}
 		if lines := l.flushLines(t); len(lines) != want {
 			t.Errorf("%v: lines %q, want %d", second, lines, want)
@@ -136,7 +138,7 @@ func TestShadowRuleReporting(t *testing.T) {
 			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
 				t.Errorf("%s %s: result %q", namespace, config, got)
 			}
-			if got := formatDecisionSeries(l.Decisions); got != c.series {
+			if got := formatDecisionSeries(l.DecisionMetrics); got != c.series {
 				t.Errorf("%s %s: series %q", namespace, config, got)
 			}
 			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
@@ -156,7 +158,7 @@ func TestShadowRuleReporting(t *testing.T) {
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",`+config+`}`))
 		network.Connect(x.Conn)
 		check(l, network, &x.Conn.Metadata, "envoy.filters.network.rbac")
-		if notes := Notes(network); (len(notes) > 0) != c.noted {
+		if notes := IgnoredSettingWarnings(network); (len(notes) > 0) != c.noted {
 			t.Errorf("%s: notes %q", config, notes)
 		}
 	}
@@ -198,9 +200,9 @@ func TestRecordedPolicyAcrossFilters(t *testing.T) {
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64
 	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })
-	f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats(), Decisions: d}), "n",
+	f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats(), DecisionMetrics: d}), "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
-	v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
+	v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()
 	if got := formatDecisionSeries(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
 		t.Errorf("while they are in use: %q", got)

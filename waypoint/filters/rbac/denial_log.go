@@ -27,8 +27,8 @@ import (
 type DenialLogger struct {
 	events *eventlog.Log
 
-	mu           sync.Mutex
-	clauseBudget tokenBucket // limits the clauses evaluated for reasons
+	mu                     sync.Mutex
+	explanationRateLimiter tokenBucket // limits the clauses evaluated for reasons
 }
 
 const (
@@ -39,11 +39,11 @@ const (
 	// clausesPerSecond limits the rate at which policy clauses are evaluated
 	// for explanations. At half a microsecond per clause, that is 5% of one
 	// CPU.
-	clausesPerSecond = 100_000
+	explainedClausesPerSecond = 100_000
 	// explanationBaseCost is the fixed cost of one explanation, measured in
 	// clauses. Formatting the sentence takes as long as evaluating that many
 	// clauses.
-	explanationBaseCost = 20
+	baseClausesPerExplanation = 20
 )
 
 // NewDenialLogger returns a DenialLogger that writes to events. If events is
@@ -55,15 +55,15 @@ func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{
 // to save CPU time, and it returns "" if that limit has been reached.
 func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
 	d.mu.Lock()
-	clauses := d.clauseBudget.take(now, clausesPerSecond,
-		maxClausesPerExplanation+explanationBaseCost) - explanationBaseCost
+	clauses := d.explanationRateLimiter.take(now, explainedClausesPerSecond,
+		maxClausesPerExplanation+baseClausesPerExplanation) - baseClausesPerExplanation
 	d.mu.Unlock()
 	if clauses <= 0 {
 		return ""
 	}
 	w := set.Why(&q.request, clauses)
 	d.mu.Lock()
-	d.clauseBudget.refund(clauses - w.Spent)
+	d.explanationRateLimiter.refund(clauses - w.Spent)
 	d.mu.Unlock()
 	return reasontext.Explain(w)
 }
@@ -71,10 +71,10 @@ func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now 
 // A denialEvent is the log entry for one denial. Its strings are copies, so it
 // can outlive the request.
 type denialEvent struct {
-	message                             string
-	request, host, source, policy, rule string
-	reason, requestID                   string
-	destination                         netip.AddrPort
+	message                                    string
+	requestSummary, host, source, policy, rule string
+	reason, requestID                          string
+	destination                                netip.AddrPort
 }
 
 // maxLoggedValueLen is the number of bytes to which client-controlled values
@@ -109,10 +109,10 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 	if q.exchange == nil {
 		// A connection has no record yet, and its destination selects the
 		// chain.
-		kind.Chain = q.request.Destination.String()
+		kind.FilterChain = q.request.Destination.String()
 	} else {
-		kind.Chain = q.exchange.Record.FilterChain
-		kind.ReasonHash += eventlog.HashReason(q.request.Method + " " + withoutQuery(q.request.Path))
+		kind.FilterChain = q.exchange.Record.FilterChain
+		kind.ReasonHash += eventlog.HashReason(q.request.Method + " " + pathWithoutQuery(q.request.Path))
 	}
 	if v.Rule != "" {
 		kind.Cause += " " + v.Rule
@@ -134,12 +134,12 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 		l.source = q.request.SourceIP.String()
 	}
 	if q.exchange != nil {
-		l.request, l.host = truncateAndClone(q.request.Method+" "+withoutQuery(q.request.Path)),
+		l.requestSummary, l.host = truncateAndClone(q.request.Method+" "+pathWithoutQuery(q.request.Path)),
 			truncateAndClone(q.request.Authority)
 		id, _ := q.exchange.Request.Get("x-request-id")
 		l.requestID = truncateAndClone(id)
 	}
-	example.SetExample(l)
+	example.SetSampleEvent(l)
 }
 
 // LogLine implements [eventlog.Event].
@@ -149,7 +149,7 @@ func (l *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.
 			attrs = append(attrs, slog.String(name, value))
 		}
 	}
-	add("request", l.request)
+	add("request", l.requestSummary)
 	add("host", l.host)
 	add("source", l.source)
 	add("policy", l.policy)

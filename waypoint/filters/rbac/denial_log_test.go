@@ -25,15 +25,15 @@ import (
 // without timestamps, and the decision metric.
 type denialRecorder struct {
 	rbac.Options
-	events *eventlog.Log
-	mu     sync.Mutex
-	out    bytes.Buffer
+	events    *eventlog.Log
+	mu        sync.Mutex
+	logOutput bytes.Buffer
 }
 
 func (l *denialRecorder) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.out.Write(p)
+	return l.logOutput.Write(p)
 }
 
 func newDenialRecorder() *denialRecorder {
@@ -46,7 +46,8 @@ func newDenialRecorder() *denialRecorder {
 	}}))
 	l.events = eventlog.New(log)
 	l.Options = rbac.Options{
-		Stats: metrics.NewStats(), Decisions: metrics.NewDecisions(time.Now), Denials: rbac.NewDenialLogger(l.events),
+		Stats: metrics.NewStats(), DecisionMetrics: metrics.NewDecisions(time.Now),
+		DenialLogger: rbac.NewDenialLogger(l.events),
 	}
 	return l
 }
@@ -60,13 +61,13 @@ func (l *denialRecorder) flushLines(t *testing.T) []string {
 	if err := l.events.Run(ended); err != nil {
 		t.Fatal(err)
 	}
-	return strings.Split(strings.TrimSuffix(l.out.String(), "\n"), "\n")
+	return strings.Split(strings.TrimSuffix(l.logOutput.String(), "\n"), "\n")
 }
 
 func (l *denialRecorder) checkDecisionSeries(t *testing.T, want ...string) {
 	t.Helper()
 	var b strings.Builder
-	if err := l.Decisions.WritePrometheus(&b); err != nil {
+	if err := l.DecisionMetrics.WritePrometheus(&b); err != nil {
 		t.Fatal(err)
 	}
 	for _, w := range want {
@@ -197,7 +198,7 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 		t.Fatal("allowed")
 	}
 	const reason = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
-	if got := formatAuthz(&c.Authz); got != "none||ALLOW|denied|"+reason {
+	if got := formatAuthz(&c.LastAuthzDecision); got != "none||ALLOW|denied|"+reason {
 		t.Error(got)
 	}
 	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
@@ -248,7 +249,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 }
 
 func BenchmarkDenied(b *testing.B) {
-	o := rbac.Options{Stats: metrics.NewStats(), Denials: rbac.NewDenialLogger(eventlog.New(nil))}
+	o := rbac.Options{Stats: metrics.NewStats(), DenialLogger: rbac.NewDenialLogger(eventlog.New(nil))}
 	f, err := rbac.HTTP(o).New("n", ParseJSON(b, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	if err != nil {

@@ -50,13 +50,13 @@ func TestReasonClauseLimits(t *testing.T) {
 		want    string
 	}{
 		{1, 0, ""},
-		{1, explanationBaseCost, ""},
-		{1, explanationBaseCost + 1, named},
-		{1, explanationBaseCost + 10, explained},
-		{990, clausesPerSecond, explained},
-		{1000, clausesPerSecond, named},
+		{1, baseClausesPerExplanation, ""},
+		{1, baseClausesPerExplanation + 1, named},
+		{1, baseClausesPerExplanation + 10, explained},
+		{990, explainedClausesPerSecond, explained},
+		{1000, explainedClausesPerSecond, named},
 	} {
-		d := &DenialLogger{clauseBudget: tokenBucket{tokens: c.left, lastRefill: at}}
+		d := &DenialLogger{explanationRateLimiter: tokenBucket{tokens: c.left, lastRefill: at}}
 		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), q, at); got != c.want {
 			t.Errorf("%d headers, time for %v clauses: %q, want %q", c.headers, c.left, got, c.want)
 		}
@@ -70,11 +70,11 @@ func TestReasonBudgetCost(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newRequestQuery(filtertest.New("GET", "/"))
 	defer q.release()
-	d := &DenialLogger{clauseBudget: tokenBucket{tokens: 5000, lastRefill: at}}
+	d := &DenialLogger{explanationRateLimiter: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, q, at)
-	if want := 5000 - explanationBaseCost - set.Why(&q.request,
-		maxClausesPerExplanation).Spent; d.clauseBudget.tokens != float64(want) {
-		t.Errorf("%v clauses are left, want %d", d.clauseBudget.tokens, want)
+	if want := 5000 - baseClausesPerExplanation - set.Why(&q.request,
+		maxClausesPerExplanation).Spent; d.explanationRateLimiter.tokens != float64(want) {
+		t.Errorf("%v clauses are left, want %d", d.explanationRateLimiter.tokens, want)
 	}
 }
 

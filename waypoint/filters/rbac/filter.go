@@ -90,21 +90,21 @@ type Options struct {
 	AuditWriter io.Writer
 	// Decisions collects the metric of decisions by policy. If it is nil, that
 	// metric is not exported.
-	Decisions *metrics.Decisions
+	DecisionMetrics *metrics.Decisions
 	// Denials explains decisions and logs denials. If it is nil, decisions are
 	// explained but denials are not logged.
-	Denials *DenialLogger
+	DenialLogger *DenialLogger
 }
 
 func (o Options) withDefaults() Options {
 	if o.AuditWriter == nil {
 		o.AuditWriter = os.Stdout
 	}
-	if o.Decisions == nil {
-		o.Decisions = metrics.NewDecisions(time.Now)
+	if o.DecisionMetrics == nil {
+		o.DecisionMetrics = metrics.NewDecisions(time.Now)
 	}
-	if o.Denials == nil {
-		o.Denials = NewDenialLogger(nil)
+	if o.DenialLogger == nil {
+		o.DenialLogger = NewDenialLogger(nil)
 	}
 	return o
 }
@@ -112,10 +112,10 @@ func (o Options) withDefaults() Options {
 // HTTP returns the compiler for the HTTP RBAC filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	o = o.withDefaults()
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
+	out := filter.NewCompilerWithStatPrefix(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
 		return newHTTPFilter(base, name, c, o)
 	})
-	return filter.WithPerRoute(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
+	return filter.WithPerRouteConfig(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
 func newHTTPFilter(base string, name filter.Named, c *httpv3.RBAC, o Options) (filter.HTTP, error) {
@@ -123,7 +123,7 @@ func newHTTPFilter(base string, name filter.Named, c *httpv3.RBAC, o Options) (f
 	if err != nil {
 		return nil, err
 	}
-	return &httpFilter{newFilterBase(base, name, compiled, o)}, nil
+	return &httpFilter{newRBACFilterCore(base, name, compiled, o)}, nil
 }
 
 func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
@@ -131,7 +131,7 @@ func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &routeConfig{newPolicySets(compiled, o.Decisions)}, nil
+	return &routeConfig{newPolicySets(compiled, o.DecisionMetrics)}, nil
 }
 
 // policySets holds the enforced policies and the shadow (not enforced) policies
@@ -162,7 +162,7 @@ func (p policySets) Policies() (names []string) {
 		if set == nil {
 			continue
 		}
-		for _, v := range set.byKey {
+		for _, v := range set.outcomesByDecision {
 			if v.Policy != telemetry.NoPolicy && !slices.Contains(names, v.Policy) {
 				names = append(names, v.Policy)
 			}
@@ -202,15 +202,16 @@ type rbacFilterCore struct {
 	filter.Named
 	enforcedCounters, shadowCounters *decisionCounters
 	auditWriter                      io.Writer
-	denials                          *DenialLogger
+	denialLogger                     *DenialLogger
 }
 
 // newFilterBase returns a rbacFilterCore for the compiled rules f. The names of
 // its counters start with base.
-func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
+func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
 	base += "rbac."
 	return rbacFilterCore{
-		Named: name, policySets: newPolicySets(f, o.Decisions), auditWriter: o.AuditWriter, denials: o.Denials,
+		Named: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
+		denialLogger:     o.DenialLogger,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
 	}
@@ -231,7 +232,7 @@ func (j *rbacFilterCore) evaluateShadowRules(
 	if d.Allowed || !p.isAllowedByEnforcedPolicy(q, &d) {
 		v.counter.Inc()
 		if !d.Allowed && p.ShadowRulesStatPrefix != extAuthzStatPrefix {
-			j.denials.logDenial(q, v, "", p.Shadow)
+			j.denialLogger.logDenial(q, v, "", p.Shadow)
 		}
 	}
 	if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
@@ -260,10 +261,10 @@ func (j *rbacFilterCore) recordDecision(
 	wanted telemetry.Details,
 ) {
 	j.enforcedCounters.countDecision(d, p.PerRuleStats)
-	if v.shouldReplace(record, d.Action) {
+	if v.shouldReplaceEarlierOutcome(record, d.Action) {
 		*record = telemetry.Authz{Verdict: &v.Verdict}
 		if !d.Allowed || d.Policy != "" && wanted&telemetry.WantReasons != 0 {
-			record.Detail = j.denials.explainDecision(p.Enforced, q, q.startTime())
+			record.Detail = j.denialLogger.explainDecision(p.Enforced, q, q.startTime())
 		}
 	}
 	if p.EnforcedAudit.Wants(*d) && p.EnforcedAudit.Stdout {
@@ -280,24 +281,24 @@ type routeConfig struct{ policySets }
 
 // logHintValues holds the false and true values of the access_log_hint
 // metadata, in that order.
-var logHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
+var accessLogHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
 
 // Request evaluates the policies for the request, and sends a 403 local reply
 // if they deny it. It also records the evaluation time if telemetry needs it.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	r := x.Record
 	if r.Wanted&telemetry.WantPolicyTime == 0 {
-		return f.decide(x)
+		return f.evaluatePolicies(x)
 	}
 	if t := &r.Timing; t.PolicyStart == 0 {
 		t.PolicyStart = telemetry.At(time.Since(r.Start))
 	}
-	action := f.decide(x)
+	action := f.evaluatePolicies(x)
 	r.Timing.PolicyEnd = telemetry.At(time.Since(r.Start))
 	return action
 }
 
-func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
+func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
 	p, keys, shadowKeys := &f.policySets, f.EnforcedKeys, f.ShadowKeys
 	if r, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
 		p = &r.policySets
@@ -323,13 +324,15 @@ func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
 	setDecisionMetadata(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
 	f.recordDecision(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
 	if hint, ok := p.LogHint(d); ok {
-		x.Metadata.Set(rules.LogNamespace, rules.LogKey, logHintValues[boolToIndex(hint)])
+		x.Metadata.Set(rules.LogNamespace, rules.LogKey, accessLogHintValues[boolToIndex(hint)])
 	}
 	switch {
 	case !d.Allowed:
 		x.Record.Policy = d.Policy
-		f.denials.logDenial(q, v, x.Record.Authz.Detail, nil)
-		return x.Reply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: d.Details})
+		f.denialLogger.logDenial(q, v, x.Record.Authz.Detail, nil)
+		return x.Reply(filter.Reply{
+			Status: http.StatusForbidden, Body: "RBAC: access denied", ResponseCodeDetails: d.Details,
+		})
 	case d.Policy != "" && d.Action != authz.Log:
 		x.Record.Policy = d.Policy
 	}

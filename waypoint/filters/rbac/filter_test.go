@@ -80,7 +80,7 @@ func TestAllowAndDeny(t *testing.T) {
 	}
 	r := x.TakeReply()
 	if r.Status != 403 || r.Body != "RBAC: access denied" ||
-		r.Details != "rbac_access_denied_matched_policy[none]" || r.Flag != 0 {
+		r.ResponseCodeDetails != "rbac_access_denied_matched_policy[none]" || r.ResponseFlag != 0 {
 		t.Errorf("%+v", r)
 	}
 	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
@@ -99,7 +99,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("POST was allowed")
 	}
-	if r := x.TakeReply(); r.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
+	if r := x.TakeReply(); r.ResponseCodeDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
 		t.Errorf("%+v", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
@@ -147,7 +147,7 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 			t.Error("a plain request was denied")
 		}
 		x = New("GET", "/")
-		x.Request.Upgrade, x.Request.Connection = "websocket", "Upgrade"
+		x.Request.Upgrade, x.Request.ConnectionHeader = "websocket", "Upgrade"
 		if f.Request(x) != filter.Stop {
 			t.Errorf("a WebSocket was allowed by a denial of %s", header)
 		}
@@ -228,38 +228,39 @@ func TestAttributes(t *testing.T) {
 			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"` +
 				Principal + `"}}}`,
 			mismatch: func(x *filter.Exchange) {
-				x.Conn.State.Set(filter.PeerPrincipalKey, "spiffe://cluster.local/ns/x/sa/web", filter.NotShared)
+				x.Conn.State.Set(filter.PeerPrincipalKey, "spiffe://cluster.local/ns/x/sa/web",
+					filter.NotSharedWithUpstream)
 			},
 		},
 		"the request's own state comes first": {
 			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"spiffe://mine"}}}`,
 			change: func(x *filter.Exchange) {
-				x.State.Set(filter.PeerPrincipalKey, "spiffe://mine", filter.NotShared)
+				x.State.Set(filter.PeerPrincipalKey, "spiffe://mine", filter.NotSharedWithUpstream)
 			},
 		},
 		"direct_remote_ip is the HBONE peer's": {
 			principal: `{"direct_remote_ip":{"address_prefix":"10.0.0.0","prefix_len":24}}`,
-			mismatch:  func(x *filter.Exchange) { x.Conn.Remote = netip.MustParseAddrPort("10.0.1.1:1") },
+			mismatch:  func(x *filter.Exchange) { x.Conn.RemoteAddr = netip.MustParseAddrPort("10.0.1.1:1") },
 		},
 		"an address of the other family's form": {
 			principal: `{"direct_remote_ip":{"address_prefix":"10.0.0.0","prefix_len":24}}`,
-			change:    func(x *filter.Exchange) { x.Conn.Remote = netip.MustParseAddrPort("[::ffff:10.0.0.1]:1") },
-			mismatch:  func(x *filter.Exchange) { x.Conn.Remote = netip.MustParseAddrPort("[::ffff:10.0.1.1]:1") },
+			change:    func(x *filter.Exchange) { x.Conn.RemoteAddr = netip.MustParseAddrPort("[::ffff:10.0.0.1]:1") },
+			mismatch:  func(x *filter.Exchange) { x.Conn.RemoteAddr = netip.MustParseAddrPort("[::ffff:10.0.1.1]:1") },
 		},
 		"remote_ip is the client's": {
 			principal: `{"remote_ip":{"address_prefix":"192.0.2.1","prefix_len":32}}`,
 			change: func(x *filter.Exchange) {
 				x.Record.DownstreamRemote, x.Record.DownstreamDirectRemote = netip.MustParseAddrPort("192.0.2.1:0"),
-					x.Conn.Remote
+					x.Conn.RemoteAddr
 			},
 		},
 		"destination_ip": {
 			permission: `{"destination_ip":{"address_prefix":"10.96.0.10","prefix_len":32}}`,
-			mismatch:   func(x *filter.Exchange) { x.Conn.Local = netip.MustParseAddrPort("10.96.0.11:80") },
+			mismatch:   func(x *filter.Exchange) { x.Conn.LocalAddr = netip.MustParseAddrPort("10.96.0.11:80") },
 		},
 		"destination_port": {
 			permission: `{"destination_port":80}`,
-			mismatch:   func(x *filter.Exchange) { x.Conn.Local = netip.MustParseAddrPort("10.96.0.10:81") },
+			mismatch:   func(x *filter.Exchange) { x.Conn.LocalAddr = netip.MustParseAddrPort("10.96.0.10:81") },
 		},
 		"requested_server_name": {
 			permission: `{"requested_server_name":{"exact":"sni.example"}}`,
@@ -325,7 +326,7 @@ func TestPerRoute(t *testing.T) {
 	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+
 		singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	route := func(config string) any {
-		r, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, config))
+		r, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{}, config))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -348,7 +349,7 @@ func TestPerRoute(t *testing.T) {
 	if f.Request(x) != filter.Continue {
 		t.Error("a route without rbac enforces nothing")
 	}
-	if _, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
+	if _, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil ||
 		!strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
 		t.Errorf("error %v", err)
@@ -384,16 +385,17 @@ func TestNetworkFilter(t *testing.T) {
 	if d := f.Connect(conn); d != nil {
 		t.Errorf("port 80: %+v", d)
 	}
-	conn.Local = netip.MustParseAddrPort("10.96.0.10:9000")
+	conn.LocalAddr = netip.MustParseAddrPort("10.96.0.10:9000")
 	if d := f.Connect(conn); d == nil ||
-		d.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" || d.Flag != 0 {
+		d.TerminationDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" ||
+		d.ResponseFlag != 0 {
 		t.Errorf("port 9000: %+v", d)
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
 	})
-	if len(Notes(f)) != 1 {
-		t.Errorf("notes %q", Notes(f))
+	if len(IgnoredSettingWarnings(f)) != 1 {
+		t.Errorf("notes %q", IgnoredSettingWarnings(f))
 	}
 	if _, err := rbac.Network(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
@@ -434,7 +436,7 @@ func TestMatcherTree(t *testing.T) {
 	} {
 		x := New("GET", "/", "x: "+c.value)
 		passed := f.Request(x) == filter.Continue
-		if details := x.TakeReply().Details; passed != (c.details == "") || details != c.details {
+		if details := x.TakeReply().ResponseCodeDetails; passed != (c.details == "") || details != c.details {
 			t.Errorf("%s: passed %v, details %q", c.value, passed, details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
@@ -452,7 +454,7 @@ func TestMatcherTree(t *testing.T) {
 			t.Errorf("%s: hint %q, want %q", c.value, hint, c.hint)
 		}
 	}
-	if notes := Notes(f); len(notes) != 1 || !strings.Contains(notes[0], "rules") {
+	if notes := IgnoredSettingWarnings(f); len(notes) != 1 || !strings.Contains(notes[0], "rules") {
 		t.Errorf("notes %q: rules beside a matcher have no effect", notes)
 	}
 }
@@ -477,7 +479,7 @@ func TestPerRuleStats(t *testing.T) {
 	}
 	// A route can turn per-policy counters on or off.
 	x := New("GET", "/")
-	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
+	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -534,7 +536,7 @@ func TestAudit(t *testing.T) {
 func TestDelayDeny(t *testing.T) {
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
-	if d := f.Connect(New("GET", "/").Conn); d == nil || d.Delay != 500*time.Millisecond {
+	if d := f.Connect(New("GET", "/").Conn); d == nil || d.CloseDelay != 500*time.Millisecond {
 		t.Errorf("%+v", d)
 	}
 }
@@ -574,7 +576,7 @@ func TestRecordedIstiodConfig(t *testing.T) {
 			seen["tcp"]++
 			f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
 			if d := f.Connect(New("GET", "/").Conn); d == nil ||
-				d.Details != "rbac_access_denied_matched_policy[none]" {
+				d.TerminationDetails != "rbac_access_denied_matched_policy[none]" {
 				t.Errorf("%s: an ALLOW policy about HTTP must deny TCP: %+v", e.Chain, d)
 			}
 		}

@@ -32,7 +32,7 @@ func Network(o Options) filter.Compiler[filter.Network] {
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newFilterBase(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
+			return &networkFilter{newRBACFilterCore(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
 		},
 	}
 }
@@ -75,10 +75,10 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		return nil
 	}
 	d, v := f.enforcedOutcomes.decideAndCount(q)
-	f.recordDecision(q, &f.policySets, &d, v, &c.Authz, c.NeededLogDetails)
+	f.recordDecision(q, &f.policySets, &d, v, &c.LastAuthzDecision, c.NeededLogDetails)
 	if d.Allowed {
 		return nil
 	}
-	f.denials.logDenial(q, v, cmp.Or(c.Authz.Detail, v.Reason())+tcpPortHint, nil)
-	return &filter.Denial{Details: d.Details, Delay: f.DelayDeny}
+	f.denialLogger.logDenial(q, v, cmp.Or(c.LastAuthzDecision.Detail, v.Reason())+tcpPortHint, nil)
+	return &filter.Denial{TerminationDetails: d.Details, CloseDelay: f.DelayDeny}
 }

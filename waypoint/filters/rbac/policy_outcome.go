@@ -15,8 +15,8 @@ import (
 // policy set can make, so that making a decision does not allocate. It is
 // read-only after construction.
 type outcomeTable struct {
-	set   *authz.PolicySet
-	byKey map[outcomeKey]*PolicyOutcome
+	policySet          *authz.PolicySet
+	outcomesByDecision map[outcomeKey]*PolicyOutcome
 }
 
 // An outcomeKey identifies a decision in an outcomeTable. Its policy is empty
@@ -46,7 +46,7 @@ func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decision
 	if set == nil {
 		return nil
 	}
-	vs := &outcomeTable{set: set, byKey: map[outcomeKey]*PolicyOutcome{}}
+	vs := &outcomeTable{policySet: set, outcomesByDecision: map[outcomeKey]*PolicyOutcome{}}
 	// All rules of a policy share one name string, because large sets have
 	// thousands of rules.
 	names := map[authz.Source]string{}
@@ -54,13 +54,13 @@ func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decision
 	var labels []metrics.DecisionLabels
 	for d := range set.Decisions() {
 		k := outcomeKey{d.Policy, d.Action, d.Allowed}
-		if vs.byKey[k] != nil {
+		if vs.outcomesByDecision[k] != nil {
 			continue // a matcher tree may repeat a name
 		}
 		v := &PolicyOutcome{
 			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
 		}
-		vs.byKey[k] = v
+		vs.outcomesByDecision[k] = v
 		all = append(all, v)
 		labels = append(labels, metrics.DecisionLabels{
 			Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun,
@@ -93,13 +93,13 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 // lookup returns the outcome for d, which must be a decision of the table's
 // policy set.
 func (vs *outcomeTable) lookup(d *authz.Decision) *PolicyOutcome {
-	return vs.byKey[outcomeKey{d.Policy, d.Action, d.Allowed}]
+	return vs.outcomesByDecision[outcomeKey{d.Policy, d.Action, d.Allowed}]
 }
 
 // decideAndCount evaluates the policy set for q and counts the result in the
 // decision metric. It returns the decision and its outcome.
 func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOutcome) {
-	d := decideWithSNIVariants(vs.set, &q.request)
+	d := decideWithSNIVariants(vs.policySet, &q.request)
 	v := vs.lookup(&d)
 	v.counter.Inc()
 	return d, v
@@ -110,6 +110,6 @@ func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOu
 // does. Otherwise, a policy that allowed the request takes precedence over an
 // outcome in which no policy matched. Outcomes of LOG rules are never stored,
 // because they decide nothing.
-func (v *PolicyOutcome) shouldReplace(current *telemetry.Authz, action authz.Action) bool {
+func (v *PolicyOutcome) shouldReplaceEarlierOutcome(current *telemetry.Authz, action authz.Action) bool {
 	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
 }

@@ -10,7 +10,7 @@ import (
 
 // dryRunPrefix is the start of the stat prefix that istiod uses for dry-run
 // policies.
-const dryRunPrefix = "istio_dry_run_"
+const dryRunStatPrefix = "istio_dry_run_"
 
 var (
 	_ filter.Policy = (*httpFilter)(nil)
@@ -21,8 +21,8 @@ var (
 // writes metadata that a later filter, such as ext_authz, may use to select
 // requests. That is assumed for all shadow rules except those of Istio's
 // dry-run policies.
-func (j *rbacFilterCore) MarksRequests() bool {
-	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunPrefix)
+func (j *rbacFilterCore) WritesRequestMetadata() bool {
+	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
 }
 
 // Reevaluate implements [filter.Policy]. It evaluates the filter's policies
@@ -47,7 +47,8 @@ func (j *rbacFilterCore) Reevaluate(x *filter.Exchange, stale bool) (denial *fil
 		return nil, true
 	}
 	v := j.enforcedOutcomes.lookup(&d)
-	reason := j.denials.explainDecision(j.Enforced, q, q.startTime())
-	j.denials.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
-	return &filter.Denial{Details: d.Details, Authz: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}}, true
+	reason := j.denialLogger.explainDecision(j.Enforced, q, q.startTime())
+	j.denialLogger.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
+	return &filter.Denial{TerminationDetails: d.Details, Authz: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}},
+		true
 }

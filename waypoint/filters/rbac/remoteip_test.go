@@ -19,7 +19,7 @@ func TestForwardedAddress(t *testing.T) {
 	headers := map[string]func(*filter.Exchange){
 		"ignored": func(*filter.Exchange) {},
 		"trusted": func(x *filter.Exchange) {
-			x.Record.DownstreamDirectRemote = x.Conn.Remote
+			x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
 			x.Record.DownstreamRemote = netip.AddrPortFrom(netip.MustParseAddr(forwarded), 0)
 		},
 		"untrusted": func(x *filter.Exchange) { x.UntrustedClientAddr = netip.MustParseAddr(forwarded) },

@@ -54,14 +54,14 @@ func newRequestQuery(x *filter.Exchange) *authzQuery {
 func newConnQuery(c *filter.Conn) *authzQuery {
 	q := queryPool.Get().(*authzQuery)
 	q.conn = c
-	remote := c.Remote.Addr().Unmap()
+	remote := c.RemoteAddr.Addr().Unmap()
 	q.request = authz.Request{
 		FilterState: q,
 		SourceIP:    remote, DirectRemoteIP: remote, RemoteIP: remote,
-		Destination: netip.AddrPortFrom(c.Local.Addr().Unmap(), c.Local.Port()),
+		Destination: netip.AddrPortFrom(c.LocalAddr.Addr().Unmap(), c.LocalAddr.Port()),
 		ServerName:  c.RequestedServerName,
 	}
-	if !c.Local.IsValid() {
+	if !c.LocalAddr.IsValid() {
 		q.request.Destination = netip.AddrPort{}
 	}
 	if c.TLS {
@@ -78,7 +78,7 @@ func newConnQuery(c *filter.Conn) *authzQuery {
 // Allows reports whether the given chain of authorization policies allows the
 // request x. It updates no metrics and logs nothing, so other filters can use a
 // policy as a match condition.
-func Allows(chain authz.Chain, x *filter.Exchange) bool {
+func PolicyChainAllowsRequest(chain authz.Chain, x *filter.Exchange) bool {
 	q := newRequestQuery(x)
 	defer q.release()
 	return chain.Decide(&q.request).Allowed
@@ -97,7 +97,7 @@ func (q *authzQuery) Header(name string, i int) (string, bool) {
 		return "", false
 	}
 	q.usedFilterOutput = true
-	return q.exchange.Request.Nth(name, i)
+	return q.exchange.Request.NthHeaderValue(name, i)
 }
 
 // FilterState implements [authz.FilterState].

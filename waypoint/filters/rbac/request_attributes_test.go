@@ -31,7 +31,7 @@ func TestQueryFillsAllRequestFields(t *testing.T) {
 		}
 	}
 	q.release()
-	if left := filtertest.DirtyFields(q); len(left) > 0 {
+	if left := filtertest.UnclearedFields(q); len(left) > 0 {
 		t.Errorf("the next request finds %v", left)
 	}
 }

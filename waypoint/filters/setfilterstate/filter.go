@@ -57,7 +57,7 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 		if err != nil {
 			return nil, err
 		}
-		return &httpFilter{Named: name, entries: entries, clearRoute: c.GetClearRouteCache()}, nil
+		return &httpFilter{Named: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
 	})
 }
 
@@ -88,7 +88,7 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 
 // addressKeys lists the filter state keys whose value Envoy parses as an
 // address. If the value is not a valid address, the key is not set.
-var addressKeys = map[string]bool{
+var addressValuedStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey:                            true,
 	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
@@ -98,7 +98,7 @@ var addressKeys = map[string]bool{
 // filter state value as a string. In Envoy, hashable strings also affect which
 // upstream connection is reused. That is unnecessary here, because tunnels
 // never share an inner connection.
-var stringFactories = map[string]bool{
+var stringFactoryKeys = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
 
@@ -108,12 +108,12 @@ const boolFactoryName = "envoy.bool"
 
 // A filterStateEntry is a compiled FilterStateValue.
 type filterStateEntry struct {
-	key       string
-	format    *format.Format
-	isAddress bool // the value must be "ip:port"
-	isBool    bool // the value must be "true" or "false"
-	sharing   filter.SharingMode
-	skipEmpty bool
+	key         string
+	valueFormat *format.Format
+	isAddress   bool // the value must be "ip:port"
+	isBool      bool // the value must be "true" or "false"
+	sharing     filter.UpstreamSharingMode
+	skipIfEmpty bool
 }
 
 // compileValues compiles a list of FilterStateValue messages. errFormat is the
@@ -124,14 +124,14 @@ func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format
 }
 
 func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEntry, error) {
-	e := filterStateEntry{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
+	e := filterStateEntry{key: v.GetObjectKey(), skipIfEmpty: v.GetSkipIfEmpty()}
 	factory := cmp.Or(v.GetFactoryKey(), e.key)
 	switch {
-	case addressKeys[factory]:
+	case addressValuedStateKeys[factory]:
 		e.isAddress = true
 	case factory == boolFactoryName:
 		e.isBool = true
-	case !stringFactories[factory]:
+	case !stringFactoryKeys[factory]:
 		if v.GetFactoryKey() == "" {
 			return e, fmt.Errorf("object_key: %q has no supported factory; set factory_key", e.key)
 		}
@@ -140,14 +140,14 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 	switch s := v.GetSharedWithUpstream(); s {
 	case commonv3.FilterStateValue_NONE:
 	case commonv3.FilterStateValue_ONCE:
-		e.sharing = filter.SharedOnce
+		e.sharing = filter.SharedWithUpstreamOnce
 	case commonv3.FilterStateValue_TRANSITIVE:
-		e.sharing = filter.SharedTransitive
+		e.sharing = filter.SharedWithUpstreamTransitively
 	default:
 		return e, fmt.Errorf("shared_with_upstream: unknown value %d", s)
 	}
 	var err error
-	if e.format, err = compileFormat(v.GetFormatString(), o); err != nil {
+	if e.valueFormat, err = compileFormat(v.GetFormatString(), o); err != nil {
 		return e, fmt.Errorf("format_string: %w", err)
 	}
 	return e, nil
@@ -169,13 +169,15 @@ const (
 // returns the value and whether to set, remove or keep the key. The callback
 // converts the formatted bytes to a string. It can avoid an allocation, because
 // most values equal a string that the request or connection already has.
-func (e *filterStateEntry) eval(r *telemetry.Record, intern func([]byte) string) (text string, o filterStateAction) {
-	buf := scratchPool.Get().(*[]byte)
-	defer scratchPool.Put(buf)
+func (e *filterStateEntry) computeValue(
+	r *telemetry.Record, intern func([]byte) string,
+) (text string, o filterStateAction) {
+	buf := formatBufferPool.Get().(*[]byte)
+	defer formatBufferPool.Put(buf)
 	var ok bool
-	*buf, ok = e.format.AppendValue((*buf)[:0], r)
+	*buf, ok = e.valueFormat.AppendValue((*buf)[:0], r)
 	switch {
-	case e.skipEmpty && len(*buf) == 0:
+	case e.skipIfEmpty && len(*buf) == 0:
 		return "", actionKeep
 	case !ok:
 		return "", actionRemove
@@ -198,7 +200,7 @@ func (e *filterStateEntry) eval(r *telemetry.Record, intern func([]byte) string)
 }
 
 // scratchPool holds the buffers in which values are formatted.
-var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
+var formatBufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // internString returns b as a string. If b equals one of candidates, it returns
 // that string and does not allocate.
@@ -220,8 +222,8 @@ func hasCanonicalPort(text string) bool {
 
 type httpFilter struct {
 	filter.Named
-	entries    []filterStateEntry
-	clearRoute bool
+	entries         []filterStateEntry
+	clearRouteCache bool
 }
 
 // Request computes the configured values and stores them in the request's
@@ -233,11 +235,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		x.Record.PeerPrincipal, x.Record.LocalPrincipal = x.Conn.PeerURISAN, x.Conn.LocalURISAN
 	}
 	existing := func(b []byte) string {
-		return internString(b, x.Request.Authority, x.Conn.RemoteString, x.Conn.PeerURISAN, x.Conn.LocalURISAN)
+		return internString(b, x.Request.Authority, x.Conn.RemoteAddrString, x.Conn.PeerURISAN, x.Conn.LocalURISAN)
 	}
 	for i := range f.entries {
 		e := &f.entries[i]
-		text, o := e.eval(x.Record, existing)
+		text, o := e.computeValue(x.Record, existing)
 		switch o {
 		case actionKeep:
 			continue
@@ -246,7 +248,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		case actionRemove:
 			x.State.Delete(e.key)
 			if _, existing := x.Conn.State.Get(e.key); existing {
-				x.State.Set(e.key, "", filter.NotShared) // hide the connection's value
+				x.State.Set(e.key, "", filter.NotSharedWithUpstream) // hide the connection's value
 			}
 		}
 		switch e.key {
@@ -256,7 +258,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 			x.Record.LocalPrincipal = text
 		}
 	}
-	if f.clearRoute {
+	if f.clearRouteCache {
 		x.ClearRoute()
 	}
 	return filter.Continue
@@ -276,9 +278,9 @@ func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	r := telemetry.Record{}
 	for i := range f.entries {
-		c.FillRecord(&r) // an entry can affect the next entry's input
+		c.FillTelemetryRecord(&r) // an entry can affect the next entry's input
 		e := &f.entries[i]
-		switch text, o := e.eval(&r, func(b []byte) string {
+		switch text, o := e.computeValue(&r, func(b []byte) string {
 			return internString(b, r.PeerPrincipal, r.LocalPrincipal)
 		}); o {
 		case actionSet:

@@ -16,7 +16,7 @@ import (
 
 // connectAuthority is the filter configuration that istiod sends for the
 // connect_terminate listener.
-const connectAuthority = `{"on_request_headers":[
+const connectTerminateConfigJSON = `{"on_request_headers":[
 	{"object_key":"envoy.filters.listener.original_dst.local_ip","format_string":{"text_format_source":{"inline_string":"%REQ(:AUTHORITY)%"}},"shared_with_upstream":"ONCE"},
 	{"object_key":"io.istio.connect_authority","factory_key":"istio.hashable_string","format_string":{"text_format_source":{"inline_string":"%REQ(:AUTHORITY)%"}},"shared_with_upstream":"ONCE"},
 	{"object_key":"envoy.filters.listener.original_dst.remote_ip","format_string":{"text_format_source":{"inline_string":"%DOWNSTREAM_REMOTE_ADDRESS%"}},"shared_with_upstream":"ONCE"},
@@ -25,8 +25,9 @@ const connectAuthority = `{"on_request_headers":[
 
 func hboneConn() *filter.Conn {
 	return &filter.Conn{
-		ID: 3, Local: netip.MustParseAddrPort("10.0.0.9:15008"), Remote: netip.MustParseAddrPort("10.0.0.1:4321"),
-		TLS: true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
+		ID: 3, LocalAddr: netip.MustParseAddrPort("10.0.0.9:15008"),
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
+		TLS:        true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
 	}
 }
 
@@ -36,7 +37,7 @@ func compileHTTP(t *testing.T, config string) filter.HTTP {
 		ParseJSON(t, &httpv3.Config{}, config))
 }
 
-func expectState(t *testing.T, s interface{ Get(string) (string, bool) }, want map[string]string) {
+func expectFilterState(t *testing.T, s interface{ Get(string) (string, bool) }, want map[string]string) {
 	t.Helper()
 	for key, w := range want {
 		got, ok := s.Get(key)
@@ -51,7 +52,7 @@ func expectState(t *testing.T, s interface{ Get(string) (string, bool) }, want m
 }
 
 func TestConnectAuthority(t *testing.T) {
-	f := compileHTTP(t, connectAuthority)
+	f := compileHTTP(t, connectTerminateConfigJSON)
 	x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
 	if f.Request(x) != filter.Continue {
 		t.Fatal("not continued")
@@ -61,7 +62,7 @@ func TestConnectAuthority(t *testing.T) {
 		filter.OriginalDstRemoteKey: "10.0.0.1:4321",
 		filter.PeerPrincipalKey:     Principal, filter.LocalPrincipalKey: "spiffe://cluster.local/ns/shop/sa/waypoint",
 	}
-	expectState(t, &x.State, want)
+	expectFilterState(t, &x.State, want)
 	if x.Record.PeerPrincipal != Principal {
 		t.Errorf("the record's principal is %q", x.Record.PeerPrincipal)
 	}
@@ -71,16 +72,16 @@ func TestConnectAuthority(t *testing.T) {
 	// Values shared ONCE reach the tunnel's inner connection, but not the
 	// connection after it.
 	var tunnelState, nextState filter.State
-	x.State.CopyShared(nil, &tunnelState)
-	expectState(t, &tunnelState, want)
-	tunnelState.CopyShared(nil, &nextState)
-	expectState(t, &nextState, map[string]string{
+	x.State.CopySharedWithUpstream(nil, &tunnelState)
+	expectFilterState(t, &tunnelState, want)
+	tunnelState.CopySharedWithUpstream(nil, &nextState)
+	expectFilterState(t, &nextState, map[string]string{
 		filter.OriginalDstLocalKey: "absent", filter.PeerPrincipalKey: "absent",
 	})
 }
 
 func TestAuthorityIsParsedAsAddress(t *testing.T) {
-	f := compileHTTP(t, connectAuthority)
+	f := compileHTTP(t, connectTerminateConfigJSON)
 	for authority, address := range map[string]string{
 		"shop.example:80": "absent", "10.0.0.1": "absent", "10.0.0.1:": "absent", "10.0.0.1:99999": "absent",
 		"[fe80::1%eth0]:80": "absent",
@@ -89,22 +90,23 @@ func TestAuthorityIsParsedAsAddress(t *testing.T) {
 	} {
 		x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: "+authority)
 		f.Request(x)
-		expectState(t, &x.State, map[string]string{filter.OriginalDstLocalKey: address, filter.AuthorityKey: authority})
+		expectFilterState(t, &x.State,
+			map[string]string{filter.OriginalDstLocalKey: address, filter.AuthorityKey: authority})
 	}
 }
 
 // TestAbsentPrincipalIsNotSet verifies that a client without a URI SAN gets no
 // principal. Envoy would set "-", which matches principals ["*"].
 func TestAbsentPrincipalIsNotSet(t *testing.T) {
-	f := compileHTTP(t, connectAuthority)
+	f := compileHTTP(t, connectTerminateConfigJSON)
 	c := hboneConn()
 	c.PeerURISAN = ""
 	x := NewOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
-	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedOnce)
+	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedWithUpstreamOnce)
 	f.Request(x)
-	expectState(t, &x.State, map[string]string{filter.PeerPrincipalKey: "absent"})
+	expectFilterState(t, &x.State, map[string]string{filter.PeerPrincipalKey: "absent"})
 
-	c.State.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotShared)
+	c.State.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotSharedWithUpstream)
 	x = NewOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	f.Request(x)
 	if v, _ := x.FilterState(filter.PeerPrincipalKey); v != "" || x.Record.PeerPrincipal != "" {
@@ -119,13 +121,13 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 		{"object_key":"both","factory_key":"envoy.hashable_string","format_string":{"text_format":"%REQ(a)%/%REQ(b)%"}}]}`)
 	x := New("GET", "/", "a: 1")
 	f.Request(x)
-	expectState(t, &x.State, map[string]string{"k": "1", "both": "1/-"})
+	expectFilterState(t, &x.State, map[string]string{"k": "1", "both": "1/-"})
 	if CallbacksOf(x).ClearRouteCalls == 0 {
 		t.Error("clear_route_cache had no effect")
 	}
 	x = New("GET", "/", "a: 1", "b: 2")
 	f.Request(x)
-	expectState(t, &x.State, map[string]string{"k": "2", "both": "1/2"})
+	expectFilterState(t, &x.State, map[string]string{"k": "2", "both": "1/2"})
 }
 
 // TestBoolFactory verifies the envoy.bool factory, which istiod uses with
@@ -138,7 +140,7 @@ func TestBoolFactory(t *testing.T) {
 	for value, want := range map[string]string{"true": "true", "false": "false", "perhaps": "absent"} {
 		x := New("GET", "/", "a: "+value)
 		f.Request(x)
-		expectState(t, &x.State, map[string]string{
+		expectFilterState(t, &x.State, map[string]string{
 			"istio.peer_metadata.enable_tls_filter_exchange": "true", "asked": want,
 		})
 	}
@@ -153,25 +155,29 @@ func TestNetworkFilter(t *testing.T) {
 	f := build(`{"on_new_connection":[{"object_key":"envoy.filters.listener.original_dst.local_ip","shared_with_upstream":"ONCE",
 		"format_string":{"text_format_source":{"inline_string":"%FILTER_STATE(envoy.filters.listener.original_dst.local_ip:PLAIN)%"}}}]}`)
 	c := &filter.Conn{}
-	c.State.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotShared)
+	c.State.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotSharedWithUpstream)
 	for range 2 {
 		if f.Connect(c) != nil {
 			t.Fatal("denied")
 		}
 	}
 	var up filter.State
-	c.State.CopyShared(nil, &up)
-	expectState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
+	c.State.CopySharedWithUpstream(nil, &up)
+	expectFilterState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
 
 	// The multi-network configuration uses the original address, unless the
 	// authority was a host name.
 	f = build(`{"on_new_connection":[{"object_key":"envoy.network.transport_socket.original_dst_address","shared_with_upstream":"ONCE","format_string":{
 		"text_format_source":{"inline_string":"%CEL('envoy.filters.listener.original_dst.local_ip' in filter_state ? filter_state['envoy.filters.listener.original_dst.local_ip']: r'240.240.0.1:80')%"}}}]}`)
 	f.Connect(c)
-	expectState(t, &c.State, map[string]string{"envoy.network.transport_socket.original_dst_address": "10.0.0.5:9000"})
+	expectFilterState(t, &c.State, map[string]string{
+		"envoy.network.transport_socket.original_dst_address": "10.0.0.5:9000",
+	})
 	c = &filter.Conn{}
 	f.Connect(c)
-	expectState(t, &c.State, map[string]string{"envoy.network.transport_socket.original_dst_address": "240.240.0.1:80"})
+	expectFilterState(t, &c.State, map[string]string{
+		"envoy.network.transport_socket.original_dst_address": "240.240.0.1:80",
+	})
 }
 
 func TestUnsupportedConfigIsRejected(t *testing.T) {

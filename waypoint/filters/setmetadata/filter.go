@@ -28,8 +28,8 @@ import (
 // HTTP returns the filter's compiler. The filter registers its counter in
 // stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewStatsCompiler(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
-		f := &httpFilter{Named: name, overwriteDenied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
+	return filter.NewCompilerWithStatPrefix(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
+		f := &httpFilter{Named: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
 		if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
 			f.entries = append(f.entries, &setv3.Metadata{
 				MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
@@ -50,8 +50,8 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 type httpFilter struct {
 	filter.Named
 	filter.NoteList
-	entries         []*setv3.Metadata
-	overwriteDenied *metrics.Counter
+	entries              []*setv3.Metadata
+	overwriteDeniedCount *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -62,7 +62,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		case e.GetAllowOverwrite():
 			x.Metadata.Merge(e.GetMetadataNamespace(), mergeStructs(existing, e.GetValue()))
 		default:
-			f.overwriteDenied.Inc()
+			f.overwriteDeniedCount.Inc()
 		}
 	}
 	return filter.Continue

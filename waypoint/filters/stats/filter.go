@@ -27,7 +27,7 @@ func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
 		chain, notes := mesh.Chain(c)
 		return &httpFilter{
-			Named: name, chainMetrics: chain, NoteList: notes, streams: streamTracker{chainMetrics: chain},
+			Named: name, chainMetrics: chain, NoteList: notes, grpcStreamTracker: streamTracker{chainMetrics: chain},
 		}, nil
 	})
 }
@@ -46,16 +46,16 @@ func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
 type httpFilter struct {
 	filter.Named
 	filter.NoteList
-	chainMetrics *metrics.Chain
-	streams      streamTracker
+	chainMetrics      *metrics.Chain
+	grpcStreamTracker streamTracker
 }
 
 // Request starts tracking a gRPC request, so that its messages are reported
 // while it is in flight.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC && x.GRPCMessages != nil {
-		s := f.streams.track(x)
-		x.SetLocal(f, s)
+		s := f.grpcStreamTracker.track(x)
+		x.SetPerFilterValue(f, s)
 		x.AddBodyFilter((*requestObserver)(s))
 	}
 	return filter.Continue
@@ -64,7 +64,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response arranges for the CEL expressions of custom metric labels to be
 // evaluated when the response body of a gRPC stream starts.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if s, ok := x.Local(f).(*grpcStream); ok && !s.labelsEvaluated {
+	if s, ok := x.PerFilterValue(f).(*grpcStream); ok && !s.labelsEvaluated {
 		x.AddBodyFilter((*responseObserver)(s))
 	}
 }
@@ -73,7 +73,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // metrics.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	f.chainMetrics.ObserveHTTP(x.Record)
-	s, ok := x.Local(f).(*grpcStream)
+	s, ok := x.PerFilterValue(f).(*grpcStream)
 	if !ok {
 		return
 	}
@@ -81,8 +81,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	if x.GRPCMessages != nil { // grpc_stats is later in the chain
 		requests, responses = x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load()
 	}
-	f.streams.untrack(s, x.Record, requests, responses)
-	x.SetLocal(f, nil)
+	f.grpcStreamTracker.untrack(s, x.Record, requests, responses)
+	x.SetPerFilterValue(f, nil)
 }
 
 type networkFilter struct {
@@ -104,7 +104,7 @@ type sessionKey struct {
 // for one session are never concurrent.
 type tcpSessionMetrics struct {
 	metrics.Connection
-	lastReport time.Duration // measured from the start of the session
+	elapsedAtLastReport time.Duration // measured from the start of the session
 }
 
 // Connect allows every connection.
@@ -134,8 +134,8 @@ func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 		// The caller's timer is imprecise, so a report that is up to 10% early
 		// is accepted.
 		interval := f.chainMetrics.ReportingInterval()
-		if d, _ := r.Duration.Get(); interval > 0 && d-s.lastReport >= interval-interval/10 {
-			s.lastReport = d
+		if d, _ := r.Duration.Get(); interval > 0 && d-s.elapsedAtLastReport >= interval-interval/10 {
+			s.elapsedAtLastReport = d
 			s.Connection.Report(r)
 		}
 	case filter.SessionClosed:

@@ -117,7 +117,7 @@ func TestSessionWithoutInterval(t *testing.T) {
 
 func TestUnsupportedFieldsAreReported(t *testing.T) {
 	f := MustCompile(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
-	if n := Notes(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
+	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
 		t.Errorf("notes %q", n)
 	}
 }

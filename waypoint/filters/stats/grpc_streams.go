@@ -20,7 +20,7 @@ type streamTracker struct {
 	chainMetrics *metrics.Chain
 	shards       [8]streamShard
 	timerRunning atomic.Bool
-	timer        atomic.Pointer[time.Timer]
+	reportTimer  atomic.Pointer[time.Timer]
 }
 
 type streamShard struct {
@@ -33,38 +33,41 @@ type streamShard struct {
 // guards all fields except forwarded.
 type grpcStream struct {
 	tracker    *streamTracker
-	x          *filter.Exchange
-	shard      int
+	exchange   *filter.Exchange
+	shardIndex int
 	prev, next *grpcStream
 
-	messageCounts                       *filter.MessageCounts
-	countsGeneration                    uint64 // generation of messages for this request
-	reportedRequests, reportedResponses uint64 // messages reported so far
+	messageCounts                                     *filter.GRPCMessageCounts
+	messageCountsGeneration                           uint64 // generation of messages for this request
+	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
 
 	// forwarded is set when the request starts to be sent upstream. From then
 	// on, the data that labelRecord needs is known. That data does not change
 	// while the body is streaming, because a request is retried only after its
 	// body has ended.
-	forwarded       atomic.Bool
-	labelRecord     telemetry.Record // only the source and destination fields
-	labelValues     metrics.Values   // results of the label expressions
-	labelsEvaluated bool
+	sentUpstream      atomic.Bool
+	peerLabelSnapshot telemetry.Record // only the source and destination fields
+	labelValues       metrics.Values   // results of the label expressions
+	labelsEvaluated   bool
 }
 
 var (
-	lastShard  atomic.Uint32
-	streamPool = sync.Pool{
-		New: func() any { return &grpcStream{shard: int(lastShard.Add(1) % uint32(len(streamTracker{}.shards)))} },
+	lastAssignedShard atomic.Uint32
+	streamPool        = sync.Pool{
+		New: func() any {
+			return &grpcStream{shardIndex: int(lastAssignedShard.Add(1) % uint32(len(streamTracker{}.shards)))}
+		},
 	}
 )
 
 // track starts tracking the gRPC request x and returns its stream.
 func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
 	s := streamPool.Get().(*grpcStream)
-	s.tracker, s.x = t, x
-	s.messageCounts, s.countsGeneration, s.labelsEvaluated = x.GRPCMessages, x.GRPCMessages.Generation.Load(),
+	s.tracker, s.exchange = t, x
+	s.messageCounts, s.messageCountsGeneration, s.labelsEvaluated = x.GRPCMessages,
+		x.GRPCMessages.ReuseGeneration.Load(),
 		!t.chainMetrics.Dynamic()
-	sh := &t.shards[s.shard]
+	sh := &t.shards[s.shardIndex]
 	sh.mu.Lock()
 	if s.next = sh.firstStream; s.next != nil {
 		s.next.prev = s
@@ -87,18 +90,18 @@ type (
 // request is sent upstream. It is called on the request's goroutine or on the
 // goroutine that forwards the request body.
 func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if s.forwarded.Load() {
+	if s.sentUpstream.Load() {
 		return p, nil
 	}
-	r := s.x.Record
-	sh := &s.tracker.shards[s.shard]
+	r := s.exchange.Record
+	sh := &s.tracker.shards[s.shardIndex]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	w := &s.labelRecord
+	w := &s.peerLabelSnapshot
 	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
-	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.x.Request.Authority
-	s.forwarded.Store(true)
+	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.exchange.Request.Authority
+	s.sentUpstream.Store(true)
 	return p, nil
 }
 
@@ -111,8 +114,8 @@ func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.labelsEvaluated {
 		return p, nil
 	}
-	v := s.tracker.chainMetrics.Values(s.x.Record)
-	sh := &s.tracker.shards[s.shard]
+	v := s.tracker.chainMetrics.Values(s.exchange.Record)
+	sh := &s.tracker.shards[s.shardIndex]
 	sh.mu.Lock()
 	s.labelValues, s.labelsEvaluated = v, true
 	sh.mu.Unlock()
@@ -123,7 +126,7 @@ func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 // The last two arguments are the stream's total request and response message
 // counts. Messages that have not been reported yet are added to the metrics.
 func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, responses uint64) {
-	sh := &t.shards[s.shard]
+	sh := &t.shards[s.shardIndex]
 	sh.mu.Lock()
 	if s.next != nil {
 		s.next.prev = s.prev
@@ -134,17 +137,19 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		sh.firstStream = s.next
 	}
 	sh.mu.Unlock()
-	if requests > s.reportedRequests || responses > s.reportedResponses {
+	if requests > s.reportedRequestMessages || responses > s.reportedResponseMessages {
 		if !s.labelsEvaluated {
 			s.labelValues = t.chainMetrics.Values(r)
 		}
-		t.chainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequests, responses-s.reportedResponses)
+		t.chainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequestMessages,
+			responses-s.reportedResponseMessages)
 	}
-	s.tracker, s.x, s.prev, s.next, s.messageCounts, s.reportedRequests, s.reportedResponses = nil, nil,
+	s.tracker, s.exchange, s.prev, s.next, s.messageCounts, s.reportedRequestMessages, s.reportedResponseMessages = nil,
+		nil,
 		nil, nil, nil, 0, 0
-	if s.forwarded.Load() {
-		s.forwarded.Store(false)
-		s.labelRecord = telemetry.Record{}
+	if s.sentUpstream.Load() {
+		s.sentUpstream.Store(false)
+		s.peerLabelSnapshot = telemetry.Record{}
 	}
 	s.labelValues, s.labelsEvaluated = "", false
 	streamPool.Put(s)
@@ -156,17 +161,17 @@ func (t *streamTracker) startTimer() {
 	if interval <= 0 || t.timerRunning.Load() || !t.timerRunning.CompareAndSwap(false, true) {
 		return
 	}
-	timer := t.timer.Load()
+	timer := t.reportTimer.Load()
 	if timer == nil {
-		timer = time.AfterFunc(time.Hour, t.tick)
-		t.timer.Store(timer) // store the timer before it can fire
+		timer = time.AfterFunc(time.Hour, t.onReportTimer)
+		t.reportTimer.Store(timer) // store the timer before it can fire
 	}
 	timer.Reset(interval)
 }
 
-func (t *streamTracker) tick() {
+func (t *streamTracker) onReportTimer() {
 	if t.reportAllStreams(time.Now()) {
-		t.timer.Load().Reset(t.chainMetrics.ReportingInterval())
+		t.reportTimer.Load().Reset(t.chainMetrics.ReportingInterval())
 		return
 	}
 	t.timerRunning.Store(false)
@@ -201,16 +206,16 @@ func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	requests, responses := s.messageCounts.Requests.Load(), s.messageCounts.Responses.Load()
 	switch {
-	case s.messageCounts.Generation.Load() != s.countsGeneration:
+	case s.messageCounts.ReuseGeneration.Load() != s.messageCountsGeneration:
 		// finished; untrack will report the rest.
 		return
-	case !s.forwarded.Load() || !s.labelsEvaluated:
+	case !s.sentUpstream.Load() || !s.labelsEvaluated:
 		return
-	case requests == s.reportedRequests && responses == s.reportedResponses:
+	case requests == s.reportedRequestMessages && responses == s.reportedResponseMessages:
 		return
 	}
-	s.labelRecord.Duration = telemetry.MillisOf(now.Sub(s.labelRecord.Start))
-	t.chainMetrics.ObserveMessages(&s.labelRecord, s.labelValues, requests-s.reportedRequests,
-		responses-s.reportedResponses)
-	s.reportedRequests, s.reportedResponses = requests, responses
+	s.peerLabelSnapshot.Duration = telemetry.MillisOf(now.Sub(s.peerLabelSnapshot.Start))
+	t.chainMetrics.ObserveMessages(&s.peerLabelSnapshot, s.labelValues, requests-s.reportedRequestMessages,
+		responses-s.reportedResponseMessages)
+	s.reportedRequestMessages, s.reportedResponseMessages = requests, responses
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func startCall(f *httpFilter, messages *filter.MessageCounts) *filter.Exchange {
+func startCall(f *httpFilter, messages *filter.GRPCMessageCounts) *filter.Exchange {
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	x.GRPCMessages = messages
 	f.Request(x)
@@ -38,7 +38,7 @@ func sendChunk(t *testing.T, x *filter.Exchange) {
 func TestLongStreamIsReportedInFlight(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	f := MustCompile(t, HTTP(m), "istio.stats", pluginConfig()).(*httpFilter)
-	x := startCall(f, &filter.MessageCounts{})
+	x := startCall(f, &filter.GRPCMessageCounts{})
 	x.GRPCMessages.Requests.Add(1)
 	x.GRPCMessages.Responses.Add(3)
 	expectNoMessages := func(when string) {
@@ -48,25 +48,25 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 			t.Errorf("counted %s (%v)\n%s", when, err, b.String())
 		}
 	}
-	f.streams.reportAllStreams(time.Now())
+	f.grpcStreamTracker.reportAllStreams(time.Now())
 	expectNoMessages("before the endpoint is known")
 	sendChunk(t, x)
 	expectNoMessages("before the interval is over")
-	f.streams.reportAllStreams(time.Now())
-	f.streams.reportAllStreams(time.Now())
+	f.grpcStreamTracker.reportAllStreams(time.Now())
+	f.grpcStreamTracker.reportAllStreams(time.Now())
 	expectSeries(t, m, "istio_request_messages_total 1", "istio_response_messages_total 3")
 
 	// When the stream ends, the grpc_stats filter, which is earlier in the
 	// chain, has already written the totals and reused its counters for another
 	// request.
-	x.GRPCMessages.Generation.Add(1)
+	x.GRPCMessages.ReuseGeneration.Add(1)
 	x.GRPCMessages.Requests.Store(100)
-	f.streams.reportAllStreams(time.Now())
+	f.grpcStreamTracker.reportAllStreams(time.Now())
 	x.GRPCMessages = nil
 	x.Record.RequestMessages, x.Record.ResponseMessages = 2, 4
 	f.Finish(x)
 	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
-	if x.Local(f) != nil || f.streams.reportAllStreams(time.Now()) {
+	if x.PerFilterValue(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
 		t.Error("Finish leaves something behind")
 	}
 }
@@ -77,18 +77,18 @@ func TestPooledStreamIsReset(t *testing.T) {
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
 	f := MustCompile(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
-	x, other := startCall(f, &filter.MessageCounts{}), startCall(f, &filter.MessageCounts{})
-	s := x.Local(f).(*grpcStream)
+	x, other := startCall(f, &filter.GRPCMessageCounts{}), startCall(f, &filter.GRPCMessageCounts{})
+	s := x.PerFilterValue(f).(*grpcStream)
 	sendChunk(t, x)
 	x.Response = &message.Head{}
 	f.Response(x)
 	sendChunk(t, x)
 	x.GRPCMessages.Requests.Add(2)
 	x.GRPCMessages.Responses.Add(3)
-	f.streams.reportAllStreams(time.Now())
+	f.grpcStreamTracker.reportAllStreams(time.Now())
 	f.Finish(other)
 	f.Finish(x)
-	if dirty := DirtyFields(s, "shard", "use"); len(dirty) > 0 {
+	if dirty := UnclearedFields(s, "shardIndex", "use"); len(dirty) > 0 {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -100,7 +100,7 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
 	f := MustCompile(t, HTTP(m), "istio.stats", c).(*httpFilter)
-	x := startCall(f, &filter.MessageCounts{})
+	x := startCall(f, &filter.GRPCMessageCounts{})
 	x.Record.Path = "/s/m"
 	x.GRPCMessages.Requests.Add(1)
 	sendChunk(t, x)
@@ -108,7 +108,7 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	f.Response(x)
 	sendChunk(t, x)
 	x.Record.Path = "/other"
-	f.streams.reportAllStreams(time.Now())
+	f.grpcStreamTracker.reportAllStreams(time.Now())
 	x.GRPCMessages.Requests.Add(1)
 	f.Finish(x)
 	var b strings.Builder
@@ -129,7 +129,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	var wg sync.WaitGroup
 	for range workers {
 		wg.Go(func() {
-			messages := &filter.MessageCounts{} // reused for each call, as grpc_stats does
+			messages := &filter.GRPCMessageCounts{} // reused for each call, as grpc_stats does
 			for range calls {
 				x := startCall(f, messages)
 				for range each {
@@ -137,7 +137,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 					messages.Requests.Add(1)
 				}
 				x.Record.RequestMessages, x.GRPCMessages = messages.Requests.Load(), nil
-				messages.Generation.Add(1)
+				messages.ReuseGeneration.Add(1)
 				messages.Requests.Store(0)
 				f.Finish(x)
 			}
@@ -161,10 +161,10 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	if sum != workers*calls*each {
 		t.Errorf("counted %d messages of %d", sum, workers*calls*each)
 	}
-	for f.streams.timerRunning.Load() { // the timer stops by itself
+	for f.grpcStreamTracker.timerRunning.Load() { // the timer stops by itself
 		time.Sleep(time.Millisecond)
 	}
-	long := startCall(f, &filter.MessageCounts{})
+	long := startCall(f, &filter.GRPCMessageCounts{})
 	sendChunk(t, long)
 	long.GRPCMessages.Requests.Add(1000)
 	want := fmt.Sprintf("} %d\n", sum+1000)
@@ -191,7 +191,7 @@ func BenchmarkCall(b *testing.B) {
 	}
 	s := f.(*httpFilter)
 	x := New("POST", "/s/m", "content-type: application/grpc")
-	messages := &filter.MessageCounts{}
+	messages := &filter.GRPCMessageCounts{}
 	b.ReportAllocs()
 	for b.Loop() {
 		x.GRPCMessages = messages

@@ -35,7 +35,7 @@ type hostFunction struct {
 	paramTypes string
 	// call implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].
-	call func(in *moduleInstance, a []uint64) abiStatus
+	implementation func(in *moduleInstance, a []uint64) abiStatus
 }
 
 // validateArgs reports whether every byte range in a host function's arguments
@@ -69,17 +69,23 @@ func hostFunctions() map[string]hostFunction {
 			return statusOK
 		}},
 		"proxy_get_configuration": {
-			"oo", func(in *moduleInstance, a []uint64) abiStatus { return copyToPlugin(in, in.config, a[0], a[1]) },
+			"oo", func(in *moduleInstance, a []uint64) abiStatus {
+				return copyToPlugin(in, in.readableConfig, a[0], a[1])
+			},
 		},
 		"proxy_get_status":            {"ooo", getCallStatus},
 		"proxy_set_effective_context": {"i", setEffectiveContext},
-		"proxy_done":                  {"", pluginDone},
+		"proxy_done":                  {"", handleProxyDone},
 		"proxy_call_foreign_function": {"pliioo", callForeignFunction},
 		"proxy_continue_request": {
-			"", func(in *moduleInstance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirRequest}) },
+			"", func(in *moduleInstance, _ []uint64) abiStatus {
+				return continueStream(in, []uint64{directionRequest})
+			},
 		},
 		"proxy_continue_response": {
-			"", func(in *moduleInstance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirResponse}) },
+			"", func(in *moduleInstance, _ []uint64) abiStatus {
+				return continueStream(in, []uint64{directionResponse})
+			},
 		},
 		"proxy_continue_stream":          {"i", continueStream},
 		"proxy_close_stream":             {"i", closeStream},
@@ -128,21 +134,21 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 			continue
 		}
 		k := known[name]
-		if k.call == nil || len(k.paramTypes) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
+		if k.implementation == nil || len(k.paramTypes) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
 			k = hostFunction{"", func(in *moduleInstance, _ []uint64) abiStatus {
-				in.plugin.recordUnimplemented(name)
+				in.plugin.recordUnimplementedHostCall(name)
 				return statusUnimplemented
 			}}
 		}
 		results := len(f.ResultTypes())
 		b.NewFunctionBuilder().WithGoModuleFunction(
 			api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
-				in, _ := ctx.Value(instanceKey{}).(*moduleInstance)
+				in, _ := ctx.Value(instanceContextKey{}).(*moduleInstance)
 				in.chargeHostCopyBytes(hostCallCostBytes)
 				got := statusInvalidMemoryAccess
 				// A start function runs before in.memory is set.
 				if in.memory != nil && k.validateArgs(in, stack) {
-					got = k.call(in, stack)
+					got = k.implementation(in, stack)
 				}
 				if results > 0 {
 					stack[0] = uint64(got)
@@ -182,12 +188,12 @@ func copyToPlugin[T string | []byte](in *moduleInstance, b T, ptrAddr, lengthAdd
 	in.chargeHostCopyBytes(len(b))
 	at, length := uint32(0), uint32(len(b)) // bounded by chargeHostCopyBytes
 	if length > 0 {
-		in.allocArgs[0] = uint64(length)
-		if err := in.allocFunc.CallWithStack(in, in.allocArgs[:]); err != nil {
+		in.allocFuncArgsBuf[0] = uint64(length)
+		if err := in.allocFunc.CallWithStack(in, in.allocFuncArgsBuf[:]); err != nil {
 			// The allocator has trapped, so the callback must not continue.
 			panic(err)
 		}
-		at = uint32(in.allocArgs[0]) // the upper half is undefined
+		at = uint32(in.allocFuncArgsBuf[0]) // the upper half is undefined
 	}
 	dst, ok := in.memory.Read(at, length)
 	if !ok || at == 0 && length > 0 || in.writeUint32(ptrAddr, at) != statusOK {
@@ -198,7 +204,7 @@ func copyToPlugin[T string | []byte](in *moduleInstance, b T, ptrAddr, lengthAdd
 }
 
 func setEffectiveContext(in *moduleInstance, a []uint64) abiStatus {
-	s := in.streams[uint32(a[0])] // a 32-bit argument
+	s := in.streamContextsByID[uint32(a[0])] // a 32-bit argument
 	if s == nil && a[0] != rootContextID {
 		return statusBadArgument
 	}
@@ -240,7 +246,7 @@ func callForeignFunction(in *moduleInstance, a []uint64) abiStatus {
 	if string(name) == "clear_route_cache" {
 		return clearRouteCache(in, nil)
 	}
-	in.plugin.recordUnimplemented("the foreign function " + string(name))
+	in.plugin.recordUnimplementedHostCall("the foreign function " + string(name))
 	return statusNotFound
 }
 

@@ -41,7 +41,8 @@ var _ filter.BodySource = (*pluginBody)(nil)
 
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
 	return &pluginBody{
-		stream: s, direction: direction, source: from, limit: s.x.BodyLimit(), memory: s.x.NewReservation(),
+		stream: s, direction: direction, source: from, limit: s.exchange.BodyLimit(),
+		memory: s.exchange.NewReservation(),
 		closed: make(chan struct{}),
 	}
 }
@@ -108,15 +109,15 @@ func (b *pluginBody) applyPluginActions() {
 		return
 	}
 	defer s.instance.unlock()
-	d := &s.messages[b.direction]
-	switch reply := s.takeReply(); {
+	d := &s.stateByDirection[b.direction]
+	switch reply := s.takeLocalReply(); {
 	case s.finished:
 		b.err = callout.ErrAborted
 	case reply != nil:
 		b.err = reply
-	case d.resumed:
+	case d.resumedByPlugin:
 		b.releasePaused()
-		d.resumed = false
+		d.resumedByPlugin = false
 	}
 }
 
@@ -143,7 +144,7 @@ func (b *pluginBody) processNextChunk(size int) {
 			b.trailers = &header.Fields{}
 		}
 	}
-	if b.stream.bypassed.Load() {
+	if b.stream.bypassedAfterFailure.Load() {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
 		b.releasePaused()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
@@ -178,29 +179,29 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	if s.finished {
 		return callout.ErrAborted
 	}
-	d := &s.messages[b.direction]
+	d := &s.stateByDirection[b.direction]
 	// A resume since the last chunk applies to the bytes that were paused then,
 	// and not to this chunk.
-	if d.resumed {
+	if d.resumedByPlugin {
 		b.releasePaused()
-		d.resumed = false
+		d.resumedByPlugin = false
 	}
 	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.memory.Resize(cap(b.pausedBytes) + len(b.readyBytes)) {
 		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
 			s.filter.plugin.name))
 	}
-	s.bodyBytes += len(chunk)
-	d.body, d.memory = &b.pausedBytes, b.memory
-	defer func() { d.body, d.trailers, d.resumed = nil, nil, false }()
+	s.seenBodyBytes += len(chunk)
+	d.body, d.bodyReservation = &b.pausedBytes, b.memory
+	defer func() { d.body, d.trailers, d.resumedByPlugin = nil, nil, false }()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers
 	}
-	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.pausedBytes)),
+	paused, err := s.invokeCallback(b.direction, callbacksByDirection[b.direction].body, uint64(len(b.pausedBytes)),
 		last && !hasTrailers)
 	if err == nil && hasTrailers &&
-		(!paused || s.filter.plugin.module.hasCallback[messageCallbacks[b.direction].trailers]) {
-		paused, err = s.invokeCallback(b.direction, messageCallbacks[b.direction].trailers,
+		(!paused || s.filter.plugin.module.hasCallback[callbacksByDirection[b.direction].trailers]) {
+		paused, err = s.invokeCallback(b.direction, callbacksByDirection[b.direction].trailers,
 			uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
@@ -214,7 +215,7 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		})
 		paused = false
 	}
-	switch reply := s.takeReply(); {
+	switch reply := s.takeLocalReply(); {
 	case errors.Is(err, callout.ErrAborted):
 		return err
 	case err != nil:
@@ -224,7 +225,8 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	case paused && len(b.pausedBytes) <= b.limit:
 		b.wake = s.wakeChannel(b.direction)
 	case paused:
-		return new(callout.BodyTooLargeReply(b.direction == dirResponse, b.limit, "Wasm plugin "+s.filter.plugin.name))
+		return new(callout.BodyTooLargeReply(b.direction == directionResponse, b.limit,
+			"Wasm plugin "+s.filter.plugin.name))
 	default:
 		b.releasePaused()
 	}

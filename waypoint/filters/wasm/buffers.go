@@ -2,31 +2,31 @@ package wasm
 
 // These are the buffer types of the Proxy-Wasm ABI.
 const (
-	bufferRequestBody  = 0
-	bufferResponseBody = 1
-	bufferCallBody     = 4
-	bufferGRPCReceive  = 5
-	bufferVMConfig     = 6
-	bufferPluginConfig = 7
-	bufferCallData     = 8
+	bufferRequestBody          = 0
+	bufferResponseBody         = 1
+	bufferHTTPCallResponseBody = 4
+	bufferGRPCReceive          = 5
+	bufferVMConfig             = 6
+	bufferPluginConfig         = 7
+	bufferCallData             = 8
 )
 
 // findBuffer returns the buffer of the given type, or nil if it is not
 // available in the current callback. body is true for a request or response
 // body, the only buffers that a plugin may modify.
-func findBuffer(in *moduleInstance, bufferType uint64) (b *[]byte, body bool) {
+func findBufferByType(in *moduleInstance, bufferType uint64) (b *[]byte, body bool) {
 	switch bufferType {
 	case bufferRequestBody, bufferResponseBody:
 		if s := in.currentStream; s != nil {
-			return s.messages[bufferType].body, true
+			return s.stateByDirection[bufferType].body, true
 		}
-	case bufferCallBody, bufferGRPCReceive:
-		if in.callResult != nil {
-			return &in.callResult.body, false
+	case bufferHTTPCallResponseBody, bufferGRPCReceive:
+		if in.currentCalloutResult != nil {
+			return &in.currentCalloutResult.body, false
 		}
 	case bufferVMConfig, bufferPluginConfig:
 		if in.configBufferType == bufferType {
-			return &in.config, false
+			return &in.readableConfig, false
 		}
 	}
 	return nil, false
@@ -36,7 +36,7 @@ func getBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 	if a[0] > bufferCallData {
 		return statusBadArgument
 	}
-	b, _ := findBuffer(in, a[0])
+	b, _ := findBufferByType(in, a[0])
 	if b == nil {
 		return statusNotFound
 	}
@@ -52,7 +52,7 @@ func getBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 }
 
 func getBufferStatus(in *moduleInstance, a []uint64) abiStatus {
-	b, _ := findBuffer(in, a[0])
+	b, _ := findBufferByType(in, a[0])
 	if b == nil {
 		return statusNotFound
 	}
@@ -65,7 +65,7 @@ func getBufferStatus(in *moduleInstance, a []uint64) abiStatus {
 // setBufferBytes implements proxy_set_buffer_bytes. A plugin can replace a
 // prefix of a body or append to it. Changes at any other offset are rejected.
 func setBufferBytes(in *moduleInstance, a []uint64) abiStatus {
-	b, body := findBuffer(in, a[0])
+	b, body := findBufferByType(in, a[0])
 	data := in.readBytes(a[3], a[4])
 	start, length := a[1], a[2]
 	switch {
@@ -73,7 +73,7 @@ func setBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 		return statusNotFound
 	case !body:
 		return statusBadArgument
-	case !in.currentStream.messages[a[0]].memory.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
+	case !in.currentStream.stateByDirection[a[0]].bodyReservation.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
 		return in.failRequestOnLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]

@@ -47,18 +47,18 @@ func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
 			if !ok {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
-			f, err := h.compile(name, c.GetConfig())
+			f, err := h.compilePluginFilter(name, c.GetConfig())
 			if err == nil {
 				return f, nil
 			}
-			err = fmt.Errorf("plugin %q: %w", displayName(name, c.GetConfig()), err)
+			err = fmt.Errorf("plugin %q: %w", pluginDisplayName(name, c.GetConfig()), err)
 			if !failsOpen(c.GetConfig()) {
 				return nil, err
 			}
 			a := newSkippedPlugin(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
 			var waitErr *pluginNotReadyError
 			if errors.As(err, &waitErr) {
-				a.pending = waitErr.pending
+				a.changeNotification = waitErr.readyNotification
 			}
 			return a, nil
 		},
@@ -68,7 +68,7 @@ func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
 // compile returns the filter for the plugin configuration c. It returns a
 // *pluginNotReadyError while the module is being fetched or the plugin is
 // starting, and if either has failed.
-func (h *pluginHost) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
+func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
 	if builtIn, ok := extensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)
 	}
@@ -78,32 +78,32 @@ func (h *pluginHost) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, 
 	}
 	key := name + "\x00" + string(config)
 	// A running plugin no longer depends on its file or registry.
-	if f := h.filters.Find(key); f != nil {
+	if f := h.runningFilterCache.Find(key); f != nil {
 		return f, nil
 	}
 	source, inline, err := h.moduleSource(c.GetVmConfig())
 	if err != nil {
 		return nil, err
 	}
-	if h.Offline {
+	if h.SkipModuleFetch {
 		return newSkippedPlugin(name), nil
 	}
-	l := h.loadModule(displayName(name, c), source, inline, c.GetVmConfig())
-	tries, got := l.version.Load(), l.result.Load()
-	pending := &filter.Pending{
-		Description: "the module of plugin " + displayName(name, c),
-		IsDone:      func() bool { return l.version.Load() != tries },
+	l := h.loadModule(pluginDisplayName(name, c), source, inline, c.GetVmConfig())
+	tries, got := l.resultVersion.Load(), l.result.Load()
+	pending := &filter.PendingResource{
+		Description: "the module of plugin " + pluginDisplayName(name, c),
+		IsDone:      func() bool { return l.resultVersion.Load() != tries },
 	}
 	switch {
 	case got == nil:
-		pending.BlocksPush = true
+		pending.BlocksConfigPush = true
 		return nil, &pluginNotReadyError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(startupKey{key, got.module}, displayName(name, c),
+	f, err := h.startFilter(startupKey{key, got.module}, pluginDisplayName(name, c),
 		func(s *pluginStartup) (filter.HTTP, error) {
-			p, err := newPlugin(h, got.module, displayName(name, c), c)
+			p, err := newPlugin(h, got.module, pluginDisplayName(name, c), c)
 			if err != nil {
 				return nil, err
 			}
@@ -114,13 +114,13 @@ func (h *pluginHost) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, 
 			return f, nil
 		})
 	if running, ok := f.(*httpFilter); ok {
-		return h.filters.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
+		return h.runningFilterCache.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
 	if waitErr, ok := errors.AsType[*pluginNotReadyError](err); ok {
 		// The module stays loaded for as long as the chain waits for the
 		// plugin.
-		over := waitErr.pending.IsDone
-		waitErr.pending.IsDone = func() bool { return over() || pending.IsDone() }
+		over := waitErr.readyNotification.IsDone
+		waitErr.readyNotification.IsDone = func() bool { return over() || pending.IsDone() }
 	}
 	return nil, err
 }
@@ -138,15 +138,17 @@ type httpFilter struct {
 }
 
 // Notes lists the unimplemented host functions that the plugin has called.
-func (f *httpFilter) Notes() []string { return f.plugin.module.unimplementedFuncNotes() }
+func (f *httpFilter) Notes() []string { return f.plugin.module.unimplementedFuncWarnings() }
 
 // Pending returns a notification that fires when the Wasm plugin calls an
 // unimplemented host function for the first time. The proxy then compiles the
 // configuration again, so that the function is reported as unsupported.
-func (f *httpFilter) Pending() *filter.Pending {
+func (f *httpFilter) Pending() *filter.PendingResource {
 	m := f.plugin.module
-	known := m.unimplementedCount.Load()
-	return &filter.Pending{Description: "nothing", IsDone: func() bool { return m.unimplementedCount.Load() != known }}
+	known := m.calledUnimplementedCount.Load()
+	return &filter.PendingResource{
+		Description: "nothing", IsDone: func() bool { return m.calledUnimplementedCount.Load() != known },
+	}
 }
 
 // extensionImagePrefix starts the image URL of a plugin that is a Go filter
@@ -180,10 +182,10 @@ func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.Plu
 			key := startupKey{
 				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
 			}
-			return h.startFilter(key, displayName(name, plugin), func(s *pluginStartup) (filter.HTTP, error) {
+			return h.startFilter(key, pluginDisplayName(name, plugin), func(s *pluginStartup) (filter.HTTP, error) {
 				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 				if err == nil {
-					fromprogram.RetainOwner(f, s)
+					fromprogram.KeepAliveWithFilter(f, s)
 				}
 				return f, err
 			})
@@ -191,12 +193,12 @@ func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.Plu
 		names = append(names, e.Name())
 	}
 	if h.RateLimits != nil && extension == callerlimit.Name {
-		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(displayName(name, plugin)),
+		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(pluginDisplayName(name, plugin)),
 			[]byte(config.GetValue()), h.Log)
 		if err != nil {
 			return nil, err
 		}
-		return filter.Passive{HTTP: f}, nil
+		return filter.NonAccessControlFilter{HTTP: f}, nil
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)
@@ -215,17 +217,17 @@ func Network() filter.Compiler[filter.Network] {
 			}
 			if !failsOpen(c.GetConfig()) {
 				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is "+
-					"not FAIL_OPEN, so connections are rejected", displayName(name, c.GetConfig()))
+					"not FAIL_OPEN, so connections are rejected", pluginDisplayName(name, c.GetConfig()))
 			}
 			return newSkippedPlugin(name,
 				fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so "+
-					"connections skip the plugin", displayName(name, c.GetConfig()))), nil
+					"connections skip the plugin", pluginDisplayName(name, c.GetConfig()))), nil
 		},
 	}
 }
 
 // displayName returns the plugin's name for logs and error messages.
-func displayName(name string, plugin *wasmv3.PluginConfig) string {
+func pluginDisplayName(name string, plugin *wasmv3.PluginConfig) string {
 	// istiod appends the resource kind.
 	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~")
 	return name
@@ -240,11 +242,11 @@ func failsOpen(plugin *wasmv3.PluginConfig) bool {
 // A skippedPlugin is a no-op filter that replaces a plugin that does not run.
 type skippedPlugin struct {
 	filter.Noop
-	pending *filter.Pending
+	changeNotification *filter.PendingResource
 }
 
 func newSkippedPlugin(name string, notes ...string) *skippedPlugin {
 	return &skippedPlugin{Noop: filter.Noop{Named: filter.Named(name), NoteList: notes}}
 }
 
-func (f *skippedPlugin) Pending() *filter.Pending { return f.pending }
+func (f *skippedPlugin) Pending() *filter.PendingResource { return f.changeNotification }

@@ -24,17 +24,17 @@ import (
 // tracks the call until it ends or the plugin cancels it. After that, no more
 // events are delivered for the call.
 type grpcCallState struct {
-	cancel      context.CancelFunc
-	sendQueue   chan grpcSendItem // nil for a unary call
-	unsentBytes atomic.Int64
-	memory      *filter.Reservation // reserves unsentBytes
+	cancel            context.CancelFunc
+	sendQueue         chan grpcSendItem // nil for a unary call
+	unsentBytes       atomic.Int64
+	unsentReservation *filter.Reservation // reserves unsentBytes
 }
 
 // A grpcSendItem is a message that a plugin sends on a gRPC stream, the end of
 // the stream, or both.
 type grpcSendItem struct {
 	message   proto.Message // nil if the item only ends the stream
-	length    int64
+	sizeBytes int64
 	endStream bool
 }
 
@@ -75,7 +75,7 @@ func parseGRPCTarget(in *moduleInstance, a []uint64) (to *rpc.Service, method st
 		}
 	}
 	to, err := rpc.NewService(g)
-	if clusters := in.plugin.host.Clusters; err != nil || to.Direct != nil || clusters == nil ||
+	if clusters := in.plugin.host.Clusters; err != nil || to.DirectTarget != nil || clusters == nil ||
 		clusters.Get(to.Cluster) == nil {
 		return nil, "", statusParseFailure
 	}
@@ -110,7 +110,8 @@ func grpcCall(in *moduleInstance, a []uint64) abiStatus {
 				in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
 				return
 			}
-			in.deliverGRPCEvent(token, true, &calloutResult{head: &message.Head{Status: http.StatusOK}, body: body},
+			in.deliverGRPCEvent(token, true,
+				&calloutResult{responseHead: &message.Head{Status: http.StatusOK}, body: body},
 				onGRPCReceive, uint64(len(body)))
 		})
 }
@@ -137,7 +138,8 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 		return got
 	}
 	d := &grpcCallState{
-		sendQueue: make(chan grpcSendItem, maxUnsentMessages), memory: filter.NewReservation(in.plugin.host.Budget),
+		sendQueue:         make(chan grpcSendItem, maxUnsentMessages),
+		unsentReservation: filter.NewReservation(in.plugin.host.Budget),
 	}
 	return in.startCallout(d, 0, 0, a[8], func(ctx context.Context, token uint64) {
 		in.runGRPCStream(ctx, service, method, token, d)
@@ -149,7 +151,7 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 func (in *moduleInstance) runGRPCStream(
 	ctx context.Context, service *rpc.Service, method string, token uint64, d *grpcCallState,
 ) {
-	defer d.memory.Close()
+	defer d.unsentReservation.Close()
 	stream, err := service.Open(ctx, in.plugin.host.Clusters, method, nil, nil)
 	if err != nil {
 		in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
@@ -171,8 +173,8 @@ func (in *moduleInstance) runGRPCStream(
 		case s := <-d.sendQueue:
 			if s.message != nil {
 				_ = stream.Send(s.message) // receiveGRPCStream reports errors
-				d.unsentBytes.Add(-s.length)
-				d.memory.Grow(-int(s.length))
+				d.unsentBytes.Add(-s.sizeBytes)
+				d.unsentReservation.Grow(-int(s.sizeBytes))
 			}
 			if s.endStream {
 				_ = stream.CloseSend() // receiveGRPCStream reports errors
@@ -184,9 +186,9 @@ func (in *moduleInstance) runGRPCStream(
 // receiveGRPCStream delivers the metadata, the messages and the final status of
 // the gRPC stream s to the plugin.
 func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, token uint64) {
-	head, err := s.Head()
+	head, err := s.WaitForResponseHeaders()
 	if err == nil {
-		in.deliverGRPCEvent(token, false, &calloutResult{head: head}, onGRPCInitialMetadata, countHeaders(head))
+		in.deliverGRPCEvent(token, false, &calloutResult{responseHead: head}, onGRPCInitialMetadata, countHeaders(head))
 	}
 	for err == nil {
 		var body []byte
@@ -223,11 +225,11 @@ func (in *moduleInstance) deliverGRPCClose(token uint64, a *calloutResult) {
 // request if the queue is over its limits.
 func (d *grpcCallState) enqueueSend(in *moduleInstance, s grpcSendItem) abiStatus {
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
-	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.length > maxUnsentBytes ||
-		!d.memory.Grow(int(s.length)) {
+	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.sizeBytes > maxUnsentBytes ||
+		!d.unsentReservation.Grow(int(s.sizeBytes)) {
 		return in.failRequestOnLimit("unsent gRPC messages")
 	}
-	d.unsentBytes.Add(s.length)
+	d.unsentBytes.Add(s.sizeBytes)
 	d.sendQueue <- s
 	return statusOK
 }
@@ -245,7 +247,7 @@ func grpcSend(in *moduleInstance, a []uint64) abiStatus {
 	if err != nil {
 		return statusBadArgument
 	}
-	return d.enqueueSend(in, grpcSendItem{message: m, length: int64(len(b)), endStream: a[3] != 0})
+	return d.enqueueSend(in, grpcSendItem{message: m, sizeBytes: int64(len(b)), endStream: a[3] != 0})
 }
 
 func grpcClose(in *moduleInstance, a []uint64) abiStatus {

@@ -58,7 +58,7 @@ func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 		if got != statusOK {
 			t.Fatalf("%s: status %d", name, got)
 		}
-		for end := time.Now().Add(time.Minute); f.plugin.callsInFlight.Load() > 0; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); f.plugin.calloutsInFlight.Load() > 0; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("%s: it does not end", name)
 			}

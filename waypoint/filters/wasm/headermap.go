@@ -16,8 +16,8 @@ const (
 	mapResponseTrailers
 	mapGRPCInitialMetadata
 	mapGRPCTrailingMetadata
-	mapCallHeaders
-	mapCallTrailers
+	mapHTTPCallResponseHeaders
+	mapHTTPCallResponseTrailers
 	numHeaderMaps
 )
 
@@ -26,22 +26,22 @@ const (
 // plugin may not modify the map.
 func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
-	case mapType == mapCallHeaders, mapType == mapGRPCInitialMetadata:
-		return callout.NewHeaderView(in.currentCallResult().head), true
-	case mapType == mapCallTrailers, mapType == mapGRPCTrailingMetadata:
+	case mapType == mapHTTPCallResponseHeaders, mapType == mapGRPCInitialMetadata:
+		return callout.NewHeaderView(in.currentCallResult().responseHead), true
+	case mapType == mapHTTPCallResponseTrailers, mapType == mapGRPCTrailingMetadata:
 		return callout.HeaderView{Fields: in.currentCallResult().trailers}, true
 	case mapType >= numHeaderMaps, s == nil:
 		return m, false
 	case s.inLogPhase && mapType == mapRequestHeaders:
-		return callout.NewHeaderView(s.x.Request), true
+		return callout.NewHeaderView(s.exchange.Request), true
 	case s.inLogPhase && mapType == mapResponseHeaders:
-		return callout.NewHeaderView(s.x.Response), true
+		return callout.NewHeaderView(s.exchange.Response), true
 	case s.inLogPhase:
 		return m, true
 	case mapType%2 == 0:
-		return callout.NewHeaderView(s.messages[mapType/2].head), false
+		return callout.NewHeaderView(s.stateByDirection[mapType/2].head), false
 	default:
-		return callout.HeaderView{Fields: s.messages[mapType/2].trailers}, false
+		return callout.HeaderView{Fields: s.stateByDirection[mapType/2].trailers}, false
 	}
 }
 
@@ -54,10 +54,10 @@ func mutableHeaderMap(in *moduleInstance, mapType uint64) (callout.HeaderView, b
 		return m, false
 	}
 	in.chargeHostCopyBytes(m.Fields.Len()) // each change scans all headers
-	if s := in.currentStream; mapType == mapRequestHeaders && s.onRequestGoroutine {
-		s.x.ClearRoute()
+	if s := in.currentStream; mapType == mapRequestHeaders && s.runningOnRequestGoroutine {
+		s.exchange.ClearRoute()
 	}
-	m.AllowContentLength = true
+	m.AllowContentLengthChange = true
 	return m, true
 }
 
@@ -67,7 +67,7 @@ func getHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	}
 	m, _ := findHeaderMap(in, a[0])
 	var list [][2][]byte
-	m.Lines(func(name, value string) { list = append(list, [2][]byte{[]byte(name), []byte(value)}) })
+	m.ForEachHeader(func(name, value string) { list = append(list, [2][]byte{[]byte(name), []byte(value)}) })
 	if len(list) == 0 {
 		return copyToPlugin(in, "", a[1], a[2])
 	}
@@ -80,7 +80,7 @@ func getHeaderValue(in *moduleInstance, a []uint64) abiStatus {
 		return statusBadArgument
 	}
 	value, ok := m.Get(strings.ToLower(string(in.readBytes(a[1], a[2]))), 0)
-	if !ok && !in.plugin.module.legacyABI {
+	if !ok && !in.plugin.module.usesLegacyABI {
 		return statusNotFound
 	}
 	return copyToPlugin(in, value, a[3], a[4])
@@ -92,7 +92,7 @@ func getHeaderMapSize(in *moduleInstance, a []uint64) abiStatus {
 		return statusBadArgument
 	}
 	size := 0
-	m.Lines(func(name, value string) { size += len(name) + len(value) })
+	m.ForEachHeader(func(name, value string) { size += len(name) + len(value) })
 	return in.writeUint32(a[1], uint32(size)) // header sizes are limited
 }
 
@@ -105,10 +105,10 @@ func setHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveAddedBytes(int(a[2])) { // a 32-bit argument
+	if !in.reserveHeaderOrReplyBytes(int(a[2])) { // a 32-bit argument
 		return statusInternalFailure
 	}
-	length, had := m.Fields.First(header.ContentLength)
+	length, had := m.Fields.LookupFirstValue(header.ContentLength)
 	m.Fields.DelFunc(func(f *header.Field) bool {
 		return !callout.IsFramingHeader(f.Name) || f.Name == "content-length"
 	})
@@ -137,12 +137,12 @@ func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveAddedBytes(len(name) + len(value)) {
+	if !in.reserveHeaderOrReplyBytes(len(name) + len(value)) {
 		return statusInternalFailure
 	}
 	if name == "content-length" {
 		m.Del(name)
-	} else if got := m.Set(name, value, add); got != callout.HeaderSet && got != callout.ProtectedHeader {
+	} else if got := m.Set(name, value, add); got != callout.SetHeaderOK && got != callout.SetHeaderProtected {
 		return statusBadArgument
 	}
 	return statusOK

@@ -16,8 +16,8 @@ import (
 
 // These are the indexes of the functions that minimalPlugin imports.
 const (
-	importAddHeader = iota // map, name, name length, value, value length
-	importGetRandom        // address, length
+	addHeaderImportIndex = iota // map, name, name length, value, value length
+	getRandomImportIndex        // address, length
 )
 
 // hostCallCode returns Wasm code that calls an imported function and drops the
@@ -65,9 +65,9 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 // the proxy retain more and more memory.
 func TestHostCallLoopsAreLimited(t *testing.T) {
 	for name, code := range map[string][]byte{
-		"long headers":  hostCallCode(importAddHeader, mapRequestHeaders, 0, 1, 0, 8000),
-		"short headers": hostCallCode(importAddHeader, mapRequestHeaders, 0, 1, 0, 1),
-		"random bytes":  hostCallCode(importGetRandom, 0, 8000),
+		"long headers":  hostCallCode(addHeaderImportIndex, mapRequestHeaders, 0, 1, 0, 8000),
+		"short headers": hostCallCode(addHeaderImportIndex, mapRequestHeaders, 0, 1, 0, 1),
+		"random bytes":  hostCallCode(getRandomImportIndex, 0, 8000),
 	} {
 		x := filtertest.New("GET", "/")
 		if minimalPlugin(t, strings.Repeat("x", 8000), infiniteLoopCode(code)).Request(x) != filter.Stop {
@@ -83,8 +83,8 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 // functions copy for a plugin is reset for each callback. A plugin that copies
 // many bytes for every request must keep running.
 func TestHostWorkLimitIsPerCallback(t *testing.T) {
-	f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 8000))
-	for i := range 2 * maxHostCopyBytes / 8000 {
+	f := minimalPlugin(t, "", hostCallCode(getRandomImportIndex, 0, 8000))
+	for i := range 2 * maxCopyBytesPerCallback / 8000 {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("request %d: %+v", i, x.TakeReply())
@@ -98,7 +98,7 @@ func TestHostWorkLimitIsPerCallback(t *testing.T) {
 // them.
 func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 	draw := func() string {
-		f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 16))
+		f := minimalPlugin(t, "", hostCallCode(getRandomImportIndex, 0, 16))
 		f.Request(filtertest.New("GET", "/"))
 		b, _ := (*f.plugin.instances.Load())[0].memory.Read(0, 16)
 		return string(b)
@@ -112,7 +112,7 @@ func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 // break into the headers through the host header.
 func TestLineBreakInHostIsRejected(t *testing.T) {
 	x := filtertest.New("GET", "/")
-	minimalPlugin(t, "hosta\r\nb", hostCallCode(importAddHeader, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
+	minimalPlugin(t, "hosta\r\nb", hostCallCode(addHeaderImportIndex, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
 	if x.Request.Authority != "shop.example" {
 		t.Errorf("%q", x.Request.Authority)
 	}

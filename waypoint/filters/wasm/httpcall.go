@@ -27,14 +27,14 @@ const (
 // minCallResponseLimit is the lower bound of the size limit for the response
 // body of a plugin's HTTP call, in bytes. It applies even if the request's
 // buffer limit is lower.
-const minCallResponseLimit = 4 << 20
+const minCalloutBodyLimitBytes = 4 << 20
 
 // A calloutResult is the response or the failure of an HTTP or gRPC call that a
 // plugin has made.
 type calloutResult struct {
-	head     *message.Head // nil if there are no headers
-	trailers *header.Fields
-	body     []byte
+	responseHead *message.Head // nil if there are no headers
+	trailers     *header.Fields
+	body         []byte
 	// status and statusMessage are returned by proxy_get_status. They hold the
 	// gRPC status, or the reason why the call failed.
 	status        uint32
@@ -44,7 +44,7 @@ type calloutResult struct {
 // currentCallResult returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
 func (in *moduleInstance) currentCallResult() calloutResult {
-	return *cmp.Or(in.callResult, &calloutResult{})
+	return *cmp.Or(in.currentCalloutResult, &calloutResult{})
 }
 
 func getCallStatus(in *moduleInstance, a []uint64) abiStatus {
@@ -65,17 +65,17 @@ func (in *moduleInstance) startCallout(
 	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {
 	p := in.plugin
-	if p.callsInFlight.Load() >= maxConcurrentCalls {
+	if p.calloutsInFlight.Load() >= maxConcurrentCalls {
 		return in.failRequestOnLimit("concurrent calls")
 	}
-	token := p.lastCallToken.Add(1)
+	token := p.lastCalloutToken.Add(1)
 	if got := in.writeUint32(tokenAt, token); got != statusOK {
 		return got
 	}
 	if !p.host.Budget.Hold(int64(size)) {
 		return in.failRequestOnLimit("buffered data")
 	}
-	p.callsInFlight.Add(1)
+	p.calloutsInFlight.Add(1)
 	var ctx context.Context
 	var cancel context.CancelFunc
 	if limit > 0 {
@@ -88,7 +88,7 @@ func (in *moduleInstance) startCallout(
 	}
 	go func() {
 		defer p.host.Budget.Release(int64(size))
-		defer p.callsInFlight.Add(-1)
+		defer p.calloutsInFlight.Add(-1)
 		defer cancel()
 		call(ctx, uint64(token))
 	}()
@@ -130,10 +130,10 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 	// A request needs a host, so an empty authority is replaced with the last
 	// part of the cluster's name.
 	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
-	s, maxBody := in.currentStream, minCallResponseLimit
-	if s != nil && s.onRequestGoroutine {
-		s.x.InjectTrace(q)
-		maxBody = max(maxBody, s.x.BodyLimit())
+	s, maxBody := in.currentStream, minCalloutBodyLimitBytes
+	if s != nil && s.runningOnRequestGoroutine {
+		s.exchange.InjectTrace(q)
+		maxBody = max(maxBody, s.exchange.BodyLimit())
 	}
 	body := bytes.Clone(in.readBytes(a[4], a[5]))
 	return in.startCallout(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
@@ -141,7 +141,7 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 			memory := filter.NewReservation(in.plugin.host.Budget)
 			defer memory.Close()
 			head, text, err := rpc.DoHTTPWithLimit(ctx, clusters, cluster, q, body,
-				rpc.BodyLimit{MaxBytes: maxBody, Reserve: memory.Grow})
+				rpc.BodyLimit{MaxBytes: maxBody, ReserveMemory: memory.Grow})
 			if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
 				s.failOnLimit("the response to an HTTP call")
 				in.unlock()
@@ -151,7 +151,8 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 			} else if err != nil {
 				head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
 			}
-			in.invokeRootCallback(nil, &calloutResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token,
+			in.invokeRootCallback(nil, &calloutResult{responseHead: head, body: text}, onHTTPCallResponse,
+				rootContextID, token,
 				countHeaders(head), uint64(len(text)), 0)
 		})
 }

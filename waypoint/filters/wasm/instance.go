@@ -44,9 +44,9 @@ const (
 
 // messageCallbacks lists the callbacks for the headers, body and trailers of a
 // message, indexed by direction.
-var messageCallbacks = [...]struct{ head, body, trailers pluginCallback }{
-	dirRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
-	dirResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
+var callbacksByDirection = [...]struct{ head, body, trailers pluginCallback }{
+	directionRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
+	directionResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
 }
 
 // callbackNames holds the name under which a plugin exports each callback.
@@ -77,7 +77,7 @@ func (r randomSource) Read(p []byte) (int, error) {
 // busyInstanceTimeout is how long a new request waits for a Wasm instance that
 // is executing a single callback. After that, the request tries another
 // instance of the plugin.
-const busyInstanceTimeout = 10 * time.Millisecond
+const busyInstanceWaitTimeout = 10 * time.Millisecond
 
 // A moduleInstance is a running copy of a plugin's module, with its own linear
 // memory. Only the goroutine that holds mu may call into it. The instance is
@@ -86,11 +86,11 @@ const busyInstanceTimeout = 10 * time.Millisecond
 type moduleInstance struct {
 	context.Context
 	plugin          *plugin
-	mod             api.Module
+	wazeroModule    api.Module
 	memory          api.Memory
 	linearMemory    *linearMemory
 	cpuBudgetGlobal api.MutableGlobal
-	stackGlobal     api.MutableGlobal
+	stackSizeGlobal api.MutableGlobal
 	allocFunc       api.Function
 	// Each entry of callbacks is nil until its first call, because it uses 12
 	// KB.
@@ -100,45 +100,45 @@ type moduleInstance struct {
 	// broken is set when the instance has been terminated, for example because
 	// a call failed midway and may have corrupted its memory. The failure
 	// policy applies to its requests.
-	broken atomic.Bool
+	terminated atomic.Bool
 	// exceededLimit is set before broken if one of the proxy's limits was the
 	// cause.
-	exceededLimit atomic.Bool
+	exceededResourceLimit atomic.Bool
 	// startupMemoryBytes is the memory that the instance needed to start.
 	startupMemoryBytes int64
 
 	// The following fields are guarded by mu.
-	callArgs          [8]uint64
-	allocArgs         [1]uint64 // argument and result of alloc
-	hostCopyBytesLeft int       // see maxHostCopyBytes
-	starting          bool      // the start-up limits apply
+	callbackArgsBuf            [8]uint64
+	allocFuncArgsBuf           [1]uint64 // argument and result of alloc
+	remainingHostCallCopyBytes int       // see maxHostCopyBytes
+	isStartingUp               bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
-	shutdownDone  chan struct{}
-	lastContextID uint32
-	streams       map[uint32]*streamContext
+	shutdownDone       chan struct{}
+	lastContextID      uint32
+	streamContextsByID map[uint32]*streamContext
 	// currentStream is the request that host functions act on, or nil for the
 	// root context. It is the request of the running callback, unless the
 	// plugin has selected another context.
-	currentStream *streamContext
-	grpcCalls     map[uint64]*grpcCallState // gRPC calls in flight, by token
-	callResult    *calloutResult            // the result being delivered, or nil
+	currentStream        *streamContext
+	grpcCalls            map[uint64]*grpcCallState // gRPC calls in flight, by token
+	currentCalloutResult *calloutResult            // the result being delivered, or nil
 	// config is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
-	config           []byte
+	readableConfig   []byte
 	configBufferType uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
 }
 
-type instanceKey struct{}
+type instanceContextKey struct{}
 
 // Value implements [context.Context]. It returns the instance for the key
 // instanceKey{}.
 func (in *moduleInstance) Value(key any) any {
-	if key == (instanceKey{}) {
+	if key == (instanceContextKey{}) {
 		return in
 	}
 	return nil
@@ -149,7 +149,7 @@ func (in *moduleInstance) Value(key any) any {
 func newInstance(p *plugin) (*moduleInstance, error) {
 	in := &moduleInstance{
 		Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID,
-		streams: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
+		streamContextsByID: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
 	}
 	err := in.instantiateModule()
 	if err != nil {
@@ -166,15 +166,15 @@ func (in *moduleInstance) instantiateModule() error {
 	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
 	}
-	in.starting, in.hostCopyBytesLeft = true, maxStartupHostCopyBytes
+	in.isStartingUp, in.remainingHostCallCopyBytes = true, maxCopyBytesDuringStartup
 	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
-		in.plugin.module.code, in.plugin.moduleConfig().WithRandSource(randomSource{in}))
+		in.plugin.module.compiledModule, in.plugin.moduleConfig().WithRandSource(randomSource{in}))
 	if err != nil {
 		return in.describeError(err)
 	}
-	in.mod, in.memory = mod, mod.Memory()
-	in.cpuBudgetGlobal, _ = mod.ExportedGlobal(meter.FuelSlicesGlobal).(api.MutableGlobal)
-	in.stackGlobal, _ = mod.ExportedGlobal(meter.StackSizeGlobal).(api.MutableGlobal)
+	in.wazeroModule, in.memory = mod, mod.Memory()
+	in.cpuBudgetGlobal, _ = mod.ExportedGlobal(meter.CPUTimeSlicesGlobalName).(api.MutableGlobal)
+	in.stackSizeGlobal, _ = mod.ExportedGlobal(meter.StackSizeGlobalName).(api.MutableGlobal)
 	for _, name := range []string{"proxy_on_memory_allocate", "malloc"} {
 		if in.allocFunc == nil {
 			in.allocFunc = mod.ExportedFunction(name)
@@ -185,38 +185,38 @@ func (in *moduleInstance) instantiateModule() error {
 	}
 	err = in.initialize()
 	in.callbacks[onVMStart], in.callbacks[onConfigure] = nil, nil // They are not called again.
-	in.starting, in.startupMemoryBytes = false, in.linearMemory.reservedBytes
+	in.isStartingUp, in.startupMemoryBytes = false, in.linearMemory.reservedBytes
 	return err
 }
 
 // terminate marks the instance as broken, frees its memory, and wakes the
 // requests that are waiting for it. The caller must hold in.mu.
 func (in *moduleInstance) terminate() {
-	in.broken.Store(true)
-	for _, s := range in.streams {
+	in.terminated.Store(true)
+	for _, s := range in.streamContextsByID {
 		s.wakeUp()
 	}
 	for _, d := range in.grpcCalls {
 		d.cancel()
 	}
 	in.setTickPeriod(0)
-	if in.mod != nil {
+	if in.wazeroModule != nil {
 		// The cause of the termination is already known.
-		_ = in.mod.Close(in)
+		_ = in.wazeroModule.Close(in)
 	}
 	if in.linearMemory != nil {
 		in.linearMemory.release()
 	}
 	// Long-lived requests may still point to the instance.
-	clear(in.streams)
+	clear(in.streamContextsByID)
 	clear(in.callbacks[:])
-	in.mod, in.memory, in.allocFunc, in.cpuBudgetGlobal, in.stackGlobal = nil, nil, nil, nil, nil
+	in.wazeroModule, in.memory, in.allocFunc, in.cpuBudgetGlobal, in.stackSizeGlobal = nil, nil, nil, nil, nil
 }
 
 // terminatedError returns the error for a request whose instance has
 // terminated.
 func (in *moduleInstance) terminatedError() error {
-	if in.exceededLimit.Load() {
+	if in.exceededResourceLimit.Load() {
 		return limitError("the plugin instance exceeded a limit and lost the request's state")
 	}
 	return errInstanceTerminated
@@ -234,7 +234,7 @@ func (in *moduleInstance) shutDown() {
 	}
 	done := make(chan struct{})
 	in.shutdownDone = done
-	finished, err := in.invoke(nil, onDone, rootContextID)
+	finished, err := in.invokePluginCallback(nil, onDone, rootContextID)
 	if err == nil && finished == 0 && in.plugin.module.hasCallback[onDone] {
 		in.unlock()
 		select {
@@ -244,8 +244,8 @@ func (in *moduleInstance) shutDown() {
 		in.mu.lock()
 	}
 	defer in.unlock()
-	if !in.broken.Load() {
-		_, err = in.invoke(nil, onDelete, rootContextID)
+	if !in.terminated.Load() {
+		_, err = in.invokePluginCallback(nil, onDelete, rootContextID)
 	}
 	if err != nil {
 		in.plugin.reportError(err)
@@ -255,7 +255,7 @@ func (in *moduleInstance) shutDown() {
 
 // pluginDone implements proxy_done. As in Envoy, only the root context can
 // delay its own shutdown.
-func pluginDone(in *moduleInstance, _ []uint64) abiStatus {
+func handleProxyDone(in *moduleInstance, _ []uint64) abiStatus {
 	if in.shutdownDone == nil || in.currentStream != nil {
 		return statusNotFound
 	}
@@ -269,28 +269,28 @@ func pluginDone(in *moduleInstance, _ []uint64) abiStatus {
 // plugin traps or rejects its configuration.
 func (in *moduleInstance) initialize() error {
 	entryPoints := []string{"_start"}
-	if in.mod.ExportedFunction("_initialize") != nil {
+	if in.wazeroModule.ExportedFunction("_initialize") != nil {
 		entryPoints = []string{"_initialize", "main"}
 	}
 	for _, name := range entryPoints {
-		if f := in.mod.ExportedFunction(name); f != nil {
-			in.setCallLimits(meter.StartupFuelSlices, maxStartupHostCopyBytes)
+		if f := in.wazeroModule.ExportedFunction(name); f != nil {
+			in.setCallLimits(meter.StartupCPUTimeSlices, maxCopyBytesDuringStartup)
 			args := make([]uint64, len(f.Definition().ParamTypes())) // argc and argv are 0.
 			if _, err := f.Call(in, args...); err != nil {
 				return in.describeError(err)
 			}
 		}
 	}
-	if _, err := in.invoke(nil, onContextCreate, rootContextID, 0); err != nil {
+	if _, err := in.invokePluginCallback(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.config, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
-	ok, err := in.invoke(nil, onVMStart, rootContextID, uint64(len(in.config)))
+	in.readableConfig, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
+	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.readableConfig)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.config, in.configBufferType = in.plugin.config, bufferPluginConfig
-		ok, err = in.invoke(nil, onConfigure, rootContextID, uint64(len(in.config)))
+		in.readableConfig, in.configBufferType = in.plugin.config, bufferPluginConfig
+		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.readableConfig)))
 	}
-	in.config, in.configBufferType = nil, 0
+	in.readableConfig, in.configBufferType = nil, 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}
@@ -300,38 +300,38 @@ func (in *moduleInstance) initialize() error {
 // invoke calls the plugin's callback e for the request s, or for the root
 // context if s is nil. It returns 0 if the plugin does not export the callback.
 // An error terminates the instance. The caller must hold in.mu.
-func (in *moduleInstance) invoke(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
+func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
 	f := in.callbacks[e]
 	if f == nil {
-		if in.broken.Load() {
+		if in.terminated.Load() {
 			return 0, in.terminatedError()
 		}
 		if !in.plugin.module.hasCallback[e] {
 			return 0, nil
 		}
-		f = in.mod.ExportedFunction(callbackNames[e])
+		f = in.wazeroModule.ExportedFunction(callbackNames[e])
 		in.callbacks[e] = f
 	}
 	switch {
-	case in.starting:
-		in.setCallLimits(meter.StartupFuelSlices, maxStartupHostCopyBytes)
+	case in.isStartingUp:
+		in.setCallLimits(meter.StartupCPUTimeSlices, maxCopyBytesDuringStartup)
 	case s != nil:
-		in.setCallLimits(maxCPUSlices+min(s.bodyBytes/bodyBytesPerCPUSlice, maxBodyCPUSlices),
-			maxHostCopyBytes+4*s.bodyBytes)
+		in.setCallLimits(maxCPUTimeSlicesPerCallback+min(s.seenBodyBytes/bodyBytesPerCPUSlice, maxCPUTimeSlicesForBody),
+			maxCopyBytesPerCallback+4*s.seenBodyBytes)
 	default:
-		in.setCallLimits(maxCPUSlices, maxHostCopyBytes)
+		in.setCallLimits(maxCPUTimeSlicesPerCallback, maxCopyBytesPerCallback)
 	}
 	in.currentStream = s
-	copy(in.callArgs[:], args)
-	err := f.CallWithStack(in, in.callArgs[:])
+	copy(in.callbackArgsBuf[:], args)
+	err := f.CallWithStack(in, in.callbackArgsBuf[:])
 	in.currentStream = nil
 	if err != nil {
 		err = in.describeError(err)
-		in.exceededLimit.Store(isLimitError(err))
+		in.exceededResourceLimit.Store(isLimitError(err))
 		in.terminate()
 		return 0, err
 	}
-	return uint32(in.callArgs[0]), nil // the upper half is undefined
+	return uint32(in.callbackArgsBuf[0]), nil // the upper half is undefined
 }
 
 // describeError converts the error of a call into the plugin to a single line
@@ -348,9 +348,9 @@ func (in *moduleInstance) describeError(err error) error {
 		return errors.New(text)
 	}
 	switch left := int32(in.cpuBudgetGlobal.Get()); { // the global is an i32
-	case left == meter.StackExceeded:
+	case left == meter.TrapStackExceeded:
 		return limitError("plugin exceeded its call stack limit, possibly in an infinite recursion")
-	case left == meter.TableExceeded:
+	case left == meter.TrapTableExceeded:
 		return limitError("plugin exceeded its table size limit")
 	case left <= 0:
 		return limitError(fmt.Sprintf("plugin exceeded its execution limit, possibly in an infinite loop (%s)", text))
@@ -362,7 +362,7 @@ func (in *moduleInstance) describeError(err error) error {
 // without the lock, if the instance has been terminated or a single call into
 // the plugin holds the lock for longer than busyInstanceTimeout.
 func (in *moduleInstance) lockUnlessBusy() bool {
-	return in.mu.lockWithin(busyInstanceTimeout) && in.unlockIfBroken()
+	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.keepLockIfHealthy()
 }
 
 // lockIfHealthy locks the Wasm instance and returns true, or returns false
@@ -371,13 +371,13 @@ func (in *moduleInstance) lockUnlessBusy() bool {
 // because every call into the plugin has an execution limit.
 func (in *moduleInstance) lockIfHealthy() bool {
 	in.mu.lock()
-	return in.unlockIfBroken()
+	return in.keepLockIfHealthy()
 }
 
 // unlockIfBroken releases the lock and returns false if the instance is broken.
 // Otherwise it keeps the lock and returns true.
-func (in *moduleInstance) unlockIfBroken() bool {
-	if in.broken.Load() {
+func (in *moduleInstance) keepLockIfHealthy() bool {
+	if in.terminated.Load() {
 		in.unlock()
 		return false
 	}
@@ -401,11 +401,11 @@ func (in *moduleInstance) invokeRootCallback(
 	if shouldDeliver != nil && !shouldDeliver() {
 		return
 	}
-	in.callResult = a
-	if _, err := in.invoke(nil, e, args...); err != nil {
+	in.currentCalloutResult = a
+	if _, err := in.invokePluginCallback(nil, e, args...); err != nil {
 		in.plugin.reportError(err)
 	}
-	in.callResult = nil
+	in.currentCalloutResult = nil
 }
 
 // setTickPeriod replaces the plugin's timer with one that calls proxy_on_tick
@@ -423,7 +423,7 @@ func (in *moduleInstance) setTickPeriod(period time.Duration) {
 	go func() {
 		t := time.NewTicker(max(period, time.Millisecond))
 		defer t.Stop()
-		for !in.broken.Load() {
+		for !in.terminated.Load() {
 			select {
 			case <-stop:
 				return

@@ -32,12 +32,12 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	done := make(chan filter.Action)
 	go func() { done <- f.Request(waits) }()
 	in := lockOnlyInstance(t, f)
-	for len(in.streams) == 0 {
+	for len(in.streamContextsByID) == 0 {
 		in.unlock()
 		runtime.Gosched()
 		in = lockOnlyInstance(t, f)
 	}
-	mod := in.mod
+	mod := in.wazeroModule
 	in.unlock()
 	f.Request(filtertest.New("GET", "/", "x-do: panic"))
 	select {
@@ -73,13 +73,13 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	s := &streamContext{filter: f, instance: lockOnlyInstance(t, f)}
-	s.messages[dirRequest].wake = make(chan struct{}, 1)
+	s.stateByDirection[directionRequest].wakeSignal = make(chan struct{}, 1)
 	s.wakeUp()
 	waits := 0
-	err := s.waitForResume(dirRequest, func(woken <-chan struct{}) error {
+	err := s.waitForResume(directionRequest, func(woken <-chan struct{}) error {
 		if waits++; waits == 2 {
 			s.instance.lockIfHealthy()
-			s.messages[dirRequest].resumed = true
+			s.stateByDirection[directionRequest].resumedByPlugin = true
 			s.wakeUp()
 			s.instance.unlock()
 		}
@@ -102,7 +102,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Request(x)
 	in := lockOnlyInstance(t, f)
-	time.AfterFunc(5*busyInstanceTimeout, in.unlock)
+	time.AfterFunc(5*busyInstanceWaitTimeout, in.unlock)
 	var others sync.WaitGroup
 	for range 4 * runtime.GOMAXPROCS(0) {
 		others.Go(func() {
@@ -121,8 +121,8 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	f.Finish(x)
 	in = lockOnlyInstance(t, f)
 	defer in.unlock()
-	if len(in.streams) != 0 {
-		t.Errorf("%d requests are over, and still known", len(in.streams))
+	if len(in.streamContextsByID) != 0 {
+		t.Errorf("%d requests are over, and still known", len(in.streamContextsByID))
 	}
 }
 
@@ -133,8 +133,8 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	f.Request(x)
 	in := lockOnlyInstance(t, f)
-	in.currentStream, _ = x.Local(f).(*streamContext)
-	closeStream(in, []uint64{dirResponse})
+	in.currentStream, _ = x.PerFilterValue(f).(*streamContext)
+	closeStream(in, []uint64{directionResponse})
 	in.currentStream = nil
 	in.unlock()
 	x.Response = &message.Head{Status: 200}
@@ -168,7 +168,7 @@ func TestSharedQueueIsBounded(t *testing.T) {
 	if got := registerQueue(in, []uint64{0, 0, 8}); got != statusOK {
 		t.Fatal(got)
 	}
-	for range maxSharedBytes / entryOverheadBytes {
+	for range maxSharedDataBytes / entryOverheadBytes {
 		if enqueueSharedQueue(in, []uint64{1, 0, 0}) != statusOK {
 			return
 		}
@@ -197,9 +197,9 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("POST", "/", "x-do: request-body")
 	f.Request(x)
-	s, _ := x.Local(f).(*streamContext)
+	s, _ := x.PerFilterValue(f).(*streamContext)
 	from := make(chanBody, 1)
-	body := newPluginBody(s, dirRequest, from)
+	body := newPluginBody(s, directionRequest, from)
 	from <- "hello"
 	received := make(chan string)
 	go func() {
@@ -213,12 +213,12 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 	}()
 	for held := false; !held; runtime.Gosched() { // until the plugin has seen the chunk
 		in := lockOnlyInstance(t, f)
-		held = s.messages[dirRequest].wake != nil
+		held = s.stateByDirection[directionRequest].wakeSignal != nil
 		in.unlock()
 	}
 	in := lockOnlyInstance(t, f)
 	in.currentStream = s
-	continueStream(in, []uint64{dirRequest})
+	continueStream(in, []uint64{directionRequest})
 	in.currentStream = nil
 	in.unlock()
 	if got := <-received; got != "hello" {
@@ -240,7 +240,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	f.Request(x)
 	in := lockOnlyInstance(t, f)
 	defer in.unlock()
-	in.currentStream, _ = x.Local(f).(*streamContext)
+	in.currentStream, _ = x.PerFilterValue(f).(*streamContext)
 	defer func() { in.currentStream = nil }()
 	long := uint64(1000)
 	set, defined := 0, 0
@@ -275,11 +275,13 @@ func TestPausedResponseResumesOnTrailers(t *testing.T) {
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
 	from := &bodyWithTrailers{chanBody: make(chanBody, 1)}
-	from.trailers.SetName("x-sum", "1")
+	from.trailers.SetByName("x-sum", "1")
 	from.chanBody <- "hello"
 	close(from.chanBody)
 	received := make(chan string, 1)
-	go func() { received <- readBodyOrError(t, newPluginBody(x.Local(f).(*streamContext), dirResponse, from)) }()
+	go func() {
+		received <- readBodyOrError(t, newPluginBody(x.PerFilterValue(f).(*streamContext), directionResponse, from))
+	}()
 	select {
 	case got := <-received:
 		if got != "hello" {

@@ -8,7 +8,7 @@ import (
 // An instanceLock is a mutex that supports a timeout. An uncontended lock costs
 // a few nanoseconds, compared with fifty for a channel.
 type instanceLock struct {
-	contenders atomic.Int32 // the holder plus the waiters
+	holderAndWaiterCount atomic.Int32 // the holder plus the waiters
 	// handoff passes the lock from its holder to one waiter. It has capacity 1.
 	handoff      chan struct{}
 	handoffCount atomic.Uint64 // number of handoffs so far
@@ -17,15 +17,15 @@ type instanceLock struct {
 // newHeldLock returns a lock that the caller already holds.
 func newHeldLock() *instanceLock {
 	g := &instanceLock{handoff: make(chan struct{}, 1)}
-	g.contenders.Store(1)
+	g.holderAndWaiterCount.Store(1)
 	return g
 }
 
 // tryLock acquires the lock if it is free, and reports whether it did.
-func (g *instanceLock) tryLock() bool { return g.contenders.CompareAndSwap(0, 1) }
+func (g *instanceLock) tryLock() bool { return g.holderAndWaiterCount.CompareAndSwap(0, 1) }
 
 func (g *instanceLock) lock() {
-	if g.contenders.Add(1) > 1 {
+	if g.holderAndWaiterCount.Add(1) > 1 {
 		<-g.handoff
 	}
 }
@@ -33,7 +33,7 @@ func (g *instanceLock) lock() {
 // lockWithin acquires the lock and returns true. It returns false without the
 // lock if one holder keeps the lock for the whole given duration.
 func (g *instanceLock) lockWithin(limit time.Duration) bool {
-	if g.contenders.Add(1) == 1 {
+	if g.holderAndWaiterCount.Add(1) == 1 {
 		return true
 	}
 	for stuck := false; !stuck; {
@@ -45,8 +45,8 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 			stuck = g.handoffCount.Load() == before
 		}
 	}
-	for n := g.contenders.Load(); n > 1; n = g.contenders.Load() {
-		if g.contenders.CompareAndSwap(n, n-1) {
+	for n := g.holderAndWaiterCount.Load(); n > 1; n = g.holderAndWaiterCount.Load() {
+		if g.holderAndWaiterCount.CompareAndSwap(n, n-1) {
 			return false
 		}
 	}
@@ -55,7 +55,7 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 }
 
 func (g *instanceLock) unlock() {
-	if g.contenders.Add(-1) > 0 {
+	if g.holderAndWaiterCount.Add(-1) > 0 {
 		g.handoffCount.Add(1)
 		g.handoff <- struct{}{}
 	}

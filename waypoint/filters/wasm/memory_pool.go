@@ -18,7 +18,7 @@ const defaultMemoryLimit = 1 << 30
 // instanceOverhead estimates the memory that an instance needs in addition to
 // its linear memory and its tables. Most of it is a call stack for each
 // callback.
-const instanceOverhead = 256 << 10
+const instanceOverheadBytes = 256 << 10
 
 // estimateCompileMemory estimates the peak memory for compiling a module of the
 // given length, and the memory that the compiled module keeps. The factors were
@@ -35,24 +35,24 @@ func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained in
 // Memory that belongs to a request is reserved from the proxy's buffer budget
 // instead.
 type memoryPool struct {
-	limitFunc func() int64 // Options.MemoryLimit
+	processMemoryLimitFunc func() int64 // Options.MemoryLimit
 
-	mu             sync.Mutex
-	transientFreed sync.Cond // signals that transient has decreased
-	usedBytes      int64
-	transientBytes int64
+	mu                  sync.Mutex
+	transientBytesFreed sync.Cond // signals that transient has decreased
+	usedBytes           int64
+	transientBytes      int64
 }
 
 func newMemoryPool(limit func() int64) *memoryPool {
-	p := &memoryPool{limitFunc: limit}
-	p.transientFreed.L = &p.mu
+	p := &memoryPool{processMemoryLimitFunc: limit}
+	p.transientBytesFreed.L = &p.mu
 	return p
 }
 
 // limit returns the memory limit of the process.
-func (p *memoryPool) limit() int64 {
-	if p.limitFunc != nil {
-		if limit := p.limitFunc(); limit > 0 {
+func (p *memoryPool) processMemoryLimit() int64 {
+	if p.processMemoryLimitFunc != nil {
+		if limit := p.processMemoryLimitFunc(); limit > 0 {
 			return limit
 		}
 	}
@@ -61,14 +61,14 @@ func (p *memoryPool) limit() int64 {
 
 // A memoryError reports that the plugins' memory pool is exhausted.
 type memoryError struct {
-	purpose                  string
-	needed, available, limit int64
+	allocationPurpose                       string
+	neededBytes, availableBytes, limitBytes int64
 }
 
 func (e *memoryError) Error() string {
 	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit "+
 		"are available to Wasm plugins; raise the waypoint's memory limit",
-		e.purpose, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
+		e.allocationPurpose, (e.neededBytes+1<<20-1)>>20, max(e.availableBytes, 0)>>20, e.limitBytes>>20)
 }
 
 // reserve reserves n bytes from the plugins' memory pool. The last argument is
@@ -78,7 +78,7 @@ func (e *memoryError) Error() string {
 func (p *memoryPool) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	limit := p.limit()
+	limit := p.processMemoryLimit()
 	if free := min(limit/2-p.usedBytes, limit/4*3-p.usedBytes-extra); n > free {
 		return &memoryError{purpose, n, free, limit}
 	}
@@ -98,7 +98,7 @@ func (p *memoryPool) release(n int64) {
 func (p *memoryPool) canAffordExtraInstance(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.usedBytes+n <= p.limit()/3
+	return p.usedBytes+n <= p.processMemoryLimit()/3
 }
 
 // withTransientMemory reserves n bytes for as long as f runs. If concurrent
@@ -108,7 +108,7 @@ func (p *memoryPool) canAffordExtraInstance(n int64) bool {
 func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
-		limit := p.limit()
+		limit := p.processMemoryLimit()
 		free := limit/4*3 - p.usedBytes
 		if n > free {
 			p.mu.Unlock()
@@ -117,12 +117,12 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 		if n <= free-p.transientBytes {
 			break
 		}
-		p.transientFreed.Wait()
+		p.transientBytesFreed.Wait()
 	}
 	p.transientBytes += n
 	p.mu.Unlock()
 	defer func() {
-		if n > p.limit()/8 {
+		if n > p.processMemoryLimit()/8 {
 			// Machine code is outside of the heap, so the garbage collector
 			// sees no pressure.
 			debug.FreeOSMemory()
@@ -130,7 +130,7 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.transientBytes -= n
-		p.transientFreed.Broadcast()
+		p.transientBytesFreed.Broadcast()
 	}()
 	f()
 	return nil
@@ -138,7 +138,7 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 
 // collectUnusedPlugins runs the garbage collector, which releases the plugins
 // and modules that are no longer configured.
-func collectUnusedPlugins() { runtime.GC() }
+func garbageCollectUnusedPlugins() { runtime.GC() }
 
 // linearMemory is the Wasm linear memory of an instance. It implements wazero's
 // allocator interfaces in order to account for growth.
@@ -154,7 +154,7 @@ type linearMemory struct {
 func newLinearMemory(pool *memoryPool, size meter.ModuleSize) (*linearMemory, error) {
 	m := &linearMemory{
 		pool: pool, initialBytes: size.InitialMemoryBytes,
-		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverhead,
+		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverheadBytes,
 	}
 	if err := pool.reserve("an instance of the plugin", m.reservedBytes, 0); err != nil {
 		return nil, err
@@ -175,7 +175,7 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 	needed, current := int64(size), int64(cap(m.buffer)) // at most 4 GiB
 	if needed > current {
 		// A plugin that leaks must leave some of the pool to the others.
-		ceiling := max(m.pool.limit()/4, m.initialBytes+m.pool.limit()/8)
+		ceiling := max(m.pool.processMemoryLimit()/4, m.initialBytes+m.pool.processMemoryLimit()/8)
 		if needed > ceiling {
 			panic(limitError(fmt.Sprintf("plugin exceeded its memory limit of %d MiB, "+
 				"which depends on the waypoint's memory limit", ceiling>>20)))

@@ -21,23 +21,23 @@ type pluginMetric struct {
 // A metricRegistry holds the metrics of all plugins. The ID of a metric is its
 // index in list plus one. It is safe for concurrent use.
 type metricRegistry struct {
-	mu        sync.RWMutex
-	list      []pluginMetric
-	ids       map[string]uint32 // by name
-	nameBytes int               // includes entryOverheadBytes for each name
+	mu             sync.RWMutex
+	definedMetrics []pluginMetric
+	idsByName      map[string]uint32 // by name
+	totalNameBytes int               // includes entryOverheadBytes for each name
 }
 
 // maxMetricNameBytes limits the total size of metric names, because a plugin
 // may derive them from client input.
 const maxMetricNameBytes = 1 << 20
 
-func (c *metricRegistry) find(i uint64) (m pluginMetric, ok bool) {
+func (c *metricRegistry) findByID(i uint64) (m pluginMetric, ok bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if i == 0 || i > uint64(len(c.list)) {
+	if i == 0 || i > uint64(len(c.definedMetrics)) {
 		return m, false
 	}
-	return c.list[i-1], true
+	return c.definedMetrics[i-1], true
 }
 
 // defineMetric implements proxy_define_metric. As in Envoy, the metric is named
@@ -48,11 +48,11 @@ func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	m := pluginMetric{name: name}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if id := c.ids[name]; id != 0 {
+	if id := c.idsByName[name]; id != 0 {
 		return in.writeUint32(a[3], id)
 	}
-	if c.nameBytes += len(name) + entryOverheadBytes; c.nameBytes > maxMetricNameBytes {
-		c.nameBytes -= len(name) + entryOverheadBytes
+	if c.totalNameBytes += len(name) + entryOverheadBytes; c.totalNameBytes > maxMetricNameBytes {
+		c.totalNameBytes -= len(name) + entryOverheadBytes
 		in.plugin.reportError(errors.New("total size of plugin metric names exceeds 1 MiB"))
 		return statusInternalFailure
 	}
@@ -66,16 +66,16 @@ func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	default:
 		return statusBadArgument
 	}
-	c.list = append(c.list, m)
-	if c.ids == nil {
-		c.ids = map[string]uint32{}
+	c.definedMetrics = append(c.definedMetrics, m)
+	if c.idsByName == nil {
+		c.idsByName = map[string]uint32{}
 	}
-	c.ids[name] = uint32(len(c.list)) // bounded by maxMetricNameBytes
-	return in.writeUint32(a[3], c.ids[name])
+	c.idsByName[name] = uint32(len(c.definedMetrics)) // bounded by maxMetricNameBytes
+	return in.writeUint32(a[3], c.idsByName[name])
 }
 
 func incrementMetric(in *moduleInstance, a []uint64) abiStatus {
-	m, ok := in.plugin.host.customMetrics.find(a[0])
+	m, ok := in.plugin.host.customMetrics.findByID(a[0])
 	by := int64(a[1]) // an i64 argument
 	switch {
 	case !ok:
@@ -91,7 +91,7 @@ func incrementMetric(in *moduleInstance, a []uint64) abiStatus {
 }
 
 func recordMetric(in *moduleInstance, a []uint64) abiStatus {
-	m, ok := in.plugin.host.customMetrics.find(a[0])
+	m, ok := in.plugin.host.customMetrics.findByID(a[0])
 	switch {
 	case !ok:
 		return statusNotFound
@@ -106,7 +106,7 @@ func recordMetric(in *moduleInstance, a []uint64) abiStatus {
 }
 
 func getMetric(in *moduleInstance, a []uint64) abiStatus {
-	m, ok := in.plugin.host.customMetrics.find(a[0])
+	m, ok := in.plugin.host.customMetrics.findByID(a[0])
 	switch {
 	case !ok:
 		return statusNotFound

@@ -27,23 +27,23 @@ import (
 // A module is a compiled Wasm module. All plugins with the same source share
 // it.
 type module struct {
-	runtime wazero.Runtime
-	code    wazero.CompiledModule
+	runtime        wazero.Runtime
+	compiledModule wazero.CompiledModule
 	// legacyABI is true for ABI 0.1.0, in which a missing header reads as an
 	// empty string.
-	legacyABI   bool
-	hasCallback [numCallbacks]bool
-	size        meter.ModuleSize
+	usesLegacyABI bool
+	hasCallback   [numCallbacks]bool
+	size          meter.ModuleSize
 
 	// calledUnimplementedFuncs holds the names of the unimplemented host
 	// functions that the module has called.
 	calledUnimplementedFuncs sync.Map
-	unimplementedCount       atomic.Int32
+	calledUnimplementedCount atomic.Int32
 }
 
 // compileWithinLimit compiles a module and reserves its memory from pool. It
 // returns a *memoryError if the pool has too little memory.
-func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
+func compileWithinMemoryLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
 	size, err := meter.Measure(bytes)
 	if err != nil {
 		return nil, err
@@ -83,21 +83,21 @@ func compileModule(bytes []byte) (_ *module, err error) {
 		text, _, _ := strings.Cut(err.Error(), "\n")
 		return nil, errors.New(text)
 	}
-	if m.code, err = m.runtime.CompileModule(ctx, metered); err != nil {
+	if m.compiledModule, err = m.runtime.CompileModule(ctx, metered); err != nil {
 		return fail(err)
 	}
 	version := ""
 	for e, name := range callbackNames {
-		m.hasCallback[e] = m.code.ExportedFunctions()[name] != nil
+		m.hasCallback[e] = m.compiledModule.ExportedFunctions()[name] != nil
 	}
-	for name := range m.code.ExportedFunctions() {
+	for name := range m.compiledModule.ExportedFunctions() {
 		if v, ok := strings.CutPrefix(name, "proxy_abi_version_"); ok {
 			version = v
 		}
 	}
 	switch version {
 	case "0_1_0":
-		m.legacyABI = true
+		m.usesLegacyABI = true
 	case "0_2_0", "0_2_1":
 	case "":
 		return fail(errors.New("not a Proxy-Wasm module: it does not export proxy_abi_version"))
@@ -112,7 +112,7 @@ func compileModule(bytes []byte) (_ *module, err error) {
 			return fail(err)
 		}
 	}
-	if err := linkHostFunctions(m.runtime, m.code); err != nil {
+	if err := linkHostFunctions(m.runtime, m.compiledModule); err != nil {
 		return fail(err)
 	}
 	// An error cannot be handled here.
@@ -123,8 +123,8 @@ func compileModule(bytes []byte) (_ *module, err error) {
 // A moduleLoad holds the progress and the result of fetching and compiling a
 // Wasm module.
 type moduleLoad struct {
-	result  atomic.Pointer[loadResult] // nil until the first attempt ends
-	version atomic.Int32               // incremented when result changes
+	result        atomic.Pointer[loadResult] // nil until the first attempt ends
+	resultVersion atomic.Int32               // incremented when result changes
 }
 
 type loadResult struct {
@@ -166,7 +166,7 @@ func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []
 		s.SHA256 = ""
 	}
 	if ref, ok := env[pullSecretEnv]; ok {
-		if s.PullSecret = h.Secrets.lookup(ref); s.PullSecret == "" {
+		if s.PullSecret = h.PullSecrets.lookup(ref); s.PullSecret == "" {
 			return s, nil, errors.New("image pull secret is missing")
 		}
 	}
@@ -176,7 +176,7 @@ func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []
 // maxModuleBytes returns the size of the largest module that may be read into
 // memory. A larger one could not be compiled anyway.
 func (h *pluginHost) maxModuleBytes() int64 {
-	return min(h.memory.limit()/8, cmp.Or(h.Fetcher.MaxBytes, fetch.MaxBytes))
+	return min(h.memory.processMemoryLimit()/8, cmp.Or(h.Fetcher.MaxModuleBytes, fetch.DefaultMaxModuleBytes))
 }
 
 // addSizeLimitHint extends an error about a Wasm module that is too large, so
@@ -198,7 +198,7 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 	defer func() { _ = f.Close() }()
 	out, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if err == nil && int64(len(out)) > limit {
-		err = addSizeLimitHint(&fetch.TooLargeError{Limit: limit})
+		err = addSizeLimitHint(&fetch.TooLargeError{LimitBytes: limit})
 	}
 	return out, err
 }
@@ -219,7 +219,7 @@ func (h *pluginHost) loadModule(name string, s fetch.Source, inline []byte, c *w
 	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
 		key += "\n" + env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
 	}
-	l, _ := h.modules.GetOrCreate(key, func() (*moduleLoad, error) {
+	l, _ := h.moduleLoadsBySource.GetOrCreate(key, func() (*moduleLoad, error) {
 		l := &moduleLoad{}
 		go h.fetchWithRetry(name, s, inline, weak.Make(l))
 		return l, nil
@@ -231,17 +231,17 @@ func (h *pluginHost) loadModule(name string, s fetch.Source, inline []byte, c *w
 // given moduleLoad. After a failure it retries with backoff, until the
 // moduleLoad is no longer referenced.
 func (h *pluginHost) fetchWithRetry(name string, s fetch.Source, inline []byte, to weak.Pointer[moduleLoad]) {
-	for pause := h.retryDelay; ; pause = min(2*pause, maxRetryDelay) {
+	for pause := h.fetchRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
 		bytes, err := inline, error(nil)
 		if inline == nil {
-			s.MaxBytes = h.maxModuleBytes()
+			s.MaxModuleBytes = h.maxModuleBytes()
 			bytes, err = h.Fetcher.FetchModule(context.Background(), s)
 		}
 		got := &loadResult{err: addSizeLimitHint(err)}
 		if err == nil {
-			if got.module, got.err = compileWithinLimit(h.memory, bytes); isOutOfMemory(got.err) {
-				collectUnusedPlugins()
+			if got.module, got.err = compileWithinMemoryLimit(h.memory, bytes); isOutOfMemory(got.err) {
+				garbageCollectUnusedPlugins()
 			}
 		}
 		l := to.Value()
@@ -249,14 +249,16 @@ func (h *pluginHost) fetchWithRetry(name string, s fetch.Source, inline []byte, 
 			return
 		}
 		if got.err != nil {
-			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "err",
+			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url",
+				fetch.RedactURLCredentials(s.URL), "err",
 				got.err, "again_in", pause)
 		} else {
-			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes",
+			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url",
+				fetch.RedactURLCredentials(s.URL), "bytes",
 				len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
 		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
-			l.version.Add(1)
+			l.resultVersion.Add(1)
 			h.notifyChange()
 		}
 		l = nil //nolint:ineffassign,wastedassign // Drop the reference, so that the load can be collected while this goroutine sleeps.
@@ -265,7 +267,7 @@ func (h *pluginHost) fetchWithRetry(name string, s fetch.Source, inline []byte, 
 		}
 		time.Sleep(pause)
 		if isOutOfMemory(got.err) {
-			collectUnusedPlugins()
+			garbageCollectUnusedPlugins()
 		}
 		if to.Value() == nil {
 			return

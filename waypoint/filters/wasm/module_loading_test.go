@@ -34,7 +34,7 @@ func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	return c
 }
 
-func greetingHeader(f filter.HTTP) string {
+func headerSetByGreetRequest(f filter.HTTP) string {
 	x := filtertest.New("GET", "/", "x-do: greet")
 	f.Request(x)
 	v, _ := x.Request.Get("x-greeting")
@@ -68,7 +68,7 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	}))
 	defer server.Close()
 	secrets := &Secrets{}
-	c := HTTP(Options{Secrets: secrets})
+	c := HTTP(Options{PullSecrets: secrets})
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "one"))
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 		runtime.GC()
 	}
 	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
-		greetingHeader(next) != "two" || greetingHeader(first) != "one" {
+		headerSetByGreetRequest(next) != "two" || headerSetByGreetRequest(first) != "one" {
 		t.Errorf("another configuration: %v", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
@@ -90,10 +90,10 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	}
 	_, err = compilePlugin(t, c, "private", with("old"))
 	var waits *pluginNotReadyError
-	if !errors.As(err, &waits) || waits.pending.BlocksPush {
+	if !errors.As(err, &waits) || waits.readyNotification.BlocksConfigPush {
 		t.Fatal(err)
 	}
-	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.pending.BlocksPush {
+	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.readyNotification.BlocksConfigPush {
 		t.Errorf("with another secret it is not fetched: %v", err)
 	}
 }
@@ -123,15 +123,15 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	log := &logBuffer{}
 	var changes atomic.Int32
 	h := newHost(Options{OnChange: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil))})
-	h.retryDelay = 10 * time.Millisecond
+	h.fetchRetryDelay = 10 * time.Millisecond
 	c := h.compiler()
 
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "one"))
-	if err != nil || greetingHeader(first) != "one" {
+	if err != nil || headerSetByGreetRequest(first) != "one" {
 		t.Fatal(err)
 	}
 	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil ||
-		greetingHeader(again) != "two" {
+		headerSetByGreetRequest(again) != "two" {
 		t.Errorf("another configuration of the same module: %v", err)
 	}
 	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
@@ -139,20 +139,21 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	if !ok {
 		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
-	waits := fetching.pending
-	if !waits.BlocksPush || waits.IsDone() {
+	waits := fetching.readyNotification
+	if !waits.BlocksConfigPush || waits.IsDone() {
 		t.Errorf("%+v", waits)
 	}
 	close(open)
 	eventually(t, "the new version", waits.IsDone)
 	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil ||
-		greetingHeader(next) != "three" {
+		headerSetByGreetRequest(next) != "three" {
 		t.Error(err)
 	}
 
 	_, err = compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", ""))
 	var fetchErr *pluginNotReadyError
-	if !errors.As(err, &fetchErr) || fetchErr.pending.BlocksPush || !strings.Contains(err.Error(), "status 404") {
+	if !errors.As(err, &fetchErr) || fetchErr.readyNotification.BlocksConfigPush ||
+		!strings.Contains(err.Error(), "status 404") {
 		t.Fatal(err)
 	}
 	optional := remotePluginConfig(t, server.URL+"/later", "")
@@ -161,9 +162,9 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Errorf("with FAIL_OPEN nobody passes: %v", err)
 	}
 	available.Store(true)
-	eventually(t, "the module is there in the end", fetchErr.pending.IsDone)
+	eventually(t, "the module is there in the end", fetchErr.readyNotification.IsDone)
 	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil ||
-		greetingHeader(f) != "late" {
+		headerSetByGreetRequest(f) != "late" {
 		t.Error(err)
 	}
 	if !strings.Contains(log.String(), "plugin=p url="+server.URL+"/later") || changes.Load() == 0 {

@@ -40,10 +40,10 @@ type plugin struct {
 	startErr           error
 	startFailedAt      time.Time
 	allowStopIteration bool         // allow_on_headers_stop_iteration
-	lastErrorLog       atomic.Int64 // Unix time in seconds
-	lastCallToken      atomic.Uint32
-	callsInFlight      atomic.Int32  // HTTP and gRPC calls
-	nextInstance       atomic.Uint32 // spreads waiting requests over instances
+	lastErrorLogUnix   atomic.Int64 // Unix time in seconds
+	lastCalloutToken   atomic.Uint32
+	calloutsInFlight   atomic.Int32  // HTTP and gRPC calls
+	roundRobinCounter  atomic.Uint32 // spreads waiting requests over instances
 }
 
 // newPlugin creates a plugin and starts its first instance. It returns an error
@@ -120,7 +120,7 @@ func (l *logWriter) Write(b []byte) (int, error) {
 func (p *plugin) acquireInstance() (*moduleInstance, error) {
 	all := *p.instances.Load()
 	for _, in := range all {
-		if !in.broken.Load() && in.mu.tryLock() {
+		if !in.terminated.Load() && in.mu.tryLock() {
 			return in, nil
 		}
 	}
@@ -166,9 +166,9 @@ func (p *plugin) healthyInstance() (*moduleInstance, error) {
 }
 
 func (p *plugin) anyHealthyInstance() *moduleInstance {
-	all, first := *p.instances.Load(), int(p.nextInstance.Add(1))
+	all, first := *p.instances.Load(), int(p.roundRobinCounter.Add(1))
 	for i := range all {
-		if in := all[(first+i)%len(all)]; !in.broken.Load() {
+		if in := all[(first+i)%len(all)]; !in.terminated.Load() {
 			return in
 		}
 	}
@@ -200,7 +200,7 @@ func (p *plugin) addInstanceLocked() (*moduleInstance, error) {
 		return nil, err
 	}
 	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()),
-		func(in *moduleInstance) bool { return in.broken.Load() })
+		func(in *moduleInstance) bool { return in.terminated.Load() })
 	all = append(all, in)
 	p.instances.Store(&all)
 	return in, nil
@@ -224,24 +224,24 @@ func (p *plugin) shutDown() {
 func (p *plugin) reportError(err error) {
 	p.host.Stats.Counter("wasm.failed").Inc()
 	now := time.Now().Unix()
-	if last := p.lastErrorLog.Load(); last != now && p.lastErrorLog.CompareAndSwap(last, now) {
+	if last := p.lastErrorLogUnix.Load(); last != now && p.lastErrorLogUnix.CompareAndSwap(last, now) {
 		p.log.Error("Wasm plugin failed while handling a request", "err", err)
 	}
 }
 
 // recordUnimplemented records that the plugin has called an unimplemented host
 // function. The first call of each function is logged.
-func (p *plugin) recordUnimplemented(function string) {
+func (p *plugin) recordUnimplementedHostCall(function string) {
 	if _, known := p.module.calledUnimplementedFuncs.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
-		p.module.unimplementedCount.Add(1)
+		p.module.calledUnimplementedCount.Add(1)
 		p.host.notifyChange()
 	}
 }
 
 // unimplementedFuncNotes returns a warning for each unimplemented host function
 // that the Wasm module has called.
-func (m *module) unimplementedFuncNotes() (out []string) {
+func (m *module) unimplementedFuncWarnings() (out []string) {
 	m.calledUnimplementedFuncs.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))
 		return true

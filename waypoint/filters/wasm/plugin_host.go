@@ -30,7 +30,7 @@ type Options struct {
 	// it is nil, those attributes are not found.
 	CEL *cel.Env
 	// Secrets holds the pull secrets of the plugins' images.
-	Secrets *Secrets
+	PullSecrets *Secrets
 	// Fetcher downloads modules. If it is nil, a default Fetcher is used.
 	Fetcher *fetch.Fetcher
 	// MemoryLimit returns the current memory limit of the process in bytes. If
@@ -41,7 +41,7 @@ type Options struct {
 	Budget *h2.Budget
 	// If Offline is true, no modules are fetched, and each Wasm plugin compiles
 	// to a no-op filter as if it had loaded.
-	Offline bool
+	SkipModuleFetch bool
 	// OnChange, if non-nil, is called from any goroutine when a filter that was
 	// waiting for its module must be compiled again.
 	OnChange func()
@@ -52,16 +52,16 @@ type Options struct {
 // A pluginHost holds the state that all plugins of a proxy share.
 type pluginHost struct {
 	Options
-	modules       filter.WeakCache[string, moduleLoad] // by source, so each is fetched once
-	sharedData    sharedStore
-	customMetrics metricRegistry
-	retryDelay    time.Duration // initial delay before retrying a fetch
+	moduleLoadsBySource filter.WeakCache[string, moduleLoad] // by source, so each is fetched once
+	sharedData          sharedStore
+	customMetrics       metricRegistry
+	fetchRetryDelay     time.Duration // initial delay before retrying a fetch
 
 	memory *memoryPool
 
 	// Running plugins, by name and configuration.
-	filters             filter.WeakCache[string, httpFilter]
-	startups            filter.WeakCache[startupKey, pluginStartup]
+	runningFilterCache  filter.WeakCache[string, httpFilter]
+	pluginStartupCache  filter.WeakCache[startupKey, pluginStartup]
 	startingPluginCount atomic.Int32 // startups in their first attempt
 }
 
@@ -75,7 +75,7 @@ func newHost(o Options) *pluginHost {
 	if o.Fetcher == nil {
 		o.Fetcher = &fetch.Fetcher{}
 	}
-	return &pluginHost{Options: o, retryDelay: minRetryDelay, memory: newMemoryPool(o.MemoryLimit)}
+	return &pluginHost{Options: o, fetchRetryDelay: minRetryDelay, memory: newMemoryPool(o.MemoryLimit)}
 }
 
 func (h *pluginHost) notifyChange() {

@@ -70,13 +70,13 @@ func compilePlugin(
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
 		var waitErr *pluginNotReadyError
-		if a, ok := f.(*skippedPlugin); ok && a.pending != nil {
-			waitErr = &pluginNotReadyError{pending: a.pending}
+		if a, ok := f.(*skippedPlugin); ok && a.changeNotification != nil {
+			waitErr = &pluginNotReadyError{readyNotification: a.changeNotification}
 		}
-		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.pending.BlocksPush {
+		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.readyNotification.BlocksConfigPush {
 			return f, err
 		}
-		for !waitErr.pending.IsDone() {
+		for !waitErr.readyNotification.IsDone() {
 			if time.Now().After(end) {
 				t.Fatal("it takes too long")
 			}
@@ -202,13 +202,13 @@ func TestResponseProperties(t *testing.T) {
 	x.Response = &message.Head{Status: 404}
 	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Response(x)
-	s := x.Local(f).(*streamContext)
-	for _, s.onRequestGoroutine = range []bool{true, false} {
+	s := x.PerFilterValue(f).(*streamContext)
+	for _, s.runningOnRequestGoroutine = range []bool{true, false} {
 		s.instance.currentStream = s
 		code, _ := s.instance.property([]string{"response", "code"})
 		if a, _ := s.instance.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
 			binary.LittleEndian.Uint64(code) != 404 {
-			t.Errorf("at its head %v: x-a %q, code %v", s.onRequestGoroutine, a, code)
+			t.Errorf("at its head %v: x-a %q, code %v", s.runningOnRequestGoroutine, a, code)
 		}
 	}
 }
@@ -262,7 +262,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("%s: %s", do, log)
 		}
-		f.plugin.lastErrorLog.Store(0)
+		f.plugin.lastErrorLogUnix.Store(0)
 	}
 	f.failOpen = true
 	x := filtertest.New("GET", "/", "x-do: panic")
@@ -308,7 +308,7 @@ func BenchmarkPlugin(b *testing.B) {
 	x := filtertest.New("GET", "/", "x-do: add", "x-a: 1")
 	b.ReportAllocs()
 	for b.Loop() {
-		x.Request.Fields.DelName("x-a")
+		x.Request.Fields.DelByName("x-a")
 		f.Request(x)
 		f.Finish(x)
 		filtertest.CallbacksOf(x).EndRequest()

@@ -53,10 +53,10 @@ func (in *moduleInstance) property(path []string) ([]byte, bool) {
 	if v, ok := s.properties[path[0]]; ok {
 		return []byte(v), true
 	}
-	r := s.recordSnapshot
-	if s.onRequestGoroutine {
+	r := s.telemetrySnapshot
+	if s.runningOnRequestGoroutine {
 		r = s.telemetryRecord()
-		if v, ok := s.x.FilterState(filterStatePrefix + path[0]); ok {
+		if v, ok := s.exchange.FilterState(filterStatePrefix + path[0]); ok {
 			return []byte(v), true
 		}
 	}
@@ -72,9 +72,9 @@ func (in *moduleInstance) property(path []string) ([]byte, bool) {
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.onRequestGoroutine && !s.inLogPhase && s.messages[dirResponse].head == nil {
+		if s.runningOnRequestGoroutine && !s.inLogPhase && s.stateByDirection[directionResponse].head == nil {
 			// Routing fills in the record, except for the cluster.
-			if _, cluster := s.x.Route(); cluster != "" && wantsCluster {
+			if _, cluster := s.exchange.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
 			}
 		}
@@ -98,8 +98,8 @@ func setProperty(in *moduleInstance, a []uint64) abiStatus {
 		s.properties = map[string]string{}
 	}
 	s.properties[name] = string(value)
-	if s.onRequestGoroutine && !s.inLogPhase {
-		s.x.State.Set(filterStatePrefix+name, string(value), filter.NotShared)
+	if s.runningOnRequestGoroutine && !s.inLogPhase {
+		s.exchange.State.Set(filterStatePrefix+name, string(value), filter.NotSharedWithUpstream)
 	}
 	return statusOK
 }

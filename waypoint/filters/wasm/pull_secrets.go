@@ -32,9 +32,9 @@ const pullSecretEnv = agentEnvPrefix + "WASM_IMAGE_PULL_SECRET"
 // which operators can inspect, contains only opaque names for them. The zero
 // value is ready to use. It is safe for concurrent use.
 type Secrets struct {
-	mu      sync.Mutex
-	hmacKey []byte
-	byName  map[string]string
+	mu            sync.Mutex
+	hmacKey       []byte
+	secretsByName map[string]string
 }
 
 // store stores a secret and returns its name. The same secret always gets the
@@ -45,14 +45,14 @@ func (s *Secrets) store(secret string) string {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.byName == nil {
-		s.hmacKey, s.byName = make([]byte, 32), map[string]string{}
+	if s.secretsByName == nil {
+		s.hmacKey, s.secretsByName = make([]byte, 32), map[string]string{}
 		_, _ = rand.Read(s.hmacKey) // never fails
 	}
 	h := hmac.New(sha256.New, s.hmacKey)
 	h.Write([]byte(secret))
 	name := "hidden:" + hex.EncodeToString(h.Sum(nil)[:8])
-	s.byName[name] = secret
+	s.secretsByName[name] = secret
 	return name
 }
 
@@ -63,7 +63,7 @@ func (s *Secrets) lookup(name string) string {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.byName[name]
+	return s.secretsByName[name]
 }
 
 // Redact stores the pull secret in extension, a serialized

@@ -31,23 +31,23 @@ func isOutOfMemory(err error) bool {
 const (
 	// maxCPUSlices limits a callback to about one second of CPU time, which
 	// covers a garbage collection in a plugin with a large heap.
-	maxCPUSlices = 2000
+	maxCPUTimeSlicesPerCallback = 2000
 	// bodyBytesPerCPUSlice is the number of body bytes for which a callback
 	// gets one extra slice. The allowance grows with the bodies that the plugin
 	// has seen, because a web application firewall matches hundreds of regular
 	// expressions against them.
 	bodyBytesPerCPUSlice = 2
 	// maxBodyCPUSlices limits the extra slices for bodies to about a minute.
-	maxBodyCPUSlices = 120_000
+	maxCPUTimeSlicesForBody = 120_000
 )
 
 // maxHostCopyBytes limits the bytes that host functions copy during one plugin
 // callback, not counting bodies. The CPU limit covers only the plugin's own
 // code, so without this limit a loop of host calls could run for minutes.
-const maxHostCopyBytes = 64 << 20
+const maxCopyBytesPerCallback = 64 << 20
 
 // maxStartupHostCopyBytes replaces maxHostCopyBytes while a plugin starts.
-const maxStartupHostCopyBytes = 16 * maxHostCopyBytes
+const maxCopyBytesDuringStartup = 16 * maxCopyBytesPerCallback
 
 // hostCallCostBytes is the fixed number of bytes that every host call counts
 // toward maxHostCopyBytes. It lets a callback make about 65,000 host calls.
@@ -58,15 +58,15 @@ const hostCallCostBytes = 1 << 10
 // functions may copy for it.
 func (in *moduleInstance) setCallLimits(slices, work int) {
 	in.cpuBudgetGlobal.Set(uint64(slices)) // slices is positive
-	in.stackGlobal.Set(0)
-	in.hostCopyBytesLeft = work
+	in.stackSizeGlobal.Set(0)
+	in.remainingHostCallCopyBytes = work
 }
 
 // chargeHostCopyBytes counts bytes that a host function copies or generates for
 // the plugin. If the total exceeds the current callback's limit, it panics,
 // which wazero turns into a trap.
 func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
-	if in.hostCopyBytesLeft -= bytes; in.hostCopyBytesLeft < 0 {
+	if in.remainingHostCallCopyBytes -= bytes; in.remainingHostCallCopyBytes < 0 {
 		panic(errTooManyHostCalls)
 	}
 }
@@ -84,8 +84,8 @@ func (in *moduleInstance) failRequestOnLimit(resource string) abiStatus {
 // for resource. It does nothing if s is nil, has ended or already has a reply.
 // The caller must hold the instance's lock.
 func (s *streamContext) failOnLimit(resource string) {
-	if s != nil && !s.finished && s.reply == nil {
-		s.reply = new(callout.NoMemoryReply("Wasm plugin " + s.filter.plugin.name +
+	if s != nil && !s.finished && s.pendingLocalReply == nil {
+		s.pendingLocalReply = new(callout.NoMemoryReply("Wasm plugin " + s.filter.plugin.name +
 			" exceeded the limit for " + resource))
 		s.wakeUp()
 	}
@@ -94,20 +94,20 @@ func (s *streamContext) failOnLimit(resource string) {
 // reserveAddedBytes accounts for n bytes that the plugin adds to the current
 // request's headers or local reply. If no memory is available, it fails the
 // request and returns false.
-func (in *moduleInstance) reserveAddedBytes(n int) bool {
+func (in *moduleInstance) reserveHeaderOrReplyBytes(n int) bool {
 	s := in.currentStream
 	if s == nil || s.finished {
 		return true
 	}
 	// Most plugins add a few headers, which is not worth a reservation.
 	const small = 8 << 10
-	if s.addedBytes += n + entryOverheadBytes; s.addedBytes <= small {
+	if s.addedHeaderAndReplyBytes += n + entryOverheadBytes; s.addedHeaderAndReplyBytes <= small {
 		return true
 	}
-	if s.memory == nil && s.onRequestGoroutine {
-		s.memory = s.x.NewReservation()
+	if s.memory == nil && s.runningOnRequestGoroutine {
+		s.memory = s.exchange.NewReservation()
 	}
-	if s.memory == nil || !s.memory.Resize(s.addedBytes) {
+	if s.memory == nil || !s.memory.Resize(s.addedHeaderAndReplyBytes) {
 		s.failOnLimit("buffered data")
 		return false
 	}

@@ -114,7 +114,7 @@ func TestStartupIsRetried(t *testing.T) {
 	var limit atomic.Int64
 	limit.Store(128 << 20)
 	h := newHost(Options{MemoryLimit: limit.Load})
-	h.retryDelay = 10 * time.Millisecond
+	h.fetchRetryDelay = 10 * time.Millisecond
 	config := filePluginConfig(t, "wat/large-memory.wasm", "")
 	_, err := compilePlugin(t, h.compiler(), "wasm", config)
 	waitErr, ok := errors.AsType[*pluginNotReadyError](err)
@@ -123,7 +123,7 @@ func TestStartupIsRetried(t *testing.T) {
 	}
 	limit.Store(1 << 30)
 	eventually(t, "the plugin starts", func() bool { _, err := h.compiler().New("wasm", config); return err == nil })
-	if !waitErr.pending.IsDone() {
+	if !waitErr.readyNotification.IsDone() {
 		t.Error("the chain is not recompiled")
 	}
 }
@@ -138,7 +138,7 @@ func TestBodyLimits(t *testing.T) {
 	}{{0, false, "request_payload_too_large"}, {4 << 20, false, body}, {4 << 20, true, "overload"}} {
 		x := filtertest.New("POST", "/", "x-do: request-body")
 		life := filtertest.CallbacksOf(x)
-		x.Conn.BufferLimit, life.Body, life.BudgetExhausted = c.bufferLimit, []byte(body), c.noMemory
+		x.Conn.BufferLimit, life.Body, life.MemoryBudgetExhausted = c.bufferLimit, []byte(body), c.noMemory
 		f.Request(x)
 		if got := readBodyOrError(t, life.BodySource); got != c.want {
 			t.Errorf("limit %d: got %.30q, want %.30q", c.bufferLimit, got, c.want)

@@ -10,22 +10,22 @@ import (
 // values and queued messages. Each item is charged entryOverheadBytes extra
 // bytes, which is about the memory that an empty item uses.
 const (
-	maxSharedBytes     = 64 << 20
+	maxSharedDataBytes = 64 << 20
 	entryOverheadBytes = 128
 )
 
 // A sharedStore holds the key-value data and the queues that plugins share.
 // Both are scoped by vm_id. It is safe for concurrent use.
 type sharedStore struct {
-	mu        sync.Mutex
-	values    map[[2]string]sharedValue // by vm_id and name
-	queues    []*sharedQueue
-	sizeBytes int
+	mu               sync.Mutex
+	valuesByVMAndKey map[[2]string]sharedValue // by vm_id and name
+	queues           []*sharedQueue
+	sizeBytes        int
 }
 
 type sharedValue struct {
-	value []byte
-	cas   uint32 // incremented by each write
+	value      []byte
+	casVersion uint32 // incremented by each write
 }
 
 // A sharedQueue passes messages from any plugin to the instance that has
@@ -58,7 +58,7 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
-	} else if int64(s.sizeBytes+more) > min(maxSharedBytes, pool.limit()/8) ||
+	} else if int64(s.sizeBytes+more) > min(maxSharedDataBytes, pool.processMemoryLimit()/8) ||
 		pool.reserve("shared data", int64(more), 0) != nil {
 		return false
 	}
@@ -70,7 +70,7 @@ func getSharedData(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
-	v, ok := all.values[[2]string{in.plugin.vmID, string(name)}]
+	v, ok := all.valuesByVMAndKey[[2]string{in.plugin.vmID, string(name)}]
 	all.mu.Unlock()
 	if !ok {
 		return statusNotFound
@@ -78,7 +78,7 @@ func getSharedData(in *moduleInstance, a []uint64) abiStatus {
 	if got := copyToPlugin(in, v.value, a[2], a[3]); got != statusOK {
 		return got
 	}
-	return in.writeUint32(a[4], v.cas)
+	return in.writeUint32(a[4], v.casVersion)
 }
 
 func setSharedData(in *moduleInstance, a []uint64) abiStatus {
@@ -88,8 +88,8 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 		uint32(a[4]) // a 32-bit argument
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	old, exists := all.values[key]
-	if exists && cas != 0 && cas != old.cas {
+	old, exists := all.valuesByVMAndKey[key]
+	if exists && cas != 0 && cas != old.casVersion {
 		return statusCasMismatch
 	}
 	more := len(value) - len(old.value)
@@ -99,10 +99,10 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 	if !all.reserve(in.plugin.host.memory, more) {
 		return in.failRequestOnLimit("shared data")
 	}
-	if all.values == nil {
-		all.values = map[[2]string]sharedValue{}
+	if all.valuesByVMAndKey == nil {
+		all.valuesByVMAndKey = map[[2]string]sharedValue{}
 	}
-	all.values[key] = sharedValue{slices.Clone(value), old.cas + 1}
+	all.valuesByVMAndKey[key] = sharedValue{slices.Clone(value), old.casVersion + 1}
 	return statusOK
 }
 

@@ -13,15 +13,15 @@ import (
 // quickStartTimeout is how long the configuration compiler waits for a plugin
 // to start. Most plugins start within milliseconds, and take effect with the
 // push that configures them. A slower plugin delays only its own filter chains.
-const quickStartTimeout = 250 * time.Millisecond
+const synchronousStartTimeout = 250 * time.Millisecond
 
 // A pluginStartup holds the progress and the result of starting a Wasm plugin
 // in the background. The resulting filter keeps a reference to it, so a plugin
 // starts only once for as long as its configuration is in use.
 type pluginStartup struct {
-	result             atomic.Pointer[startupResult] // nil until the first attempt ends
-	filterChainWaiting atomic.Bool                   // a chain has been compiled without a filter
-	firstAttemptDone   chan struct{}                 // closed when result is first set
+	result                atomic.Pointer[startupResult] // nil until the first attempt ends
+	hasWaitingFilterChain atomic.Bool                   // a chain has been compiled without a filter
+	firstAttemptDone      chan struct{}                 // closed when result is first set
 }
 
 type startupResult struct {
@@ -44,7 +44,7 @@ func (h *pluginHost) startFilter(
 	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
 ) (filter.HTTP, error) {
 	var launch bool
-	s, _ := h.startups.GetOrCreate(key, func() (*pluginStartup, error) {
+	s, _ := h.pluginStartupCache.GetOrCreate(key, func() (*pluginStartup, error) {
 		launch = true
 		return &pluginStartup{firstAttemptDone: make(chan struct{})}, nil
 	})
@@ -53,24 +53,24 @@ func (h *pluginHost) startFilter(
 	if launch {
 		go h.startWithRetry(s, create)
 	}
-	if h.Offline {
+	if h.SkipModuleFetch {
 		<-s.firstAttemptDone
 	} else if wait {
 		select {
 		case <-s.firstAttemptDone:
-		case <-time.After(quickStartTimeout):
+		case <-time.After(synchronousStartTimeout):
 		}
 	}
 	if s.result.Load() == nil {
-		s.filterChainWaiting.Store(true)
+		s.hasWaitingFilterChain.Store(true)
 	}
 	got := s.result.Load()
-	pending := &filter.Pending{
+	pending := &filter.PendingResource{
 		Description: "the module of plugin " + name, IsDone: func() bool { return s.result.Load() != got },
 	}
 	switch {
 	case got == nil:
-		pending.BlocksPush = true
+		pending.BlocksConfigPush = true
 		return nil, &pluginNotReadyError{errors.New("the plugin is still starting"), pending}
 	case got.err != nil:
 		return nil, &pluginNotReadyError{got.err, pending}
@@ -83,9 +83,9 @@ func (h *pluginHost) startFilter(
 // configured, because a previous version of the plugin may still hold memory.
 func (h *pluginHost) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
 	target := weak.Make(s)
-	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
+	for pause := h.fetchRetryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
-		collectUnusedPlugins()
+		garbageCollectUnusedPlugins()
 		s = target.Value()
 	}
 }
@@ -104,7 +104,7 @@ func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) 
 			h.startingPluginCount.Add(-1)
 			close(s.firstAttemptDone)
 		}
-		if first && s.filterChainWaiting.Load() || !first && !retry {
+		if first && s.hasWaitingFilterChain.Load() || !first && !retry {
 			h.notifyChange()
 		}
 	}()
@@ -117,8 +117,8 @@ func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) 
 // so that the configuration can be compiled again.
 type pluginNotReadyError struct {
 	error
-	pending *filter.Pending
+	readyNotification *filter.PendingResource
 }
 
-func (e *pluginNotReadyError) Unwrap() error            { return e.error }
-func (e *pluginNotReadyError) Pending() *filter.Pending { return e.pending }
+func (e *pluginNotReadyError) Unwrap() error                    { return e.error }
+func (e *pluginNotReadyError) Pending() *filter.PendingResource { return e.readyNotification }

@@ -18,21 +18,21 @@ import (
 // a stream context. It stays in one instance, and its fields are guarded by
 // that instance's lock.
 type streamContext struct {
-	filter   *httpFilter
-	x        *filter.Exchange
-	instance *moduleInstance
-	id       uint32
+	filter    *httpFilter
+	exchange  *filter.Exchange
+	instance  *moduleInstance
+	contextID uint32
 	// messages holds the state of the request and of the response, indexed by
 	// direction.
-	messages [2]messageState
+	stateByDirection [2]messageState
 	// onRequestGoroutine is true while the request's own goroutine is running
 	// in the instance or waiting for the plugin. The exchange x may be used
 	// only then.
-	onRequestGoroutine bool
+	runningOnRequestGoroutine bool
 	// recordSnapshot is a copy of the telemetry record from when the last
 	// headers were forwarded. Body callbacks use it, because they may run on
 	// another goroutine.
-	recordSnapshot *telemetry.Record
+	telemetrySnapshot *telemetry.Record
 	// inLogPhase is true once the request has ended. The plugin can then read
 	// the request and response headers, but cannot change anything.
 	inLogPhase    bool
@@ -40,18 +40,18 @@ type streamContext struct {
 	propertyBytes int               // see maxPropertyBytes
 	// addedBytes is the size of the headers and local replies that the plugin
 	// has added. memory reserves these bytes, and is nil until it is needed.
-	addedBytes int
-	memory     *filter.Reservation
+	addedHeaderAndReplyBytes int
+	memory                   *filter.Reservation
 	// bodyBytes is the size of the bodies that the plugin has seen.
-	bodyBytes int
-	reply     *filter.Reply
+	seenBodyBytes     int
+	pendingLocalReply *filter.Reply
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
 	// bypassed is true if the plugin has failed and its failure policy lets the
 	// request continue without it. It is atomic because bodies read it without
 	// the instance's lock.
-	bypassed atomic.Bool
+	bypassedAfterFailure atomic.Bool
 	// finishCalled is like finished, but is used only by the request's own
 	// goroutine, without the lock.
 	finishCalled bool
@@ -64,15 +64,15 @@ type messageState struct {
 	trailers           *header.Fields      // nil unless the plugin is processing them
 	pluginBody         *pluginBody         // nil until the body is taken
 	body               *[]byte             // the current chunk and any paused bytes
-	memory             *filter.Reservation // reserves body
+	bodyReservation    *filter.Reservation // reserves body
 	lastCallbackStatus uint32              // result of the last callback
-	resumed            bool                // the plugin has resumed the message
-	wake               chan struct{}       // signaled by wakeUp
+	resumedByPlugin    bool                // the plugin has resumed the message
+	wakeSignal         chan struct{}       // signaled by wakeUp
 }
 
 const (
-	dirRequest = iota
-	dirResponse
+	directionRequest = iota
+	directionResponse
 )
 
 var errInstanceTerminated = errors.New("the plugin instance terminated and lost the request's state")
@@ -81,9 +81,9 @@ var errInstanceTerminated = errors.New("the plugin instance terminated and lost 
 // must hold the instance's lock.
 func (s *streamContext) createContext(in *moduleInstance) error {
 	in.lastContextID++
-	s.instance, s.id = in, in.lastContextID
-	in.streams[s.id] = s
-	_, err := in.invoke(s, onContextCreate, uint64(s.id), rootContextID)
+	s.instance, s.contextID = in, in.lastContextID
+	in.streamContextsByID[s.contextID] = s
+	_, err := in.invokePluginCallback(s, onContextCreate, uint64(s.contextID), rootContextID)
 	return err
 }
 
@@ -94,34 +94,34 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 // are already streaming through s stay attached to s.
 func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
-		s.onRequestGoroutine = true
+		s.runningOnRequestGoroutine = true
 		return s, nil
 	}
 	in, err := s.filter.plugin.acquireInstance()
 	if err != nil {
 		return s, err
 	}
-	migrated := &streamContext{filter: s.filter, x: s.x, onRequestGoroutine: true}
-	if err = migrated.createContext(in); err == nil && s.x.Request != nil {
+	migrated := &streamContext{filter: s.filter, exchange: s.exchange, runningOnRequestGoroutine: true}
+	if err = migrated.createContext(in); err == nil && s.exchange.Request != nil {
 		head := &message.Head{}
-		head.CopyFrom(s.x.Request)
-		migrated.messages[dirRequest].head = head
-		_, err = in.invoke(migrated, onRequestHeaders, uint64(migrated.id), countHeaders(head), 1)
-		migrated.messages[dirRequest], migrated.reply, migrated.closeRequested = messageState{}, nil, false
+		head.CopyFrom(s.exchange.Request)
+		migrated.stateByDirection[directionRequest].head = head
+		_, err = in.invokePluginCallback(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
+		migrated.stateByDirection[directionRequest], migrated.pendingLocalReply, migrated.closeRequested = messageState{}, nil, false
 	}
 	if err != nil {
 		in.unlock()
 		return s, err
 	}
-	s.x.SetLocal(s.filter, migrated)
-	s.x.OnEnd(migrated.onRequestEnd)
+	s.exchange.SetPerFilterValue(s.filter, migrated)
+	s.exchange.OnEnd(migrated.onRequestEnd)
 	return migrated, nil
 }
 
 // countHeaders returns the number of headers in h as it is reported to plugins,
 // including pseudo-headers.
 func countHeaders(h *message.Head) (n uint64) {
-	for _, p := range [...]string{h.Authority, h.Path, h.Method, h.Scheme, h.Upgrade, h.Connection} {
+	for _, p := range [...]string{h.Authority, h.Path, h.Method, h.Scheme, h.Upgrade, h.ConnectionHeader} {
 		if p != "" {
 			n++
 		}
@@ -143,28 +143,29 @@ func (s *streamContext) invokeCallback(
 	if last {
 		end = 1
 	}
-	result, err := s.instance.invoke(s, e, uint64(s.id), size, end)
-	s.messages[direction].lastCallbackStatus = result
-	return result != 0 && s.reply == nil && !s.messages[direction].resumed, err
+	result, err := s.instance.invokePluginCallback(s, e, uint64(s.contextID), size, end)
+	s.stateByDirection[direction].lastCallbackStatus = result
+	return result != 0 && s.pendingLocalReply == nil && !s.stateByDirection[direction].resumedByPlugin, err
 }
 
 // processHeaders passes the headers h to the plugin. If the plugin pauses the
 // message, it waits until the plugin resumes or ends it.
 func (s *streamContext) processHeaders(direction int, h *message.Head) error {
-	d := &s.messages[direction]
-	d.head, d.resumed = h, false
-	paused, err := s.invokeCallback(direction, messageCallbacks[direction].head, countHeaders(h), !s.x.HasBody())
+	d := &s.stateByDirection[direction]
+	d.head, d.resumedByPlugin = h, false
+	paused, err := s.invokeCallback(direction, callbacksByDirection[direction].head, countHeaders(h),
+		!s.exchange.HasBody())
 	switch {
 	case !paused:
-	case d.lastCallbackStatus == statusStopIteration && s.filter.plugin.allowStopIteration && s.x.HasBody() &&
-		s.x.Request.Upgrade == "":
-		err = s.readWhilePaused(direction)
+	case d.lastCallbackStatus == statusStopIteration && s.filter.plugin.allowStopIteration && s.exchange.HasBody() &&
+		s.exchange.Request.Upgrade == "":
+		err = s.streamBodyWhileHeadersPaused(direction)
 	default:
 		err = s.waitForResume(direction, func(woken <-chan struct{}) error {
-			return callout.WaitUnlessAborted(s.x, woken)
+			return callout.WaitUnlessAborted(s.exchange, woken)
 		})
 	}
-	d.head, d.resumed = nil, false
+	d.head, d.resumedByPlugin = nil, false
 	return err
 }
 
@@ -176,37 +177,37 @@ const statusStopIteration = 1
 // body through the plugin, depending on direction. The first call takes the
 // original body over from the proxy.
 func (s *streamContext) interceptBody(direction int) *pluginBody {
-	d := &s.messages[direction]
+	d := &s.stateByDirection[direction]
 	if d.pluginBody == nil {
 		if s.memory == nil {
 			// Body callbacks cannot touch the exchange.
-			s.memory = s.x.NewReservation()
+			s.memory = s.exchange.NewReservation()
 		}
-		d.pluginBody = newPluginBody(s, direction, s.x.TakeBody())
+		d.pluginBody = newPluginBody(s, direction, s.exchange.TakeBody())
 	}
 	return d.pluginBody
 }
 
 // readWhilePaused passes the body to the plugin while the headers are paused.
 // It returns when the plugin resumes or ends the message.
-func (s *streamContext) readWhilePaused(direction int) error {
+func (s *streamContext) streamBodyWhileHeadersPaused(direction int) error {
 	b := s.interceptBody(direction)
 	b.holdsHeaders, b.wake = true, s.wakeChannel(direction)
-	if !s.x.OnAbort(b.Close) {
+	if !s.exchange.OnAbort(b.Close) {
 		return callout.ErrAborted
 	}
-	defer s.x.OnAbort(nil)
+	defer s.exchange.OnAbort(nil)
 	s.instance.unlock()
 	for b.holdsHeaders && b.err == nil {
 		b.processNextChunk(message.LargeChunkSize)
 	}
 	s.instance.mu.lock()
 	if reply, ok := errors.AsType[*filter.Reply](b.err); ok {
-		s.reply = reply
-	} else if b.holdsHeaders && direction == dirResponse {
+		s.pendingLocalReply = reply
+	} else if b.holdsHeaders && direction == directionResponse {
 		// The plugin has not approved the headers, so they must not be sent.
-		s.reply = &filter.Reply{
-			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff,
+		s.pendingLocalReply = &filter.Reply{
+			Status: http.StatusBadGateway, ResponseCodeDetails: "wasm_response_aborted", Cause: failures.CutOff,
 			Reason: b.err.Error(),
 		}
 	} else if b.holdsHeaders {
@@ -221,11 +222,11 @@ func (s *streamContext) readWhilePaused(direction int) error {
 // does or if the instance is terminated. The instance is locked again on
 // return.
 func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
-	d := &s.messages[direction]
+	d := &s.stateByDirection[direction]
 	woken := s.wakeChannel(direction)
 	// A wake-up may be stale or for the other direction.
-	for !d.resumed && !s.closeRequested && s.reply == nil {
-		if s.instance.broken.Load() {
+	for !d.resumedByPlugin && !s.closeRequested && s.pendingLocalReply == nil {
+		if s.instance.terminated.Load() {
 			return s.instance.terminatedError()
 		}
 		s.instance.unlock()
@@ -241,18 +242,18 @@ func (s *streamContext) waitForResume(direction int, wait func(woken <-chan stru
 // wakeChannel returns the channel that wakeUp signals for the given direction.
 // The caller must hold the instance's lock.
 func (s *streamContext) wakeChannel(direction int) <-chan struct{} {
-	if s.messages[direction].wake == nil {
-		s.messages[direction].wake = make(chan struct{}, 1)
+	if s.stateByDirection[direction].wakeSignal == nil {
+		s.stateByDirection[direction].wakeSignal = make(chan struct{}, 1)
 	}
-	return s.messages[direction].wake
+	return s.stateByDirection[direction].wakeSignal
 }
 
 // wakeUp wakes the goroutines that are waiting for the plugin to resume or end
 // the request.
 func (s *streamContext) wakeUp() {
-	for i := range s.messages {
+	for i := range s.stateByDirection {
 		select {
-		case s.messages[i].wake <- struct{}{}:
+		case s.stateByDirection[i].wakeSignal <- struct{}{}:
 		default: // no waiter, or already signaled
 		}
 	}
@@ -260,35 +261,35 @@ func (s *streamContext) wakeUp() {
 
 // Request implements [filter.HTTP].
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := &streamContext{filter: f, x: x, onRequestGoroutine: true}
+	s := &streamContext{filter: f, exchange: x, runningOnRequestGoroutine: true}
 	in, err := f.plugin.acquireInstance()
 	if err != nil {
 		return s.filterAction(nil, err)
 	}
 	if err = s.createContext(in); err == nil {
-		x.SetLocal(f, s)
+		x.SetPerFilterValue(f, s)
 		x.OnEnd(s.onRequestEnd)
-		err = s.processHeaders(dirRequest, x.Request)
+		err = s.processHeaders(directionRequest, x.Request)
 	}
 	if err != nil {
 		// Skip the plugin for the local reply. To process it, a new instance
 		// would have to see the request that has just made the plugin fail.
-		x.SetLocal(f, nil)
+		x.SetPerFilterValue(f, nil)
 	}
-	return s.finishHeaders(dirRequest, err)
+	return s.finishHeaders(directionRequest, err)
 }
 
 // finishHeaders unlocks the instance after the plugin has processed the headers
 // or failed with err, and returns the filter's action. If the plugin has body
 // or trailer callbacks, it routes the body through the plugin.
 func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
-	reply, has, e := s.takeReply(), &s.filter.plugin.module.hasCallback, messageCallbacks[direction]
-	if err == nil && reply == nil && s.x.HasBody() &&
-		(has[e.body] || has[e.trailers] || s.messages[direction].pluginBody != nil) {
-		s.snapshotRecord()
-		s.x.SetBodySource(s.interceptBody(direction))
+	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, callbacksByDirection[direction]
+	if err == nil && reply == nil && s.exchange.HasBody() &&
+		(has[e.body] || has[e.trailers] || s.stateByDirection[direction].pluginBody != nil) {
+		s.snapshotTelemetry()
+		s.exchange.SetBodySource(s.interceptBody(direction))
 	}
-	s.onRequestGoroutine = false
+	s.runningOnRequestGoroutine = false
 	s.instance.unlock()
 	return s.filterAction(reply, err)
 }
@@ -304,7 +305,7 @@ func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Acti
 		reply = s.failureReply(err)
 	}
 	if reply != nil {
-		return s.x.Reply(*reply)
+		return s.exchange.Reply(*reply)
 	}
 	return filter.Continue
 }
@@ -313,36 +314,36 @@ func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Acti
 // processing the response, it returns a copy that includes the response
 // headers, because the record gets them only after they have been sent.
 func (s *streamContext) telemetryRecord() *telemetry.Record {
-	h := s.x.Response
+	h := s.exchange.Response
 	if h == nil || s.inLogPhase {
-		return s.x.Record
+		return s.exchange.Record
 	}
-	r := *s.x.Record
+	r := *s.exchange.Record
 	r.ResponseCode, r.ResponseHeaders = h.Status, h
 	return &r
 }
 
 // snapshotRecord copies the request's telemetry record, from which the plugin
 // reads request properties during its body callbacks.
-func (s *streamContext) snapshotRecord() {
+func (s *streamContext) snapshotTelemetry() {
 	copyOf := func(h *message.Head) *message.Head {
 		out := &message.Head{}
 		out.CopyFrom(h)
 		return out
 	}
 	seen := *s.telemetryRecord()
-	seen.RequestHeaders, seen.Metadata, seen.FilterState = copyOf(s.x.Request), nil, nil
-	if s.x.Response != nil {
-		seen.ResponseHeaders = copyOf(s.x.Response)
+	seen.RequestHeaders, seen.Metadata, seen.FilterState = copyOf(s.exchange.Request), nil, nil
+	if s.exchange.Response != nil {
+		seen.ResponseHeaders = copyOf(s.exchange.Response)
 	}
-	s.recordSnapshot = &seen
+	s.telemetrySnapshot = &seen
 }
 
 // takeReply returns and clears the local reply that the plugin has sent. It
 // returns a 503 if the plugin has closed the stream without a reply, and nil if
 // the request continues.
-func (s *streamContext) takeReply() (r *filter.Reply) {
-	if r, s.reply = s.reply, nil; r == nil && s.closeRequested {
+func (s *streamContext) takeLocalReply() (r *filter.Reply) {
+	if r, s.pendingLocalReply = s.pendingLocalReply, nil; r == nil && s.closeRequested {
 		r = newLocalReply(s.filter.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
 	}
 	return r
@@ -350,8 +351,8 @@ func (s *streamContext) takeReply() (r *filter.Reply) {
 
 // Response implements [filter.Responder].
 func (f *httpFilter) Response(x *filter.Exchange) {
-	s, _ := x.Local(f).(*streamContext)
-	if s == nil || s.bypassed.Load() {
+	s, _ := x.PerFilterValue(f).(*streamContext)
+	if s == nil || s.bypassedAfterFailure.Load() {
 		return
 	}
 	s, err := s.lockOrReplaceInstance()
@@ -359,17 +360,17 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		s.filterAction(nil, err)
 		return
 	}
-	s.finishHeaders(dirResponse, s.processHeaders(dirResponse, x.Response))
+	s.finishHeaders(directionResponse, s.processHeaders(directionResponse, x.Response))
 }
 
 // Finish implements [filter.Finisher]. It calls proxy_on_log and deletes the
 // request's context.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	s, _ := x.Local(f).(*streamContext)
+	s, _ := x.PerFilterValue(f).(*streamContext)
 	if s == nil {
 		return
 	}
-	x.SetLocal(f, nil)
+	x.SetPerFilterValue(f, nil)
 	s.finish(true)
 }
 
@@ -386,18 +387,18 @@ func (s *streamContext) finish(log bool) {
 		return
 	}
 	defer s.instance.unlock()
-	s.finished, s.onRequestGoroutine, s.inLogPhase = true, true, true
+	s.finished, s.runningOnRequestGoroutine, s.inLogPhase = true, true, true
 	for _, e := range []pluginCallback{onLog, onDone, onDelete} {
 		if e == onLog && !log {
 			continue
 		}
-		if _, err := s.instance.invoke(s, e, uint64(s.id)); err != nil {
+		if _, err := s.instance.invokePluginCallback(s, e, uint64(s.contextID)); err != nil {
 			s.filter.plugin.reportError(err)
 			break
 		}
 	}
-	s.onRequestGoroutine = false
-	delete(s.instance.streams, s.id)
+	s.runningOnRequestGoroutine = false
+	delete(s.instance.streamContextsByID, s.contextID)
 }
 
 // failureReply reports the plugin's failure err and returns the local reply for
@@ -407,11 +408,11 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 	f := s.filter
 	f.plugin.reportError(err)
 	if f.failOpen && !isLimitError(err) {
-		s.bypassed.Store(true)
+		s.bypassedAfterFailure.Store(true)
 		return nil
 	}
 	return &filter.Reply{
-		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
+		Status: http.StatusServiceUnavailable, ResponseCodeDetails: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
 		Cause:  failures.FilterFailed,
 		Reason: "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
 	}
@@ -421,11 +422,11 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 // upstream response. grpc is used as the gRPC status if it is a valid code.
 func newLocalReply(p *plugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
-		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers,
+		Status: status, Body: body, ResponseCodeDetails: strings.Join(strings.Fields(details), "_"), Headers: headers,
 		Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",
 	}
-	if r.Details == "" {
-		r.Details = "wasm_local_response"
+	if r.ResponseCodeDetails == "" {
+		r.ResponseCodeDetails = "wasm_local_response"
 	}
 	if grpc <= 16 {
 		r.GRPCStatus = telemetry.GRPC(grpc)

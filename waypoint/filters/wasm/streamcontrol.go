@@ -9,10 +9,10 @@ func continueStream(in *moduleInstance, a []uint64) abiStatus {
 	switch {
 	case streamType > 3:
 		return statusBadArgument
-	case streamType > dirResponse:
+	case streamType > directionResponse:
 		return statusUnimplemented // TCP stream types
 	case s != nil:
-		s.messages[streamType].resumed = true
+		s.stateByDirection[streamType].resumedByPlugin = true
 		s.wakeUp()
 	}
 	return statusOK
@@ -25,7 +25,7 @@ func closeStream(in *moduleInstance, a []uint64) abiStatus {
 	switch {
 	case streamType > 3:
 		return statusBadArgument
-	case streamType <= dirResponse && s != nil:
+	case streamType <= directionResponse && s != nil:
 		s.closeRequested = true // closes both directions, as in Envoy
 		s.wakeUp()
 	}
@@ -33,8 +33,8 @@ func closeStream(in *moduleInstance, a []uint64) abiStatus {
 }
 
 func clearRouteCache(in *moduleInstance, _ []uint64) abiStatus {
-	if s := in.currentStream; s != nil && s.onRequestGoroutine && !s.inLogPhase {
-		s.x.ClearRoute()
+	if s := in.currentStream; s != nil && s.runningOnRequestGoroutine && !s.inLogPhase {
+		s.exchange.ClearRoute()
 	}
 	return statusOK
 }
@@ -53,14 +53,14 @@ func sendLocalResponse(in *moduleInstance, a []uint64) abiStatus {
 	if s == nil || s.inLogPhase || s.finished {
 		return statusOK // as in Envoy
 	}
-	if !in.reserveAddedBytes(len(details) + len(body) + len(packed)) {
+	if !in.reserveHeaderOrReplyBytes(len(details) + len(body) + len(packed)) {
 		return statusInternalFailure
 	}
 	var headers []string
 	for _, h := range added {
 		headers = callout.AppendHeader(headers, h[0], h[1])
 	}
-	s.reply = newLocalReply(in.plugin, int(status), string(details), string(body), headers,
+	s.pendingLocalReply = newLocalReply(in.plugin, int(status), string(details), string(body), headers,
 		uint32(a[7])) // 32-bit arguments
 	s.wakeUp()
 	return statusOK

@@ -31,12 +31,12 @@ import (
 )
 
 type commandFlags struct {
-	scenarioNames, proxyNames, jsonFile, waypointBinary string
-	proxyCPUs, loadCPUs, profileDir                     string
-	measureSeconds, warmupSeconds                       float64
-	rounds                                              int
-	checkTargets, allowSlack, listScenarios, debug      bool
-	scenarioSet, reportFile, earlierReportFiles         string
+	scenarioNames, proxyNames, jsonFile, waypointBinary      string
+	proxyCPUs, loadGeneratorCPUs, profileDir                 string
+	measureSeconds, warmupSeconds                            float64
+	rounds                                                   int
+	checkTargets, allowTargetTolerance, listScenarios, debug bool
+	scenarioSet, reportFile, earlierReportFiles              string
 }
 
 func main() {
@@ -49,7 +49,7 @@ func main() {
 	flag.Float64Var(&o.warmupSeconds, "warm", 1, "load before a measurement, in seconds")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds; medians are taken over them")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "processors of the proxy; empty: all")
-	flag.StringVar(&o.loadCPUs, "load-cpus", "0", "processors of load and backend; empty: all")
+	flag.StringVar(&o.loadGeneratorCPUs, "load-cpus", "0", "processors of load and backend; empty: all")
 	flag.StringVar(&o.waypointBinary, "waypoint", "", "waypoint binary to measure; empty: build it from this checkout")
 	flag.StringVar(&o.jsonFile, "json", "", "file for the raw data; empty: .cache/bench/<time>.json in the project")
 	flag.StringVar(&o.profileDir, "profiles", "",
@@ -59,7 +59,8 @@ func main() {
 		"raw data of earlier runs on this machine, separated by commas, whose rounds count too")
 	flag.BoolVar(&o.checkTargets, "check", false,
 		"exit with 1 if a target of the rows is missed; rows of such a target are measured in more rounds first")
-	flag.BoolVar(&o.allowSlack, "slack", false, "with -check: figures may be worse than their targets by a third")
+	flag.BoolVar(&o.allowTargetTolerance, "slack", false,
+		"with -check: figures may be worse than their targets by a third")
 	flag.BoolVar(&o.listScenarios, "list", false, "list the rows and end")
 	flag.BoolVar(&o.debug, "debug", false, "log what the connections of load and backend have to say")
 	flag.Parse()
@@ -79,7 +80,7 @@ func run(ctx context.Context, o commandFlags) error {
 	if o.listScenarios {
 		for _, r := range bench.Scenarios() {
 			extra := ""
-			if r.FullSetOnly {
+			if r.OnlyInFullSuite {
 				extra = " (extra)"
 			}
 			fmt.Printf("%-22s %s%s\n", r.Name, r.Description, extra)
@@ -118,30 +119,31 @@ func run(ctx context.Context, o commandFlags) error {
 	if err := loadEarlierRuns(report, o.earlierReportFiles); err != nil {
 		return err
 	}
-	if report.CostGrowth, err = measureCostGrowth(ctx, o.scenarioNames, root); err != nil {
+	if report.CostScaling, err = measureCostGrowth(ctx, o.scenarioNames, root); err != nil {
 		return err
 	}
 	measured := measureRounds(ctx, lab, rows, subjects, o.rounds, report)
 	if i := slices.IndexFunc(subjects, func(s proxyproc.ProxyKind) bool {
 		return s.Name == bench.ProxyWaypoint
-	}); i >= 0 && measured == nil && len(report.CostGrowth) > 0 && o.scenarioSet != bench.ScenarioSetShort {
-		var left bench.CostGrowth
+	}); i >= 0 && measured == nil && len(report.CostScaling) > 0 && o.scenarioSet != bench.ScenarioSetShort {
+		var left bench.CostScaling
 		left, measured = lab.MeasureRetainedMemory(ctx, subjects[i])
-		report.CostGrowth = append(report.CostGrowth, left)
+		report.CostScaling = append(report.CostScaling, left)
 	}
 	report.Summarize()
 	// Other processes on the machine may have caused a miss. Run more rounds of
 	// the affected rows, so that their medians are more reliable.
-	for more := 0; o.checkTargets && measured == nil && more < maxExtraRounds &&
-		len(report.CheckTargets(rows, o.allowSlack)) > 0; more++ {
-		measured = measureRounds(ctx, lab, report.ScenariosMissingTargets(rows, o.allowSlack), subjects, 1, report)
+	for more := 0; o.checkTargets && measured == nil && more < maxRetriesAfterMissedTarget &&
+		len(report.CheckTargets(rows, o.allowTargetTolerance)) > 0; more++ {
+		measured = measureRounds(ctx, lab, report.ScenariosFailingTargets(rows, o.allowTargetTolerance),
+			subjects, 1, report)
 		report.Summarize()
 	}
 	kept := errors.Join(saveReportJSON(report, o.jsonFile, root), writeMarkdown(report, rows, o))
-	if err := errors.Join(measured, kept, report.Print(os.Stdout)); err != nil || !o.checkTargets {
+	if err := errors.Join(measured, kept, report.WriteTextTable(os.Stdout)); err != nil || !o.checkTargets {
 		return err
 	}
-	if bad := report.CheckTargets(rows, o.allowSlack); len(bad) > 0 {
+	if bad := report.CheckTargets(rows, o.allowTargetTolerance); len(bad) > 0 {
 		return errors.New("not reached:\n" + strings.Join(bad, "\n"))
 	}
 	fmt.Println("every target of these rows is reached")
@@ -157,11 +159,11 @@ const costGrowthScenario = "growth"
 // size. They need no proxy. It returns nil if rows, the value of the -rows
 // flag, selects specific scenarios. The benchmarks can use all CPUs, because
 // this process is pinned only afterward.
-func measureCostGrowth(ctx context.Context, rows, root string) ([]bench.CostGrowth, error) {
+func measureCostGrowth(ctx context.Context, rows, root string) ([]bench.CostScaling, error) {
 	if rows != "" && rows != costGrowthScenario {
 		return nil, nil
 	}
-	return bench.MeasureCostGrowth(ctx, root)
+	return bench.MeasureCostScaling(ctx, root)
 }
 
 // newLabAndReport returns a lab configured from o and a report without samples.
@@ -171,18 +173,18 @@ func newLabAndReport(o commandFlags) (*bench.Lab, *bench.Report, error) {
 		return nil, nil, err
 	}
 	lab.MeasureDuration = time.Duration(o.measureSeconds * float64(time.Second))
-	lab.Warmup = time.Duration(o.warmupSeconds * float64(time.Second))
+	lab.WarmupDuration = time.Duration(o.warmupSeconds * float64(time.Second))
 	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
 		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil { // not sensitive
 			return nil, nil, err
 		}
 	}
-	report := &bench.Report{Machine: bench.ThisMachine()}
+	report := &bench.Report{Machine: bench.DescribeCurrentMachine()}
 	report.Machine.EnvoyVersion = envoy.Version
 	if lab.ProxyCPUs, err = parseCPUList(o.proxyCPUs); err != nil {
 		return nil, nil, fmt.Errorf("-proxy-cpus: %w", err)
 	}
-	own, err := parseCPUList(o.loadCPUs)
+	own, err := parseCPUList(o.loadGeneratorCPUs)
 	if err != nil {
 		return nil, nil, fmt.Errorf("-load-cpus: %w", err)
 	}
@@ -230,7 +232,7 @@ func makeProxiesUnderTest(ctx context.Context, o commandFlags, root, tmp string)
 			if err := proxyproc.Build(ctx, filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary); err != nil {
 				return nil, err
 			}
-			out = append(out, proxyproc.NetHTTP(binary))
+			out = append(out, proxyproc.NetHTTPBaseline(binary))
 		default:
 			return nil, fmt.Errorf("-subjects: %q is none of envoy, waypoint, nethttp", name)
 		}
@@ -284,19 +286,20 @@ func measureScenario(
 	report.Samples = append(report.Samples, sample)
 	fmt.Fprintf(os.Stderr, "%s %s, round %d: %.2f µs/request, %.0f requests/s, p99 %.3f ms, %.1f MB\n",
 		row.Name, s.Name, round,
-		sample.CPUMicrosPerReq, sample.RequestsPerSec, sample.P99Micros/1000, float64(sample.Memory.Resident)/1e6)
-	if sample.ReadySeconds > 0 {
+		sample.CPUMicrosPerReq, sample.RequestsPerSec, sample.P99Micros/1000, float64(sample.Memory.ResidentBytes)/1e6)
+	if sample.TimeToReadySeconds > 0 {
 		fmt.Fprintf(os.Stderr,
 			"   ready in %.3f s (CPU %.2f s), an endpoint %.2f ms, a service %.1f ms, %.1f MB anonymous\n",
-			sample.ReadySeconds, sample.ReadyCPUSeconds,
-			sample.EndpointChangeMillis, sample.ServiceAddMillis, float64(sample.Memory.Anonymous)/1e6)
+			sample.TimeToReadySeconds, sample.StartupCPUSeconds,
+			sample.EndpointUpdateLatencyMillis, sample.NewServiceLatencyMillis,
+			float64(sample.Memory.AnonymousBytes)/1e6)
 	}
 	return nil
 }
 
 // maxExtraRounds is the maximum number of additional times that a benchmark
 // scenario is measured after it has missed a performance target.
-const maxExtraRounds = 4
+const maxRetriesAfterMissedTarget = 4
 
 // writeMarkdown writes the Markdown report to o.reportFile, if that is set.
 func writeMarkdown(report *bench.Report, rows []bench.Scenario, o commandFlags) error {
@@ -311,7 +314,7 @@ func writeMarkdown(report *bench.Report, rows []bench.Scenario, o commandFlags) 
 	if err != nil {
 		return err
 	}
-	return errors.Join(report.Write(f, rows, command), f.Close())
+	return errors.Join(report.WriteMarkdown(f, rows, command), f.Close())
 }
 
 // loadEarlierRuns adds the samples from files, a comma-separated list of saved

@@ -136,7 +136,7 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 		if resp.StatusCode != http.StatusOK {
 			return nil, fmt.Errorf("CONNECT %s: %s", pod, resp.Status)
 		}
-		return &upstreamConn{ReadCloser: resp.Body, w: w}, nil
+		return &upstreamConn{ReadCloser: resp.Body, requestBodyWriter: w}, nil
 	}, nil
 }
 
@@ -171,7 +171,7 @@ func serveTCP(inner *tunnelListener, principal string, dial dialFunc) {
 			}
 			go func() {
 				_, _ = io.Copy(up, c) // either side may close at any time
-				_ = up.(*upstreamConn).w.Close()
+				_ = up.(*upstreamConn).requestBodyWriter.Close()
 			}()
 			_, _ = io.Copy(c, up) // either side may close at any time
 			_ = up.Close()

@@ -20,8 +20,9 @@ func (l *tunnelListener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.WriteHeader(http.StatusOK)
 	c := &downstreamConn{
-		w: w, flush: w.(http.Flusher).Flush, chunks: make(chan []byte), deadlineCh: make(chan struct{}),
-		closed: make(chan struct{}),
+		responseWriter: w, flush: w.(http.Flusher).Flush, receivedChunks: make(chan []byte),
+		readDeadlineExpiredCh: make(chan struct{}),
+		closed:                make(chan struct{}),
 	}
 	c.flush()
 	if uris := r.TLS.PeerCertificates[0].URIs; len(uris) == 1 {
@@ -41,29 +42,29 @@ func (l *tunnelListener) Addr() net.Addr            { return placeholderAddr{} }
 // deadline in the past. Read therefore waits on a channel and not on the stream
 // itself.
 type downstreamConn struct {
-	w         io.Writer
-	flush     func()
-	principal string
+	responseWriter io.Writer
+	flush          func()
+	principal      string
 
-	chunks    chan []byte // data from readLoop; closed at EOF
-	unread    []byte
-	closed    chan struct{}
-	closeOnce sync.Once
+	receivedChunks chan []byte // data from readLoop; closed at EOF
+	unreadBytes    []byte
+	closed         chan struct{}
+	closeOnce      sync.Once
 
-	mu              sync.Mutex
-	deadlineCh      chan struct{} // closed while the deadline has expired
-	deadlineExpired bool
+	mu                    sync.Mutex
+	readDeadlineExpiredCh chan struct{} // closed while the deadline has expired
+	deadlineExpired       bool
 }
 
 // readLoop sends the data it reads from body to c.chunks. It alternates between
 // two buffers, filling one while Read consumes the other.
 func (c *downstreamConn) readLoop(body io.Reader) {
-	defer close(c.chunks)
+	defer close(c.receivedChunks)
 	for bufs := [2][]byte{make([]byte, 4096), make([]byte, 4096)}; ; bufs[0], bufs[1] = bufs[1], bufs[0] {
 		n, err := body.Read(bufs[0])
 		if n > 0 {
 			select {
-			case c.chunks <- bufs[0][:n]:
+			case c.receivedChunks <- bufs[0][:n]:
 			case <-c.closed:
 				return
 			}
@@ -75,27 +76,27 @@ func (c *downstreamConn) readLoop(body io.Reader) {
 }
 
 func (c *downstreamConn) Read(p []byte) (int, error) {
-	if len(c.unread) == 0 {
+	if len(c.unreadBytes) == 0 {
 		c.mu.Lock()
-		past := c.deadlineCh
+		past := c.readDeadlineExpiredCh
 		c.mu.Unlock()
 		select {
-		case chunk, ok := <-c.chunks:
+		case chunk, ok := <-c.receivedChunks:
 			if !ok {
 				return 0, io.EOF
 			}
-			c.unread = chunk
+			c.unreadBytes = chunk
 		case <-past:
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
-	n := copy(p, c.unread)
-	c.unread = c.unread[n:]
+	n := copy(p, c.unreadBytes)
+	c.unreadBytes = c.unreadBytes[n:]
 	return n, nil
 }
 
 func (c *downstreamConn) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
+	n, err := c.responseWriter.Write(p)
 	if err == nil {
 		c.flush()
 	}
@@ -113,9 +114,9 @@ func (c *downstreamConn) SetReadDeadline(t time.Time) error {
 	defer c.mu.Unlock()
 	switch {
 	case late && !c.deadlineExpired:
-		close(c.deadlineCh)
+		close(c.readDeadlineExpiredCh)
 	case !late && c.deadlineExpired:
-		c.deadlineCh = make(chan struct{})
+		c.readDeadlineExpiredCh = make(chan struct{})
 	}
 	c.deadlineExpired = late
 	return nil
@@ -130,13 +131,13 @@ func (c *downstreamConn) RemoteAddr() net.Addr             { return placeholderA
 // because http.Transport sets none.
 type upstreamConn struct {
 	io.ReadCloser
-	w io.WriteCloser
+	requestBodyWriter io.WriteCloser
 }
 
-func (c *upstreamConn) Write(p []byte) (int, error) { return c.w.Write(p) }
+func (c *upstreamConn) Write(p []byte) (int, error) { return c.requestBodyWriter.Write(p) }
 
 func (c *upstreamConn) Close() error {
-	_ = c.w.Close() // closing a pipe never fails
+	_ = c.requestBodyWriter.Close() // closing a pipe never fails
 	return c.ReadCloser.Close()
 }
 

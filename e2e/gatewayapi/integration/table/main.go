@@ -66,22 +66,22 @@ func updateResultsTable(page, dir string) error {
 
 // These HTML comments delimit the generated table in the page.
 const (
-	beginMarker = "<!-- make conformance writes what follows -->\n"
-	endMarker   = "<!-- up to here -->\n"
+	tableBeginMarker = "<!-- make conformance writes what follows -->\n"
+	tableEndMarker   = "<!-- up to here -->\n"
 )
 
 // replaceTable returns page with the text between the markers replaced by
 // table.
 func replaceTable(page, table string) (string, error) {
-	before, rest, ok := strings.Cut(page, beginMarker)
-	_, after, ended := strings.Cut(rest, endMarker)
+	before, rest, ok := strings.Cut(page, tableBeginMarker)
+	_, after, ended := strings.Cut(rest, tableEndMarker)
 	if !ok || !ended {
-		return "", fmt.Errorf("it lacks one of the markers %q and %q", beginMarker, endMarker)
+		return "", fmt.Errorf("it lacks one of the markers %q and %q", tableBeginMarker, tableEndMarker)
 	}
-	return before + beginMarker + table + endMarker + after, nil
+	return before + tableBeginMarker + table + tableEndMarker + after, nil
 }
 
-const notRun = "not run" // a new test, or an interrupted run
+const outcomeNotRun = "not run" // a new test, or an interrupted run
 
 // renderTable returns Markdown tables with one row for each test that was run
 // and one row for each reason why other tests were not run.
@@ -96,7 +96,8 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 		case ours[test] == integration.OutcomeSkip && envoy[test] == integration.OutcomeSkip:
 			reasons[integration.SkippedByIstioReason] = append(reasons[integration.SkippedByIstioReason], test)
 		default:
-			fmt.Fprintf(&b, "| %s | %s | %s |\n", test, cmp.Or(ours[test], notRun), cmp.Or(envoy[test], notRun))
+			fmt.Fprintf(&b, "| %s | %s | %s |\n", test, cmp.Or(ours[test], outcomeNotRun),
+				cmp.Or(envoy[test], outcomeNotRun))
 		}
 	}
 	b.WriteString("\n| Why the test is not run | Tests |\n|---|---|\n")

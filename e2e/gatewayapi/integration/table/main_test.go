@@ -17,7 +17,8 @@ func TestRenderTable(t *testing.T) {
 		"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip,
 		"TestTCPRoute": integration.OutcomeFail,
 	}
-	page, err := replaceTable("before\n"+beginMarker+"old\n"+endMarker+"after\n", renderTable(tests, ours, envoy))
+	page, err := replaceTable("before\n"+tableBeginMarker+"old\n"+tableEndMarker+"after\n",
+		renderTable(tests, ours, envoy))
 	if err != nil {
 		t.Fatal(err)
 	}

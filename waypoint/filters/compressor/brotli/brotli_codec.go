@@ -30,7 +30,7 @@ const (
 func Libraries() map[string]compressor.Library {
 	return map[string]compressor.Library{
 		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {
-			Encoding: "br", StatName: "brotli", Compile: compile, Open: openDecoder,
+			Encoding: "br", StatName: "brotli", Compile: compile, OpenDecoder: openDecoder,
 		},
 	}
 }
@@ -45,8 +45,8 @@ func compile(config proto.Message) (compressor.Settings, error) {
 		LGWin:   int(xdsvalue.ValueOr(c.GetWindowBits(), defaultWindowBits)),
 	}
 	return compressor.Settings{
-		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
-		Memory: 4<<20 + 4<<o.LGWin, // above the usage measured at any quality
+		NewWriter:         func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
+		WriterMemoryBytes: 4<<20 + 4<<o.LGWin, // above the usage measured at any quality
 	}, nil
 }
 

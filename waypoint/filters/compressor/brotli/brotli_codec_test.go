@@ -23,7 +23,7 @@ func TestWriterFlushAndReset(t *testing.T) {
 		t.Fatal(err)
 	}
 	var b bytes.Buffer
-	w := s.New(&b)
+	w := s.NewWriter(&b)
 	for range 2 {
 		b.Reset()
 		w.Reset(&b)
@@ -64,14 +64,14 @@ func TestMemoryEstimateCoversWriter(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
-		w := s.New(io.Discard)
+		w := s.NewWriter(io.Discard)
 		for p := text; p != ""; p = p[min(len(p), 32<<10):] {
 			writeAndFlush(t, w, p[:min(len(p), 32<<10)])
 		}
 		runtime.GC()
 		runtime.ReadMemStats(&after)
-		if n := int64(after.HeapAlloc) - int64(before.HeapAlloc); n > int64(s.Memory) {
-			t.Errorf("%s: %d bytes, counted are %d", config, n, s.Memory)
+		if n := int64(after.HeapAlloc) - int64(before.HeapAlloc); n > int64(s.WriterMemoryBytes) {
+			t.Errorf("%s: %d bytes, counted are %d", config, n, s.WriterMemoryBytes)
 		}
 		runtime.KeepAlive(w)
 	}

@@ -2,19 +2,19 @@ package vm
 
 // A funcProto is a compiled Lua function, from which closures are created.
 type funcProto struct {
-	code           []instruction
-	positions      []sourcePos // one for each instruction
-	operandNames   []string    // for error messages; names[0] is ""
-	constants      []Value
-	children       []*funcProto
-	upvalueSources []upvalueSource // the upvalues of a new closure
-	chunkName      string
-	line           int
-	paramCount     int
-	registerCount  int
-	variadic       bool
-	sizeBytes      int // in bytes, without children and string constants
-	gcMark         uint32
+	code            []instruction
+	sourcePositions []sourcePos // one for each instruction
+	operandNames    []string    // for error messages; names[0] is ""
+	constants       []Value
+	nestedFunctions []*funcProto
+	upvalueSources  []upvalueSource // the upvalues of a new closure
+	chunkName       string
+	definitionLine  int
+	paramCount      int
+	registerCount   int
+	variadic        bool
+	sizeBytes       int // in bytes, without children and string constants
+	gcMark          uint32
 }
 
 // A sourcePos maps an instruction to its place in the source code.
@@ -44,10 +44,10 @@ type opcode uint8
 
 const (
 	opMove                opcode = iota // R[a] = RK[b]
-	opNil                               // R[a], ..., R[a+b-1] = nil
-	opNewCell                           // R[a] = a new cell that holds R[a]
-	opGetCell                           // R[a] = the cell in R[b]
-	opSetCell                           // the cell in R[a] = RK[b]
+	opLoadNil                           // R[a], ..., R[a+b-1] = nil
+	opNewUpvalueCell                    // R[a] = a new cell that holds R[a]
+	opGetUpvalueCell                    // R[a] = the cell in R[b]
+	opSetUpvalueCell                    // the cell in R[a] = RK[b]
 	opGetUpvalue                        // R[a] = upvalue b
 	opSetUpvalue                        // upvalue a = RK[b]
 	opGetGlobal                         // R[a] = env[RK[b]]
@@ -79,16 +79,16 @@ const (
 	opLess
 	opLessEqual
 
-	opJump        // go to c
-	opJumpIfTrue  // go to c if RK[b] is truthy
-	opJumpIfFalse // go to c if RK[b] is not truthy
-	opCall        // c results from R[a] on = R[a](b arguments)
-	opTailCall    // return R[a](b arguments); an opReturn follows for natives
-	opReturn      // return b values from R[a] on
-	opForPrepare  // check the counter, limit and step from R[a] on; go to c if the loop is empty
-	opForLoop     // advance the counter, copy it to R[a+3] and go to c unless the loop is done
-	opIterate     // b results from R[a+3] on = R[a](R[a+1], R[a+2])
-	opIterateLoop // if R[a+3] is not nil, copy it to R[a+2] and go to c
-	opClosure     // R[a] = a closure of child b
-	opVarargs     // b values from R[a] on = ...
+	opJump           // go to c
+	opJumpIfTrue     // go to c if RK[b] is truthy
+	opJumpIfFalse    // go to c if RK[b] is not truthy
+	opCall           // c results from R[a] on = R[a](b arguments)
+	opTailCall       // return R[a](b arguments); an opReturn follows for natives
+	opReturn         // return b values from R[a] on
+	opForPrepare     // check the counter, limit and step from R[a] on; go to c if the loop is empty
+	opForLoop        // advance the counter, copy it to R[a+3] and go to c unless the loop is done
+	opGenericForCall // b results from R[a+3] on = R[a](R[a+1], R[a+2])
+	opGenericForLoop // if R[a+3] is not nil, copy it to R[a+2] and go to c
+	opClosure        // R[a] = a closure of child b
+	opVarargs        // b values from R[a] on = ...
 )

@@ -14,15 +14,15 @@ type Thread struct {
 	frames []frame
 	// top is the first free stack slot while a NativeFunc runs. After a call or
 	// "..." with a variable number of results, it is the end of those values.
-	top int
+	stackTop int
 	// base and argCount locate the arguments of the running NativeFunc.
-	base, argCount int
+	argBase, argCount int
 
-	task   *Thread // the task that last resumed this thread
-	status threadStatus
+	rootThread *Thread // the task that last resumed this thread
+	status     threadStatus
 	// nativeCalls is the number of natives that are waiting in [Thread.Call].
 	// The thread cannot yield while it is positive.
-	nativeCalls int
+	nestedNativeCallCount int
 	// yieldedValueCount is the number of values that the last yield left below
 	// top.
 	yieldedValueCount int
@@ -30,11 +30,11 @@ type Thread struct {
 	gcMark            uint32
 
 	// These fields are used only by tasks.
-	hostData               any
-	retainedBytes          int  // see ChargeTaskMemory
-	allocatedBytes         int  // bytes, in total
-	visibleToScript        bool // the script has a reference to the task
-	nextTask, previousTask *Thread
+	hostData                           any
+	retainedBytes                      int  // see ChargeTaskMemory
+	allocatedBytes                     int  // bytes, in total
+	visibleToScript                    bool // the script has a reference to the task
+	nextRootThread, previousRootThread *Thread
 }
 
 type threadStatus uint8
@@ -49,24 +49,24 @@ const (
 // A frame is an active function call. Its positions are indexes into the
 // thread's stack.
 type frame struct {
-	fn           *function
-	functionSlot int32 // where the function was when it was called
-	base         int32 // register 0, or the first argument of a NativeFunc
-	pc           int32 // the next instruction
-	varargCount  int32 // how many extra arguments lie just below base
+	fn                *function
+	functionStackSlot int32 // where the function was when it was called
+	registerBase      int32 // register 0, or the first argument of a NativeFunc
+	pc                int32 // the next instruction
+	varargCount       int32 // how many extra arguments lie just below base
 	// lastConcatSlot is the stack slot of the last operand of a concatenation
 	// that a metamethod has interrupted, or 0 if there is none.
-	lastConcatSlot int32
-	resultTarget   resultTarget
-	catchMode      errorCatchMode
+	lastConcatOperandSlot int32
+	resultTarget          callResultTarget
+	catchMode             errorCatchMode
 }
 
 // A resultTarget describes where the results of a call are stored and how the
 // caller continues.
-type resultTarget struct {
-	firstSlot    int32
-	wantedCount  int32 // or allResults
-	continuation continuation
+type callResultTarget struct {
+	firstStackSlot      int32
+	expectedResultCount int32 // or allResults
+	afterReturn         afterReturnAction
 }
 
 const allResults = -1
@@ -75,23 +75,23 @@ const allResults = -1
 // calling function when a Lua call returns, such as finishing a pcall. The step
 // is stored as data because a coroutine may yield during the call, and Go code
 // that waits for the call could not be suspended.
-type continuation uint8
+type afterReturnAction uint8
 
 const (
-	thenContinue    continuation = iota
-	thenFinishPcall              // the caller is pcall, and returns true and the results
+	afterReturnContinue    afterReturnAction = iota
+	afterReturnFinishPcall                   // the caller is pcall, and returns true and the results
 	// thenSkipIfTrue means that the caller is in a comparison, and skips its
 	// jump if the result is truthy.
-	thenSkipIfTrue
+	afterReturnSkipIfTrue
 	// thenSkipIfFalse is like thenSkipIfTrue, with the opposite condition.
-	thenSkipIfFalse
-	thenConcat // the caller resumes its concatenation
+	afterReturnSkipIfFalse
+	afterReturnConcat // the caller resumes its concatenation
 )
 
 type errorCatchMode uint8
 
 const (
-	unprotected errorCatchMode = iota
+	notProtectedByPcall errorCatchMode = iota
 	protectedByPcall
 	protectedByXpcall // the handler is at the frame's base
 )
@@ -111,15 +111,15 @@ const (
 	bytesPerGoStackLevel = 2 << 10
 	// stepsPerError is the number of steps charged for the Go panic that raises
 	// an error.
-	stepsPerError = 300
+	executionStepsPerError = 300
 )
 
 // usedStackSlots returns the end of the part of the stack that is in use.
 func (t *Thread) usedStackSlots() int {
 	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
-		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registerCount)
+		return max(t.stackTop, int(t.frames[n-1].registerBase)+t.frames[n-1].fn.proto.registerCount)
 	}
-	return t.top
+	return t.stackTop
 }
 
 // ensureStack grows the stack to at least n slots.
@@ -149,17 +149,17 @@ func (t *Thread) growFrames() {
 	t.frames = append(make([]frame, 0, size), t.frames...)
 }
 
-func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
+func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.errorPositionPrefix() + "stack overflow")) }
 
 // enterCall starts a call of the value in the given stack slot. The call's
 // arguments follow that slot, and args is their number. A function implemented
 // in Go runs immediately. A Lua function only gets a frame, which the
 // interpreter loop then runs.
-func (t *Thread) enterCall(slot, args int, results resultTarget) {
-	t.top = slot + 1 + args
+func (t *Thread) enterCall(slot, args int, results callResultTarget) {
+	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
-		fn = t.insertCallHandler(slot)
+		fn = t.insertCallMetamethod(slot)
 		args++
 	}
 	if len(t.frames) == cap(t.frames) {
@@ -168,42 +168,42 @@ func (t *Thread) enterCall(slot, args int, results resultTarget) {
 	base, varargs := slot+1, 0
 	p := fn.proto
 	if p != nil {
-		t.ensureStack(t.top + p.registerCount)
+		t.ensureStack(t.stackTop + p.registerCount)
 		if args < p.paramCount {
-			clear(t.stack[t.top : base+p.paramCount])
+			clear(t.stack[t.stackTop : base+p.paramCount])
 		} else if p.variadic {
-			copy(t.stack[t.top:], t.stack[base:base+p.paramCount])
-			base, varargs = t.top, args-p.paramCount
+			copy(t.stack[t.stackTop:], t.stack[base:base+p.paramCount])
+			base, varargs = t.stackTop, args-p.paramCount
 		}
 	}
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
-	f.fn, f.functionSlot, f.base, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.lastConcatSlot, f.resultTarget, f.catchMode = 0, results, unprotected
+	f.fn, f.functionStackSlot, f.registerBase, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
+	f.lastConcatOperandSlot, f.resultTarget, f.catchMode = 0, results, notProtectedByPcall
 	if p != nil {
 		return
 	}
-	t.base, t.argCount = base, args
+	t.argBase, t.argCount = base, args
 	scratch := t.temporaryBytes
 	t.remainingSteps -= 4
 	n := fn.native(t)
 	t.temporaryBytes = scratch
 	if n != resultsPending {
-		t.returnFromCall(t.top-n, n)
+		t.returnFromCall(t.stackTop-n, n)
 	}
 }
 
 // insertCallHandler prepares a call of a value that is not a function. It
 // inserts the value's __call metamethod at the given stack slot, so that the
 // value becomes the first argument, and returns the metamethod.
-func (t *Thread) insertCallHandler(slot int) *function {
+func (t *Thread) insertCallMetamethod(slot int) *function {
 	v := t.stack[slot]
 	handler := t.metamethod(v, eventCall)
 	if handler.function() == nil {
 		t.typeError(v, "call", 0)
 	}
 	t.Push(Value{})
-	copy(t.stack[slot+1:t.top], t.stack[slot:])
+	copy(t.stack[slot+1:t.stackTop], t.stack[slot:])
 	t.stack[slot] = handler
 	return handler.function()
 }
@@ -214,7 +214,7 @@ func (t *Thread) returnFromCall(first, n int) {
 	for {
 		to := t.frames[len(t.frames)-1].resultTarget
 		t.frames = t.frames[:len(t.frames)-1]
-		at, want := int(to.firstSlot), int(to.wantedCount)
+		at, want := int(to.firstStackSlot), int(to.expectedResultCount)
 		if want == allResults {
 			want = n
 			t.remainingSteps -= n / 4
@@ -226,20 +226,20 @@ func (t *Thread) returnFromCall(first, n int) {
 				t.stack[at+i] = Value{}
 			}
 		}
-		t.top = at + want
-		switch to.continuation {
-		case thenFinishPcall:
+		t.stackTop = at + want
+		switch to.afterReturn {
+		case afterReturnFinishPcall:
 			t.stack[at-1] = Bool(true)
 			first, n = at-1, n+1
 			continue
-		case thenSkipIfTrue, thenSkipIfFalse:
-			if t.stack[at].Truthy() == (to.continuation == thenSkipIfTrue) {
+		case afterReturnSkipIfTrue, afterReturnSkipIfFalse:
+			if t.stack[at].Truthy() == (to.afterReturn == afterReturnSkipIfTrue) {
 				t.frames[len(t.frames)-1].pc++
 			}
-		case thenConcat:
+		case afterReturnConcat:
 			caller := &t.frames[len(t.frames)-1]
 			caller.pc--
-			caller.lastConcatSlot = to.firstSlot
+			caller.lastConcatOperandSlot = to.firstStackSlot
 		}
 		return
 	}
@@ -250,30 +250,30 @@ func (t *Thread) returnFromCall(first, n int) {
 // floor. An error that a pcall above that depth catches is handled here. Any
 // other error is returned, with the frames left in place.
 func (t *Thread) run(floor int, start func()) *Error {
-	nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.temporaryBytes
-	err := t.runRecovering(floor, start)
+	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes
+	err := t.runAndRecoverError(floor, start)
 	for err != nil && err.AbortReason == nil {
 		catcher := len(t.frames) - 1
-		for catcher >= floor && t.frames[catcher].catchMode == unprotected {
+		for catcher >= floor && t.frames[catcher].catchMode == notProtectedByPcall {
 			catcher--
 		}
 		if catcher < floor {
 			break
 		}
-		t.nativeCalls, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
+		t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
 		value := err.value
-		err = t.runRecovering(floor, func() { t.catchError(catcher, value) })
+		err = t.runAndRecoverError(floor, func() { t.catchError(catcher, value) })
 	}
 	return err
 }
 
-func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
+func (t *Thread) runAndRecoverError(floor int, start func()) (err *Error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
 		case *Error:
 			err = r
-			t.remainingSteps -= stepsPerError
+			t.remainingSteps -= executionStepsPerError
 		default:
 			err = &Error{AbortReason: fmt.Errorf("%w: %v", ErrInternal, r)}
 		}
@@ -286,27 +286,27 @@ func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
 // catchError makes the pcall or xpcall in frame i return false and the error
 // value.
 func (t *Thread) catchError(i int, value Value) {
-	base, how := int(t.frames[i].base), t.frames[i].catchMode
-	t.frames[i].catchMode = unprotected
+	base, how := int(t.frames[i].registerBase), t.frames[i].catchMode
+	t.frames[i].catchMode = notProtectedByPcall
 	if how == protectedByXpcall {
 		// The handler runs on top of the failed calls, so that it can produce a
 		// traceback. If they have filled the stack, half of them make room.
-		full := t.top > maxStackSlots/2 || len(t.frames) > maxFrames/2
+		full := t.stackTop > maxStackSlots/2 || len(t.frames) > maxFrames/2
 		if keep := (i + 1 + len(t.frames)) / 2; full && keep < len(t.frames) {
-			t.frames, t.top = t.frames[:keep], int(t.frames[keep].functionSlot)
+			t.frames, t.stackTop = t.frames[:keep], int(t.frames[keep].functionStackSlot)
 		}
-		t.top = t.usedStackSlots()
-		nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.temporaryBytes
+		t.stackTop = t.usedStackSlots()
+		nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes
 		var err *Error
 		if value, err = t.tryCall(t.stack[base], value); err != nil {
 			if err.AbortReason != nil {
 				panic(err)
 			}
-			t.nativeCalls, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
+			t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
 			value = t.String("error in error handling")
 		}
 	}
-	t.frames, t.top = t.frames[:i+1], base
+	t.frames, t.stackTop = t.frames[:i+1], base
 	t.Push(Bool(false))
 	t.Push(value)
 	t.returnFromCall(base, 2)
@@ -318,7 +318,7 @@ func (t *Thread) incGoStackDepth() {
 	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
 		Abort(ErrNestingLimit)
 	}
-	t.SpendSteps(10)
+	t.ChargeExecutionSteps(10)
 	if t.goStackDepth > 16 {
 		t.chargeAllocation(bytesPerGoStackLevel)
 	}
@@ -341,28 +341,30 @@ func (t *Thread) Call(fn Value, args ...Value) Value {
 }
 
 func (t *Thread) tryCall(fn Value, args ...Value) (Value, *Error) {
-	slot := t.top
+	slot := t.stackTop
 	t.Push(fn)
 	for _, v := range args {
 		t.Push(v)
 	}
-	return t.tryCallPushed(slot)
+	return t.tryCallWithPushedArgs(slot)
 }
 
 // tryCallPushed calls the function in the given stack slot with the values that
 // were pushed after it, and pops the function and those values. It returns the
 // first result or the error.
-func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
-	base, args := t.base, t.argCount
+func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
+	base, args := t.argBase, t.argCount
 	t.incGoStackDepth()
-	t.nativeCalls++
-	start := func() { t.enterCall(slot, t.top-slot-1, resultTarget{firstSlot: int32(slot), wantedCount: 1}) }
+	t.nestedNativeCallCount++
+	start := func() {
+		t.enterCall(slot, t.stackTop-slot-1, callResultTarget{firstStackSlot: int32(slot), expectedResultCount: 1})
+	}
 	if err := t.run(len(t.frames), start); err != nil {
 		return Value{}, err
 	}
-	t.nativeCalls--
+	t.nestedNativeCallCount--
 	t.decGoStackDepth()
-	t.base, t.argCount, t.top = base, args, slot
+	t.argBase, t.argCount, t.stackTop = base, args, slot
 	return t.stack[slot], nil
 }
 
@@ -374,17 +376,17 @@ func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
 	t.runningThread, t.status = t, statusRunning
 	err := t.run(0, func() {
-		first := t.top
+		first := t.stackTop
 		push()
 		if len(t.frames) > 0 {
-			t.returnFromCall(first, t.top-first)
-		} else if t.top > 0 {
-			t.enterCall(0, t.top-1, resultTarget{wantedCount: allResults})
+			t.returnFromCall(first, t.stackTop-first)
+		} else if t.stackTop > 0 {
+			t.enterCall(0, t.stackTop-1, callResultTarget{expectedResultCount: allResults})
 		}
 	})
 	t.runningThread, t.goStackDepth = previous, depth
 	if t.status != statusSuspended {
-		t.status, t.yieldedValueCount = statusDead, t.top
+		t.status, t.yieldedValueCount = statusDead, t.stackTop
 	}
 	return err
 }
@@ -392,7 +394,7 @@ func (t *Thread) resume(push func()) *Error {
 // Yield suspends the thread with the last n values that were pushed. A
 // NativeFunc must return its result.
 func (t *Thread) Yield(n int) int {
-	if t.nativeCalls > 0 {
+	if t.nestedNativeCallCount > 0 {
 		t.Errorf("attempt to yield across C-call boundary")
 	}
 	t.status, t.yieldedValueCount = statusSuspended, n

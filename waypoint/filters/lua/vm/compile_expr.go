@@ -10,7 +10,7 @@ import "strings"
 // stays in its cell until loadOperand is called.
 type operand struct {
 	registerOrConstant int32
-	inCell             bool // rk is the register of a cell
+	inUpvalueCell      bool // rk is the register of a cell
 }
 
 func withoutParens(e *expr) *expr {
@@ -25,11 +25,11 @@ func withoutParens(e *expr) *expr {
 func (c *compiler) evalOperand(e *expr) operand {
 	switch inner := withoutParens(e); {
 	case inner.kind == exprConstant:
-		return operand{registerOrConstant: c.constantOperand(inner.value)}
+		return operand{registerOrConstant: c.constantOperand(inner.constantValue)}
 	case inner.kind == exprString:
 		return operand{registerOrConstant: c.stringConstant(inner.text)}
-	case inner.kind == exprLocal && inner.variable.owner == c.node:
-		return operand{int32(inner.variable.register), inner.variable.captured}
+	case inner.kind == exprLocal && inner.variable.declaringFunction == c.functionNode:
+		return operand{int32(inner.variable.register), inner.variable.capturedByClosure}
 	}
 	return operand{registerOrConstant: int32(c.pushExpr(e))}
 }
@@ -38,11 +38,11 @@ func (c *compiler) evalOperand(e *expr) operand {
 // register or a constant. If o is a variable captured by a closure, it first
 // emits code that loads the value into a new register.
 func (c *compiler) loadOperand(o operand, line int) int32 {
-	if !o.inCell {
+	if !o.inUpvalueCell {
 		return o.registerOrConstant
 	}
 	r := c.reserveRegisters(1, line)
-	c.emit(opGetCell, r, o.registerOrConstant, 0, line)
+	c.emit(opGetUpvalueCell, r, o.registerOrConstant, 0, line)
 	return int32(r)
 }
 
@@ -68,7 +68,7 @@ func (c *compiler) evalOperands(e *expr) (left, right int32) {
 // pushExpr evaluates e into the next free register, and reserves and returns
 // that register.
 func (c *compiler) pushExpr(e *expr) int {
-	c.evalIntoRegister(e, c.freeRegister)
+	c.evalIntoRegister(e, c.firstFreeRegister)
 	return c.reserveRegisters(1, e.line)
 }
 
@@ -88,50 +88,50 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 
 // pushFixedExprs evaluates a list of expressions into exactly n registers. It
 // drops extra values and pads with nil.
-func (c *compiler) pushFixedExprs(list []*expr, n, line int) {
-	end := c.freeRegister + n
+func (c *compiler) pushExprsAdjustedToCount(list []*expr, n, line int) {
+	end := c.firstFreeRegister + n
 	c.recordRegisterUse(end, line)
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
 			c.evalMultiValue(e, int32(max(n-i, 0)))
-			c.freeRegister = end
+			c.firstFreeRegister = end
 		} else {
 			c.pushExpr(e)
 		}
 	}
-	if c.freeRegister < end {
-		c.emit(opNil, c.freeRegister, int32(end-c.freeRegister), 0, line)
+	if c.firstFreeRegister < end {
+		c.emit(opLoadNil, c.firstFreeRegister, int32(end-c.firstFreeRegister), 0, line)
 	}
-	c.freeRegister = end
+	c.firstFreeRegister = end
 }
 
 // evalMultiValue evaluates a call or "..." into the registers that start at
 // c.freeRegister, without reserving them.
 func (c *compiler) evalMultiValue(e *expr, want int32) {
-	c.recordRegisterUse(c.freeRegister+1, e.line)
+	c.recordRegisterUse(c.firstFreeRegister+1, e.line)
 	if e.kind == exprCall {
 		c.compileCall(e, opCall, want)
 	} else {
-		c.emit(opVarargs, c.freeRegister, want, 0, e.line)
+		c.emit(opVarargs, c.firstFreeRegister, want, 0, e.line)
 	}
 }
 
 func (c *compiler) compileCall(e *expr, op opcode, want int32) {
-	slot, name := c.freeRegister, describeExpr(e.left, c.node)
+	slot, name := c.firstFreeRegister, describeExpr(e.left, c.functionNode)
 	if e.right == nil {
 		c.pushExpr(e.left)
 	} else {
 		object := c.loadOperand(c.evalOperand(e.left), e.line)
-		c.freeRegister = slot
+		c.firstFreeRegister = slot
 		c.emit(opLoadMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.text), e.right.line, name)
 		name = "method '" + e.right.text + "'"
 	}
-	args := c.pushAllExprs(e.list)
+	args := c.pushAllExprs(e.subexprs)
 	if args != allResults {
-		args = int32(c.freeRegister - slot - 1)
+		args = int32(c.firstFreeRegister - slot - 1)
 	}
 	c.emit(op, slot, args, want, e.line, name)
-	c.freeRegister = slot
+	c.firstFreeRegister = slot
 }
 
 // describeExpr returns a description of e for error messages, such as "global
@@ -140,7 +140,7 @@ func describeExpr(e *expr, in *functionNode) string {
 	switch e = withoutParens(e); {
 	case e.kind == exprGlobal:
 		return "global '" + e.text + "'"
-	case e.kind == exprLocal && e.variable.owner == in:
+	case e.kind == exprLocal && e.variable.declaringFunction == in:
 		return "local '" + e.variable.name + "'"
 	case e.kind == exprLocal:
 		return "upvalue '" + e.variable.name + "'"
@@ -150,9 +150,9 @@ func describeExpr(e *expr, in *functionNode) string {
 	return ""
 }
 
-func (c *compiler) incDepth(e *expr) {
-	if c.depth++; c.depth > maxExprDepth {
-		c.failAt(e.line, "function or expression too complex")
+func (c *compiler) incExprDepth(e *expr) {
+	if c.exprDepth++; c.exprDepth > maxExprDepth {
+		c.raiseSyntaxErrorAt(e.line, "function or expression too complex")
 	}
 }
 
@@ -160,18 +160,18 @@ func (c *compiler) incDepth(e *expr) {
 // register, which is either a variable or c.freeRegister. A variable is written
 // only by the last instruction, because the expression may read it.
 func (c *compiler) evalIntoRegister(e *expr, to int) {
-	c.incDepth(e)
-	first := c.freeRegister
+	c.incExprDepth(e)
+	first := c.firstFreeRegister
 	c.recordRegisterUse(first+1, e.line)
 	switch e = withoutParens(e); e.kind {
 	case exprConstant, exprString:
 		c.emit(opMove, to, c.evalOperand(e).registerOrConstant, 0, e.line)
 	case exprLocal:
 		switch v := e.variable; {
-		case v.owner != c.node:
+		case v.declaringFunction != c.functionNode:
 			c.emit(opGetUpvalue, to, c.upvalueIndex(v, e.line), 0, e.line)
-		case v.captured:
-			c.emit(opGetCell, to, int32(v.register), 0, e.line)
+		case v.capturedByClosure:
+			c.emit(opGetUpvalueCell, to, int32(v.register), 0, e.line)
 		default:
 			c.emit(opMove, to, int32(v.register), 0, e.line)
 		}
@@ -179,11 +179,11 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 		c.emit(opGetGlobal, to, c.stringConstant(e.text), 0, e.line)
 	case exprIndex:
 		table, key := c.evalOperands(e)
-		c.emit(opGetIndexed, to, table, key, e.line, describeExpr(e.left, c.node))
+		c.emit(opGetIndexed, to, table, key, e.line, describeExpr(e.left, c.functionNode))
 	case exprFunction:
-		c.proto.children = append(c.proto.children,
-			(&compiler{compileUnit: c.compileUnit, parent: c}).compile(e.function))
-		c.emit(opClosure, to, int32(len(c.proto.children)-1), 0, e.line)
+		c.proto.nestedFunctions = append(c.proto.nestedFunctions,
+			(&compiler{compileUnit: c.compileUnit, parent: c}).compileFunction(e.function))
+		c.emit(opClosure, to, int32(len(c.proto.nestedFunctions)-1), 0, e.line)
 	case exprUnary:
 		op, x := opNegate, c.loadOperand(c.evalOperand(e.left), e.line)
 		switch e.operator {
@@ -192,23 +192,24 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 		case "#":
 			op = opLen
 		}
-		c.emit(op, to, x, x, e.line, describeExpr(e.left, c.node))
+		c.emit(op, to, x, x, e.line, describeExpr(e.left, c.functionNode))
 	default:
 		if i := strings.Index("+-*/%^", string(e.operator)); e.kind == exprBinary && i >= 0 {
 			x, y := c.evalOperands(e)
-			c.emit(opAdd+opcode(i), to, x, y, e.line, describeExpr(e.left, c.node), describeExpr(e.right, c.node))
+			c.emit(opAdd+opcode(i), to, x, y, e.line, describeExpr(e.left, c.functionNode),
+				describeExpr(e.right, c.functionNode))
 		} else if c.evalIntoFreeRegister(e); to != first {
 			c.emit(opMove, to, int32(first), 0, e.line)
 		}
 	}
-	c.freeRegister = first
-	c.depth--
+	c.firstFreeRegister = first
+	c.exprDepth--
 }
 
 // evalIntoFreeRegister evaluates e into c.freeRegister. It handles the
 // expressions that write their result in several steps.
 func (c *compiler) evalIntoFreeRegister(e *expr) {
-	to := c.freeRegister
+	to := c.firstFreeRegister
 	switch {
 	case e.isMultiValue():
 		c.evalMultiValue(e, 1)
@@ -230,7 +231,7 @@ func (c *compiler) evalIntoFreeRegister(e *expr) {
 }
 
 func (c *compiler) compileConcat(e *expr) {
-	first, line := c.freeRegister, e.line
+	first, line := c.firstFreeRegister, e.line
 	var parts []*expr
 	for ; e.kind == exprBinary && e.operator == ".."; e = withoutParens(e.right) {
 		if parts = append(parts, e.left); withoutParens(e.right).operator != ".." {
@@ -242,29 +243,29 @@ func (c *compiler) compileConcat(e *expr) {
 	}
 	names := int32(len(c.proto.operandNames))
 	for _, part := range parts {
-		c.addOperandName(describeExpr(part, c.node))
+		c.addOperandName(describeExpr(part, c.functionNode))
 	}
-	c.emit(opConcat, first, int32(c.freeRegister-1), names, line)
+	c.emit(opConcat, first, int32(c.firstFreeRegister-1), names, line)
 }
 
 func (c *compiler) compileTable(e *expr) {
 	table := c.reserveRegisters(1, e.line)
 	create := c.emit(opNewTable, table, 0, 0, e.line)
 	var items, entries int32
-	for i := 0; i < len(e.list); i += 2 {
-		switch key, value := e.list[i], e.list[i+1]; {
+	for i := 0; i < len(e.subexprs); i += 2 {
+		switch key, value := e.subexprs[i], e.subexprs[i+1]; {
 		case key != nil:
 			k, v := c.evalOperands(&expr{left: key, right: value, line: value.line})
 			c.emit(opSetIndexed, table, k, v, value.line)
 			entries++
-		case i == len(e.list)-2 && value.isMultiValue():
+		case i == len(e.subexprs)-2 && value.isMultiValue():
 			c.evalMultiValue(value, allResults)
 			c.emit(opSetConstructorItems, table, items+1, 0, value.line)
 		default:
 			items++
 			c.emit(opSetConstructorItem, table, items, c.loadOperand(c.evalOperand(value), value.line), value.line)
 		}
-		c.freeRegister = table + 1
+		c.firstFreeRegister = table + 1
 	}
 	c.proto.code[create].b, c.proto.code[create].c = items, entries
 }
@@ -280,8 +281,8 @@ func conditionalJumpOp(truthy bool) opcode {
 // argument want, and otherwise falls through. It appends the positions of the
 // jump instructions to the slice jumps and returns the result.
 func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
-	c.incDepth(e)
-	first := c.freeRegister
+	c.incExprDepth(e)
+	first := c.firstFreeRegister
 	switch e = withoutParens(e); e.operator {
 	case "not":
 		jumps = c.emitConditionalJump(e.left, !want, jumps)
@@ -316,7 +317,7 @@ func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 	default:
 		jumps = append(jumps, c.emit(conditionalJumpOp(want), 0, c.loadOperand(c.evalOperand(e), e.line), 0, e.line))
 	}
-	c.freeRegister = first
-	c.depth--
+	c.firstFreeRegister = first
+	c.exprDepth--
 	return jumps
 }

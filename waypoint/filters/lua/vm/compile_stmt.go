@@ -23,23 +23,23 @@ func (c *compiler) compileStatements(list []*stmt, endsScope bool) {
 // given local variables belong to the block and occupy its first registers.
 func (c *compiler) compileScope(list []*stmt, variables []*variable, line int) {
 	c.openBlock(false)
-	c.bindVariables(variables, c.reserveRegisters(len(variables), line), line)
+	c.assignVariableRegisters(variables, c.reserveRegisters(len(variables), line), line)
 	c.compileStatements(list, true)
 	c.closeBlock()
 }
 
 func (c *compiler) compileStatement(s *stmt) {
-	first := c.freeRegister
+	first := c.firstFreeRegister
 	switch s.kind {
 	case stmtLocal:
-		c.pushFixedExprs(s.values, len(s.variables), s.line)
-		c.bindVariables(s.variables, first, s.line)
+		c.pushExprsAdjustedToCount(s.values, len(s.variables), s.line)
+		c.assignVariableRegisters(s.variables, first, s.line)
 		return
 	case stmtLocalFunction:
-		c.emit(opNil, c.reserveRegisters(1, s.line), 1, 0, s.line)
-		c.bindVariables(s.variables, first, s.line)
+		c.emit(opLoadNil, c.reserveRegisters(1, s.line), 1, 0, s.line)
+		c.assignVariableRegisters(s.variables, first, s.line)
 		c.compileSingleAssignment(&expr{kind: exprLocal, variable: s.variables[0]}, s.values[0], s.line)
-		c.freeRegister = first + 1
+		c.firstFreeRegister = first + 1
 		return
 	case stmtCall:
 		c.compileCall(s.values[0], opCall, 0)
@@ -56,18 +56,18 @@ func (c *compiler) compileStatement(s *stmt) {
 	case stmtReturn:
 		c.compileReturn(s)
 	case stmtBreak:
-		b := c.block
+		b := c.currentBlock
 		for ; b != nil && !b.isLoop; b = b.parent {
 		}
 		if b == nil {
-			c.failAt(s.line, "no loop to break")
+			c.raiseSyntaxErrorAt(s.line, "no loop to break")
 			return
 		}
 		b.breakJumps = append(b.breakJumps, c.emit(opJump, 0, 0, 0, s.line))
 	case stmtGoto:
-		c.resolveGoto(s.label, pendingGoto{c.emit(opJump, 0, 0, 0, s.line), s.line, c.freeRegister})
+		c.resolveGoto(s.label, pendingGoto{c.emit(opJump, 0, 0, 0, s.line), s.line, c.firstFreeRegister})
 	}
-	c.freeRegister = first
+	c.firstFreeRegister = first
 }
 
 func (c *compiler) compileIf(s *stmt) {
@@ -87,10 +87,10 @@ func (c *compiler) compileIf(s *stmt) {
 }
 
 func (c *compiler) compileLoop(s *stmt) {
-	start, control := c.nextPC(), c.freeRegister
+	start, control := c.nextPC(), c.firstFreeRegister
 	switch s.kind {
 	case stmtWhile:
-		c.block.breakJumps = c.emitConditionalJump(s.values[0], false, nil)
+		c.currentBlock.breakJumps = c.emitConditionalJump(s.values[0], false, nil)
 		c.compileScope(s.blocks[0], nil, s.line)
 		c.emit(opJump, 0, 0, int32(start), s.line)
 	case stmtRepeat:
@@ -107,17 +107,17 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.emit(opForLoop, control, 0, int32(prepare+1), s.line)
 		c.patchJumps(c.nextPC(), prepare)
 	default:
-		c.pushFixedExprs(s.values, 3, s.line)
+		c.pushExprsAdjustedToCount(s.values, 3, s.line)
 		c.recordRegisterUse(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
-		c.patchJumps(c.emit(opIterate, control, int32(len(s.variables)), 0, s.line), enter)
-		c.emit(opIterateLoop, control, 0, int32(enter+1), s.line)
+		c.patchJumps(c.emit(opGenericForCall, control, int32(len(s.variables)), 0, s.line), enter)
+		c.emit(opGenericForLoop, control, 0, int32(enter+1), s.line)
 	}
 }
 
 func (c *compiler) compileReturn(s *stmt) {
-	first := c.freeRegister
+	first := c.firstFreeRegister
 	switch {
 	case len(s.values) == 1 && s.values[0].kind == exprCall:
 		c.compileCall(s.values[0], opTailCall, allResults)
@@ -136,7 +136,7 @@ type assignTarget struct {
 	table, key operand
 }
 
-func (c *compiler) evalTarget(e *expr) assignTarget {
+func (c *compiler) evalAssignTarget(e *expr) assignTarget {
 	if e.kind != exprIndex {
 		return assignTarget{expr: e}
 	}
@@ -148,55 +148,55 @@ func (c *compiler) evalTarget(e *expr) assignTarget {
 }
 
 func (c *compiler) emitStore(to assignTarget, value int32, line int) {
-	first := c.freeRegister
+	first := c.firstFreeRegister
 	switch v := to.variable; {
 	case to.kind == exprIndex:
 		c.emit(opSetIndexed, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line,
-			describeExpr(to.left, c.node))
+			describeExpr(to.left, c.functionNode))
 	case to.kind == exprGlobal:
 		c.emit(opSetGlobal, 0, c.stringConstant(to.text), value, line)
-	case v.owner != c.node:
+	case v.declaringFunction != c.functionNode:
 		c.emit(opSetUpvalue, int(c.upvalueIndex(v, line)), value, 0, line)
-	case v.captured:
-		c.emit(opSetCell, v.register, value, 0, line)
+	case v.capturedByClosure:
+		c.emit(opSetUpvalueCell, v.register, value, 0, line)
 	default:
 		c.emit(opMove, v.register, value, 0, line)
 	}
-	c.freeRegister = first
+	c.firstFreeRegister = first
 }
 
 func (c *compiler) compileSingleAssignment(to, value *expr, line int) {
-	if v := to.variable; v != nil && !v.captured {
+	if v := to.variable; v != nil && !v.capturedByClosure {
 		c.evalIntoRegister(value, v.register)
 		return
 	}
-	target := c.evalTarget(to)
+	target := c.evalAssignTarget(to)
 	c.emitStore(target, c.loadOperand(c.evalOperand(value), line), line)
 }
 
 // compileAssignment evaluates all operands of a multiple assignment first, and
 // then stores the values from right to left, as LuaJIT does.
 func (c *compiler) compileAssignment(s *stmt) {
-	if len(s.targets) == 1 && len(s.values) == 1 {
-		c.compileSingleAssignment(s.targets[0], s.values[0], s.line)
+	if len(s.assignTargets) == 1 && len(s.values) == 1 {
+		c.compileSingleAssignment(s.assignTargets[0], s.values[0], s.line)
 		return
 	}
 	// A table or key that is itself assigned to needs a copy of its old value.
 	preserve := func(e *expr, o operand) operand {
 		v := withoutParens(e).variable
-		if v != nil && slices.ContainsFunc(s.targets, func(t *expr) bool { return t.variable == v }) {
+		if v != nil && slices.ContainsFunc(s.assignTargets, func(t *expr) bool { return t.variable == v }) {
 			return operand{registerOrConstant: int32(c.pushExpr(&expr{kind: exprLocal, variable: v, line: e.line}))}
 		}
 		return o
 	}
-	targets := make([]assignTarget, len(s.targets))
-	for i, e := range s.targets {
-		if targets[i] = c.evalTarget(e); e.kind == exprIndex {
+	targets := make([]assignTarget, len(s.assignTargets))
+	for i, e := range s.assignTargets {
+		if targets[i] = c.evalAssignTarget(e); e.kind == exprIndex {
 			targets[i].table, targets[i].key = preserve(e.left, targets[i].table), preserve(e.right, targets[i].key)
 		}
 	}
-	first := c.freeRegister
-	c.pushFixedExprs(s.values, len(targets), s.line)
+	first := c.firstFreeRegister
+	c.pushExprsAdjustedToCount(s.values, len(targets), s.line)
 	for i, to := range slices.Backward(targets) {
 		c.emitStore(to, int32(first+i), s.line)
 	}

@@ -15,7 +15,7 @@ func (t *Thread) execute(floor int) {
 // common case of such an instruction is handled here; the other cases are in
 // operators.go.
 func (t *Thread) executeFrame(f *frame) {
-	s, fn, base := t.State, f.fn, int(f.base)
+	s, fn, base := t.State, f.fn, int(f.registerBase)
 	code, constants, r := fn.proto.code, fn.proto.constants, t.stack[base:]
 	rk := func(x int32) Value {
 		if x >= 0 {
@@ -33,20 +33,20 @@ func (t *Thread) executeFrame(f *frame) {
 		switch in.op {
 		case opMove:
 			r[a] = rk(in.b)
-		case opNil:
+		case opLoadNil:
 			clear(r[a : a+int(in.b)])
-		case opNewCell:
-			s.chargeAllocation(cellSize)
+		case opNewUpvalueCell:
+			s.chargeAllocation(upvalueCellSize)
 			s.remainingSteps -= 4
-			r[a] = (&upvalueCell{v: r[a]}).value()
-		case opGetCell:
-			r[a] = r[in.b].cell().v
-		case opSetCell:
-			r[a].cell().v = rk(in.b)
+			r[a] = (&upvalueCell{captured: r[a]}).value()
+		case opGetUpvalueCell:
+			r[a] = r[in.b].asUpvalueCell().captured
+		case opSetUpvalueCell:
+			r[a].asUpvalueCell().captured = rk(in.b)
 		case opGetUpvalue:
-			r[a] = fn.upvalues[in.b].v
+			r[a] = fn.upvalues[in.b].captured
 		case opSetUpvalue:
-			fn.upvalues[a].v = rk(in.b)
+			fn.upvalues[a].captured = rk(in.b)
 		case opGetGlobal:
 			if !t.getIndexed(fn.env.Value(), rk(in.b), base+a) {
 				return
@@ -57,7 +57,7 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opGetIndexed:
 			object, key := rk(in.b), rk(in.c)
-			if table := object.Table(); table != nil && table.meta == nil {
+			if table := object.Table(); table != nil && table.metatable == nil {
 				if i, ok := arrayIndex(key, len(table.array)); ok {
 					r[a] = table.array[i]
 					continue
@@ -68,7 +68,7 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opSetIndexed:
 			key, v := rk(in.b), rk(in.c)
-			if table := r[a].Table(); table != nil && table.meta == nil && !v.IsNil() {
+			if table := r[a].Table(); table != nil && table.metatable == nil && !v.IsNil() {
 				if i, ok := arrayIndex(key, len(table.array)); ok {
 					table.array[i] = v
 					continue
@@ -89,7 +89,7 @@ func (t *Thread) executeFrame(f *frame) {
 		case opSetConstructorItem:
 			s.setConstructorItem(r[a].Table(), int(in.b), rk(in.c))
 		case opSetConstructorItems:
-			s.setConstructorItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.top])
+			s.setConstructorItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.stackTop])
 		case opAdd, opSub, opMul, opDiv, opMod, opPow, opNegate:
 			x, y := rk(in.b), rk(in.c)
 			switch {
@@ -104,13 +104,13 @@ func (t *Thread) executeFrame(f *frame) {
 		case opNot:
 			r[a] = Bool(!rk(in.b).Truthy())
 		case opLen:
-			if !t.length(rk(in.b), base+a) {
+			if !t.evalLengthOperator(rk(in.b), base+a) {
 				return
 			}
 		case opConcat:
 			last := base + int(in.b)
-			if f.lastConcatSlot != 0 {
-				last, f.lastConcatSlot = int(f.lastConcatSlot), 0
+			if f.lastConcatOperandSlot != 0 {
+				last, f.lastConcatOperandSlot = int(f.lastConcatOperandSlot), 0
 			}
 			if !t.concat(base+a, last) {
 				return
@@ -147,7 +147,7 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opCall:
 			t.enterCall(base+a, t.resolveValueCount(in.b, base+a+1),
-				resultTarget{firstSlot: int32(base + a), wantedCount: in.c})
+				callResultTarget{firstStackSlot: int32(base + a), expectedResultCount: in.c})
 			return
 		case opTailCall:
 			t.tailCall(f, base+a, t.resolveValueCount(in.b, base+a+1))
@@ -156,24 +156,24 @@ func (t *Thread) executeFrame(f *frame) {
 			t.returnFromCall(base+a, t.resolveValueCount(in.b, base+a))
 			return
 		case opForPrepare:
-			t.checkLoopValues(r[a : a+3])
-			if r[a+3] = r[a]; !loopContinues(r[a].float(), r[a+1].float(), r[a+2]) {
+			t.checkForLoopValues(r[a : a+3])
+			if r[a+3] = r[a]; !shouldContinueForLoop(r[a].float(), r[a+1].float(), r[a+2]) {
 				f.pc = in.c
 			}
 		case opForLoop:
-			if i := r[a].float() + r[a+2].float(); loopContinues(i, r[a+1].float(), r[a+2]) {
+			if i := r[a].float() + r[a+2].float(); shouldContinueForLoop(i, r[a+1].float(), r[a+2]) {
 				r[a], r[a+3], f.pc = Number(i), Number(i), in.c
 			}
-		case opIterate:
+		case opGenericForCall:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
-			t.enterCall(base+a+3, 2, resultTarget{firstSlot: int32(base + a + 3), wantedCount: in.b})
+			t.enterCall(base+a+3, 2, callResultTarget{firstStackSlot: int32(base + a + 3), expectedResultCount: in.b})
 			return
-		case opIterateLoop:
+		case opGenericForLoop:
 			if !r[a+3].IsNil() {
 				r[a+2], f.pc = r[a+3], in.c
 			}
 		case opClosure:
-			r[a] = s.newClosure(fn, fn.proto.children[in.b], r)
+			r[a] = s.newClosure(fn, fn.proto.nestedFunctions[in.b], r)
 		case opVarargs:
 			t.copyVarargs(f, base+a, int(in.b))
 			return
@@ -186,7 +186,7 @@ func (t *Thread) executeFrame(f *frame) {
 // values from the stack index first to the top of the stack.
 func (t *Thread) resolveValueCount(n int32, first int) int {
 	if n == allResults {
-		return t.top - first
+		return t.stackTop - first
 	}
 	return int(n)
 }
@@ -209,7 +209,7 @@ func applyArithmetic(op opcode, x, y float64) float64 {
 	return -x
 }
 
-func loopContinues(i, limit float64, step Value) bool {
+func shouldContinueForLoop(i, limit float64, step Value) bool {
 	if math.Signbit(step.float()) {
 		return i >= limit
 	}
@@ -218,7 +218,7 @@ func loopContinues(i, limit float64, step Value) bool {
 
 // checkLoopValues converts the three control values of a for loop to numbers,
 // or raises an error.
-func (t *Thread) checkLoopValues(control []Value) {
+func (t *Thread) checkForLoopValues(control []Value) {
 	for i, v := range control {
 		n, ok := t.toNumber(v)
 		if !ok {
@@ -232,19 +232,19 @@ func (t *Thread) checkLoopValues(control []Value) {
 // slot. A Native gets a new frame instead, so that its errors have the position
 // of the call.
 func (t *Thread) tailCall(f *frame, slot, args int) {
-	t.top = slot + 1 + args
+	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
-		fn = t.insertCallHandler(slot)
+		fn = t.insertCallMetamethod(slot)
 		args++
 	}
 	if fn.proto == nil {
-		t.enterCall(slot, args, resultTarget{firstSlot: int32(slot), wantedCount: allResults})
+		t.enterCall(slot, args, callResultTarget{firstStackSlot: int32(slot), expectedResultCount: allResults})
 		return
 	}
-	copy(t.stack[f.functionSlot:], t.stack[slot:t.top])
+	copy(t.stack[f.functionStackSlot:], t.stack[slot:t.stackTop])
 	t.frames = t.frames[:len(t.frames)-1]
-	t.enterCall(int(f.functionSlot), args, f.resultTarget)
+	t.enterCall(int(f.functionStackSlot), args, f.resultTarget)
 }
 
 // newClosure creates a closure of p inside the function parent, whose registers
@@ -255,7 +255,7 @@ func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
 	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
 	for i, c := range p.upvalueSources {
 		if c.inRegister {
-			fn.upvalues[i] = r[c.index].cell()
+			fn.upvalues[i] = r[c.index].asUpvalueCell()
 		} else {
 			fn.upvalues[i] = parent.upvalues[c.index]
 		}
@@ -269,7 +269,7 @@ func (t *Thread) copyVarargs(f *frame, to, want int) {
 		t.ensureStack(to + want)
 		t.remainingSteps -= want / 4
 	}
-	n := copy(t.stack[to:to+want], t.stack[f.base-f.varargCount:f.base])
+	n := copy(t.stack[to:to+want], t.stack[f.registerBase-f.varargCount:f.registerBase])
 	clear(t.stack[to+n : to+want])
-	t.top = to + want
+	t.stackTop = to + want
 }

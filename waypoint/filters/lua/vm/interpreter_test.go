@@ -25,8 +25,8 @@ func (b *fixedBudget) Release(n int) { b.reserved -= n }
 // evaluateLuaSource runs Lua source code in a new thread of s, limited to the
 // given number of execution steps. It returns the results, separated by spaces.
 func evaluateLuaSource(s *State, steps int, source string, args ...string) (string, error) {
-	task := s.NewTask(nil)
-	defer s.CloseTask(task)
+	task := s.NewRootThread(nil)
+	defer s.CloseRootThread(task)
 	_, err := task.Resume(steps, func(t *Thread) {
 		t.Push(t.Load("test", source, nil))
 		for _, arg := range args {
@@ -37,7 +37,7 @@ func evaluateLuaSource(s *State, steps int, source string, args ...string) (stri
 		return "", err
 	}
 	var results []string
-	for _, v := range task.stack[:task.top] {
+	for _, v := range task.stack[:task.stackTop] {
 		text, ok := v.AsString()
 		if !ok {
 			text = cmp.Or(map[Kind]string{KindFalse: "false", KindTrue: "true"}[v.Kind()], v.Kind().String())
@@ -264,7 +264,7 @@ func TestReservationCoversHeap(t *testing.T) {
 
 func TestGoPanicBecomesError(t *testing.T) {
 	s := newState()
-	s.register(s.Globals(), Library{"broken": func(*Thread) int { panic("bug") }})
+	s.registerLibrary(s.Globals(), Library{"broken": func(*Thread) int { panic("bug") }})
 	if _, err := evaluateLuaSource(s, 1e6, `pcall(broken)`); !errors.Is(err, ErrInternal) {
 		t.Errorf("got %v, want %v", err, ErrInternal)
 	}

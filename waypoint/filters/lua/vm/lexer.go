@@ -20,7 +20,7 @@ const (
 
 // A lexer splits source code into tokens. A copy of a lexer saves its position.
 type lexer struct {
-	t         *Thread
+	thread    *Thread
 	chunkName string
 	source    string
 	pos       int
@@ -28,22 +28,22 @@ type lexer struct {
 
 	token             token
 	tokenStart        int     // where the token begins in source
-	text              string  // the value of a name or a string
-	number            float64 // the value of a number
+	tokenText         string  // the value of a name or a string
+	tokenNumber       float64 // the value of a number
 	previousTokenLine int     // the line of the previous token
 }
 
 // fail raises a syntax error at the current token.
-func (l *lexer) fail(format string, args ...any) {
+func (l *lexer) raiseSyntaxError(format string, args ...any) {
 	near := l.source[l.tokenStart:min(l.pos, l.tokenStart+80)]
 	if l.tokenStart == len(l.source) {
 		near = string(tokenEOF)
 	}
-	l.failAt(l.line, "%s near '%s'", fmt.Sprintf(format, args...), near)
+	l.raiseSyntaxErrorAt(l.line, "%s near '%s'", fmt.Sprintf(format, args...), near)
 }
 
-func (l *lexer) failAt(line int, format string, args ...any) {
-	l.t.Raise(l.t.String(fmt.Sprintf("%s:%d: %s", l.chunkName, line, fmt.Sprintf(format, args...))))
+func (l *lexer) raiseSyntaxErrorAt(line int, format string, args ...any) {
+	l.thread.Raise(l.thread.String(fmt.Sprintf("%s:%d: %s", l.chunkName, line, fmt.Sprintf(format, args...))))
 }
 
 // peek returns the byte at an offset from the current position, or 0 at the end
@@ -105,9 +105,9 @@ func (l *lexer) next() {
 	case isIdentifierByte(c):
 		l.readName()
 	case c == '"', c == '\'':
-		l.token, l.text = tokenString, l.readQuotedString(c)
+		l.token, l.tokenText = tokenString, l.readQuotedString(c)
 	case l.longBracketLevel() >= 0:
-		l.token, l.text = tokenString, l.readLongString(l.longBracketLevel(), "string")
+		l.token, l.tokenText = tokenString, l.readLongString(l.longBracketLevel(), "string")
 	default:
 		size := 1
 		for _, operator := range [...]string{"...", "..", "==", "~=", "<=", ">=", "::"} {
@@ -125,10 +125,10 @@ func (l *lexer) readName() {
 	for isIdentifierByte(l.peek(0)) {
 		l.pos++
 	}
-	switch l.text = l.source[l.tokenStart:l.pos]; l.text {
+	switch l.tokenText = l.source[l.tokenStart:l.pos]; l.tokenText {
 	case "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local", "nil",
 		"not", "or", "repeat", "return", "then", "true", "until", "while":
-		l.token = token(l.text)
+		l.token = token(l.tokenText)
 	default:
 		l.token = tokenName
 	}
@@ -145,11 +145,11 @@ func (l *lexer) readNumber() {
 	}
 	text := l.source[l.tokenStart:l.pos]
 	var ok bool
-	if l.number, ok = parseNumber(text); !ok {
+	if l.tokenNumber, ok = parseNumber(text); !ok {
 		if strings.HasSuffix(strings.ToUpper(text), "LL") {
-			l.fail("64-bit integer literals are not supported")
+			l.raiseSyntaxError("64-bit integer literals are not supported")
 		}
-		l.fail("malformed number")
+		l.raiseSyntaxError("malformed number")
 	}
 	l.token = tokenNumber
 }
@@ -176,7 +176,7 @@ func (l *lexer) readLongString(level int, kind string) string {
 	l.pos += level + 2
 	length := strings.Index(l.source[l.pos:], "]"+strings.Repeat("=", level)+"]")
 	if length < 0 {
-		l.failAt(l.line, "unfinished long %s near '%s'", kind, tokenEOF)
+		l.raiseSyntaxErrorAt(l.line, "unfinished long %s near '%s'", kind, tokenEOF)
 	}
 	end := l.pos + length
 	if isNewline(l.peek(0)) {
@@ -201,7 +201,7 @@ func (l *lexer) readQuotedString(quote byte) string {
 	for l.pos++; l.peek(0) != quote; {
 		switch c := l.peek(0); {
 		case l.pos >= len(l.source), isNewline(c):
-			l.fail("unfinished string")
+			l.raiseSyntaxError("unfinished string")
 		case c == '\\':
 			l.pos++
 			text = l.readEscape(text)
@@ -242,7 +242,7 @@ func (l *lexer) readEscape(text []byte) []byte {
 			return utf8.AppendRune(text, r)
 		}
 	}
-	l.fail("invalid escape sequence")
+	l.raiseSyntaxError("invalid escape sequence")
 	return nil
 }
 
@@ -254,7 +254,7 @@ func (l *lexer) readDigits(valid func(byte) bool, base, length int, largest uint
 	}
 	n, err := strconv.ParseUint(l.source[start:l.pos], base, 64)
 	if err != nil || n > largest {
-		l.fail("invalid escape sequence")
+		l.raiseSyntaxError("invalid escape sequence")
 	}
 	return n
 }

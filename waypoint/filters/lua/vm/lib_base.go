@@ -7,28 +7,28 @@ import (
 )
 
 func (s *State) openBaseLibrary() {
-	s.register(s.globals, Library{
-		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": selectArgs,
+	s.registerLibrary(s.globals, Library{
+		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": baseSelect,
 		"unpack":   unpack,
 		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
-		"load": baseLoad, "loadstring": baseLoad, "getfenv": getEnv, "setfenv": setEnv,
-		"collectgarbage": collectGarbage, "newproxy": newProxy, "print": printValues,
+		"load": baseLoad, "loadstring": baseLoad, "getfenv": baseGetfenv, "setfenv": baseSetfenv,
+		"collectgarbage": collectGarbage, "newproxy": baseNewproxy, "print": printValues,
 		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
-		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckAny(1))) },
+		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckArgPresent(1))) },
 		"rawequal": func(t *Thread) int {
-			t.spendStepsForCompare(t.Arg(1))
-			return t.Return(Bool(rawEqual(t.CheckAny(1), t.CheckAny(2))))
+			t.chargeStepsForCompare(t.Arg(1))
+			return t.Return(Bool(rawEqual(t.CheckArgPresent(1), t.CheckArgPresent(2))))
 		},
 		"rawget": func(t *Thread) int {
-			t.spendStepsForCompare(t.Arg(2))
-			return t.Return(t.CheckTable(1).Get(t.CheckAny(2)))
+			t.chargeStepsForCompare(t.Arg(2))
+			return t.Return(t.CheckTable(1).Get(t.CheckArgPresent(2)))
 		},
 		"rawset": func(t *Thread) int {
-			t.rawSet(t.CheckTable(1), t.CheckAny(2), t.CheckAny(3))
+			t.rawSet(t.CheckTable(1), t.CheckArgPresent(2), t.CheckArgPresent(3))
 			return t.Return(t.Arg(1))
 		},
 		"rawlen": func(t *Thread) int {
-			if s := t.Arg(1).str(); s != nil {
+			if s := t.Arg(1).asLuaString(); s != nil {
 				return t.Return(Int(len(s.text)))
 			}
 			return t.Return(Int(t.CheckTable(1).Len()))
@@ -38,10 +38,12 @@ func (s *State) openBaseLibrary() {
 	for k := range names {
 		names[k] = s.String(Kind(k).String())
 	}
-	s.SetField(s.globals, "type", s.NewFunction(func(t *Thread) int { return t.Return(names[t.CheckAny(1).Kind()]) }))
+	s.SetField(s.globals, "type", s.NewFunction(func(t *Thread) int {
+		return t.Return(names[t.CheckArgPresent(1).Kind()])
+	}))
 	s.SetField(s.globals, "_VERSION", s.String("Lua 5.1"))
 
-	next := s.NewFunction(NextEntry)
+	next := s.NewFunction(NextTableEntry)
 	s.SetField(s.globals, "next", next)
 	s.SetField(s.globals, "pairs", s.newPairsFunction(eventPairs, next, Value{}))
 	s.SetField(s.globals, "ipairs", s.newPairsFunction(eventIpairs, s.NewFunction(ipairsNext), Int(0)))
@@ -60,16 +62,16 @@ func (s *State) newPairsFunction(e metaEvent, iterator, start Value) Value {
 		// The metamethod takes the place of this call, and returns its results.
 		f, object := *t.frameAt(0), t.Arg(1)
 		t.incGoStackDepth()
-		t.frames, t.top = t.frames[:len(t.frames)-1], int(f.functionSlot)
+		t.frames, t.stackTop = t.frames[:len(t.frames)-1], int(f.functionStackSlot)
 		t.Return(handler, object)
-		t.enterCall(int(f.functionSlot), 1, f.resultTarget)
+		t.enterCall(int(f.functionStackSlot), 1, f.resultTarget)
 		t.decGoStackDepth()
 		return resultsPending
 	}, iterator)
 }
 
 // NextEntry implements Lua's next function.
-func NextEntry(t *Thread) int {
+func NextTableEntry(t *Thread) int {
 	key, value := t.Next(t.CheckTable(1), t.Arg(2))
 	if key.IsNil() {
 		return t.Return(key)
@@ -88,27 +90,27 @@ func ipairsNext(t *Thread) int {
 
 func baseAssert(t *Thread) int {
 	switch {
-	case t.CheckAny(1).Truthy():
+	case t.CheckArgPresent(1).Truthy():
 		return t.argCount
 	case t.argCount < 2:
 		t.Errorf("assertion failed!")
 	}
 	// Unlike PUC Lua, LuaJIT adds the position.
-	t.raiseAtLevel(t.Arg(2), 1)
+	t.raiseAtCallLevel(t.Arg(2), 1)
 	return 0
 }
 
 func baseError(t *Thread) int {
-	t.raiseAtLevel(t.Arg(1), t.OptInt(2, 1))
+	t.raiseAtCallLevel(t.Arg(1), t.OptInt(2, 1))
 	return 0
 }
 
 // raiseAtLevel raises v as an error. If v is a string or a number and level is
 // positive, it adds the source position of that stack level as a prefix.
-func (t *Thread) raiseAtLevel(v Value, level int) {
+func (t *Thread) raiseAtCallLevel(v Value, level int) {
 	if text, ok := v.AsString(); ok && level > 0 {
-		b := stringBuilder{t: t}
-		b.write(t.positionAt(level))
+		b := stringBuilder{thread: t}
+		b.write(t.errorPositionPrefixAt(level))
 		b.write(text)
 		v = b.finish()
 	}
@@ -116,14 +118,14 @@ func (t *Thread) raiseAtLevel(v Value, level int) {
 }
 
 func pcall(t *Thread) int {
-	t.CheckAny(1)
-	return t.protectedCall(protectedByPcall, t.base)
+	t.CheckArgPresent(1)
+	return t.protectedCall(protectedByPcall, t.argBase)
 }
 
 func xpcall(t *Thread) int {
-	t.checkKind(2, KindFunction)
-	t.stack[t.base], t.stack[t.base+1] = t.Arg(2), t.Arg(1)
-	return t.protectedCall(protectedByXpcall, t.base+1)
+	t.checkArgKind(2, KindFunction)
+	t.stack[t.argBase], t.stack[t.argBase+1] = t.Arg(2), t.Arg(1)
+	return t.protectedCall(protectedByXpcall, t.argBase+1)
 }
 
 // protectedCall implements the common part of pcall and xpcall. It marks the
@@ -132,15 +134,15 @@ func xpcall(t *Thread) int {
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).catchMode = how
-	t.enterCall(slot, t.top-slot-1, resultTarget{
-		firstSlot: int32(slot), wantedCount: allResults, continuation: thenFinishPcall,
+	t.enterCall(slot, t.stackTop-slot-1, callResultTarget{
+		firstStackSlot: int32(slot), expectedResultCount: allResults, afterReturn: afterReturnFinishPcall,
 	})
 	t.decGoStackDepth()
 	return resultsPending
 }
 
-func selectArgs(t *Thread) int {
-	if s := t.Arg(1).str(); s != nil && strings.HasPrefix(s.text, "#") {
+func baseSelect(t *Thread) int {
+	if s := t.Arg(1).asLuaString(); s != nil && strings.HasPrefix(s.text, "#") {
 		return t.Return(Int(t.argCount - 1))
 	}
 	i := t.CheckInt(1)
@@ -154,16 +156,16 @@ func selectArgs(t *Thread) int {
 }
 
 // maxResults is LuaJIT's limit on the values that a library function returns.
-const maxResults = 8000
+const maxReturnValues = 8000
 
 func unpack(t *Thread) int {
 	table := t.CheckTable(1)
 	first, last := t.OptInt(2, 1), t.OptInt(3, table.Len())
 	n := max(last-first+1, 0)
-	if n > maxResults {
+	if n > maxReturnValues {
 		t.Errorf("too many results to unpack")
 	}
-	t.SpendSteps(n)
+	t.ChargeExecutionSteps(n)
 	for i := range n {
 		t.Push(table.Get(Int(first + i)))
 	}
@@ -173,7 +175,7 @@ func unpack(t *Thread) int {
 func baseToNumber(t *Thread) int {
 	base := t.OptInt(2, 10)
 	if base == 10 {
-		if n, ok := t.toNumber(t.CheckAny(1)); ok {
+		if n, ok := t.toNumber(t.CheckArgPresent(1)); ok {
 			return t.Return(Number(n))
 		}
 		return t.Return(Value{})
@@ -182,7 +184,7 @@ func baseToNumber(t *Thread) int {
 	if base < 2 || base > 36 {
 		t.ArgError(2, "base out of range")
 	}
-	t.SpendSteps(len(text))
+	t.ChargeExecutionSteps(len(text))
 	text, _, _ = strings.Cut(text, "\x00") // LuaJIT reads a C string here.
 	digits, negative := strings.CutPrefix(strings.Trim(text, spaceChars), "-")
 	if !negative {
@@ -210,13 +212,13 @@ func baseToNumber(t *Thread) int {
 // toString implements Lua's tostring. The result may be any value if v has a
 // __tostring metamethod.
 func (t *Thread) toString(v Value) Value {
-	if v.str() != nil {
+	if v.asLuaString() != nil {
 		return v
 	}
 	if handler := t.metamethod(v, eventToString); !handler.IsNil() {
 		return t.Call(handler, v)
 	}
-	t.SpendSteps(20)
+	t.ChargeExecutionSteps(20)
 	switch v.Kind() {
 	case KindNil:
 		return t.String("nil")
@@ -225,7 +227,7 @@ func (t *Thread) toString(v Value) Value {
 	case KindNumber:
 		return t.String(formatNumber(v.float()))
 	}
-	return t.String(fmt.Sprintf("%s: %p", v.Kind(), v.p))
+	return t.String(fmt.Sprintf("%s: %p", v.Kind(), v.objectPtr))
 }
 
 // displayString returns v as a string for print and string.format.
@@ -238,7 +240,7 @@ func (t *Thread) displayString(v Value) string {
 }
 
 func printValues(t *Thread) int {
-	b := stringBuilder{t: t}
+	b := stringBuilder{thread: t}
 	for i := 1; i <= t.argCount; i++ {
 		if i > 1 {
 			b.write("\t")
@@ -250,7 +252,7 @@ func printValues(t *Thread) int {
 }
 
 func getMetatable(t *Thread) int {
-	v := t.CheckAny(1)
+	v := t.CheckArgPresent(1)
 	if shown := t.metamethod(v, eventMetatable); !shown.IsNil() || t.metatable(v) == nil {
 		return t.Return(shown)
 	}
@@ -265,7 +267,7 @@ func setMetatable(t *Thread) int {
 	if !t.metamethod(table.Value(), eventMetatable).IsNil() {
 		t.Errorf("cannot change a protected metatable")
 	}
-	table.meta = meta.Table()
+	table.metatable = meta.Table()
 	return t.Return(table.Value())
 }
 
@@ -275,23 +277,23 @@ func baseLoad(t *Thread) int {
 	source, isText := t.Arg(1).AsString()
 	name := t.OptString(2, source)
 	if !isText {
-		t.checkKind(1, KindFunction)
+		t.checkArgKind(1, KindFunction)
 		name = t.OptString(2, "=(load)")
 	}
 	reader, env := t.Arg(1), t.Arg(4).Table()
 	// Compiling in a separate call turns a syntax error into a result.
-	frames, top, nested, depth := len(t.frames), t.top, t.nativeCalls, t.goStackDepth
+	frames, top, nested, depth := len(t.frames), t.stackTop, t.nestedNativeCallCount, t.goStackDepth
 	fn, err := t.tryCall(t.NewFunction(func(t *Thread) int {
 		if !isText {
-			source = readSource(t, reader)
+			source = readSourceFromReader(t, reader)
 		}
-		return t.Return(t.Load(chunkName(name), source, nil))
+		return t.Return(t.Load(shortenChunkName(name), source, nil))
 	}))
 	switch {
 	case err != nil && err.AbortReason != nil:
 		panic(err)
 	case err != nil:
-		t.frames, t.top, t.nativeCalls, t.goStackDepth = t.frames[:frames], top, nested, depth
+		t.frames, t.stackTop, t.nestedNativeCallCount, t.goStackDepth = t.frames[:frames], top, nested, depth
 		return t.Return(Value{}, err.value)
 	case env != nil:
 		fn.function().env = env
@@ -299,8 +301,8 @@ func baseLoad(t *Thread) int {
 	return t.Return(fn)
 }
 
-func readSource(t *Thread, reader Value) string {
-	b := stringBuilder{t: t}
+func readSourceFromReader(t *Thread, reader Value) string {
+	b := stringBuilder{thread: t}
 	for {
 		v := t.Call(reader)
 		chunk, ok := v.AsString()
@@ -315,7 +317,7 @@ func readSource(t *Thread, reader Value) string {
 }
 
 // chunkName shortens the name of a chunk for error messages.
-func chunkName(name string) string {
+func shortenChunkName(name string) string {
 	const longest = 45
 	if strings.HasPrefix(name, "=") || strings.HasPrefix(name, "@") {
 		return name[1:min(len(name), 60)]
@@ -348,14 +350,14 @@ func envFunctionArg(t *Thread) *function {
 	return f.fn
 }
 
-func getEnv(t *Thread) int {
+func baseGetfenv(t *Thread) int {
 	if fn := envFunctionArg(t); fn != nil && fn.proto != nil {
 		return t.Return(fn.env.Value())
 	}
 	return t.Return(t.globals.Value())
 }
 
-func setEnv(t *Thread) int {
+func baseSetfenv(t *Thread) int {
 	env, fn := t.CheckTable(2), envFunctionArg(t)
 	switch {
 	case fn == nil:
@@ -387,16 +389,16 @@ func collectGarbage(t *Thread) int {
 }
 
 // proxyData is the data of a userdata object that newproxy has created.
-type proxyData struct{}
+type newproxyUserdata struct{}
 
-func newProxy(t *Thread) int {
+func baseNewproxy(t *Thread) int {
 	var meta *Table
-	if u := t.Arg(1).Userdata(); u != nil && u.Data == (proxyData{}) {
-		meta = u.Meta
+	if u := t.Arg(1).Userdata(); u != nil && u.Data == (newproxyUserdata{}) {
+		meta = u.Metatable
 	} else if t.Arg(1).Kind() == KindTrue {
 		meta = t.NewTable(0, 0)
 	} else if t.Arg(1).Truthy() {
 		t.ArgError(1, "boolean or proxy expected")
 	}
-	return t.Return(t.NewUserdata(proxyData{}, meta, 0).Value())
+	return t.Return(t.NewUserdata(newproxyUserdata{}, meta, 0).Value())
 }

@@ -4,7 +4,7 @@ func coroutineLibrary() Library {
 	return Library{
 		"create": func(t *Thread) int { return t.Return(newCoroutine(t).value()) },
 		"resume": func(t *Thread) int {
-			co := t.checkKind(1, KindThread).thread()
+			co := t.checkArgKind(1, KindThread).thread()
 			t.Push(Bool(true))
 			n, err := t.resumeCoroutine(co, 2)
 			if err != nil {
@@ -19,29 +19,29 @@ func coroutineLibrary() Library {
 				if err == nil {
 					return n
 				}
-				if s := err.value.str(); s != nil {
-					err.value = t.String(t.positionAt(1) + s.text)
+				if s := err.value.asLuaString(); s != nil {
+					err.value = t.String(t.errorPositionPrefixAt(1) + s.text)
 				}
 				panic(err)
 			}, co.value()))
 		},
 		"yield":       func(t *Thread) int { return t.Yield(t.argCount) },
-		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nativeCalls == 0)) },
+		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nestedNativeCallCount == 0)) },
 		"running": func(t *Thread) int {
 			t.visibleToScript = true
 			return t.Return(t.value(), Bool(false))
 		},
 		"status": func(t *Thread) int {
-			status := t.checkKind(1, KindThread).thread().status
+			status := t.checkArgKind(1, KindThread).thread().status
 			return t.Return(t.String([...]string{"suspended", "running", "normal", "dead"}[status]))
 		},
 	}
 }
 
 func newCoroutine(t *Thread) *Thread {
-	fn := t.checkKind(1, KindFunction)
+	fn := t.checkArgKind(1, KindFunction)
 	t.chargeAllocation(threadSize)
-	t.SpendSteps(50)
+	t.ChargeExecutionSteps(50)
 	co := &Thread{State: t.State}
 	co.Push(fn)
 	return co
@@ -54,27 +54,27 @@ func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	switch {
 	case co.status == statusDead:
 		return 0, &Error{value: t.String("cannot resume dead coroutine")}
-	case co.status != statusSuspended || co.IsTask(): // Only the host resumes a task.
+	case co.status != statusSuspended || co.IsRootThread(): // Only the host resumes a task.
 		return 0, &Error{value: t.String("cannot resume running coroutine")}
 	}
-	args := t.stack[t.base+first-1 : t.base+t.argCount]
+	args := t.stack[t.argBase+first-1 : t.argBase+t.argCount]
 	t.incGoStackDepth()
-	co.task, t.status = t.task, statusNormal
+	co.rootThread, t.status = t.rootThread, statusNormal
 	err := co.resume(func() { co.Return(args...) })
-	co.task, t.status = nil, statusRunning
+	co.rootThread, t.status = nil, statusRunning
 	t.decGoStackDepth()
 	if err != nil {
 		if err.AbortReason != nil {
 			if err.position == "" {
-				err.position = co.position()
+				err.position = co.errorPositionPrefix()
 			}
 			panic(err)
 		}
 		return 0, err
 	}
-	results := co.stack[co.top-co.yieldedValueCount : co.top]
-	t.SpendSteps((len(args) + len(results)) / 4)
+	results := co.stack[co.stackTop-co.yieldedValueCount : co.stackTop]
+	t.ChargeExecutionSteps((len(args) + len(results)) / 4)
 	n := t.Return(results...)
-	co.top -= n
+	co.stackTop -= n
 	return n, nil
 }

@@ -41,14 +41,14 @@ func parseFormatSpec(text string) (c formatSpec, length int) {
 }
 
 func stringFormat(t *Thread) int {
-	out, arg := stringBuilder{t: t}, 1
+	out, arg := stringBuilder{thread: t}, 1
 	for rest := t.CheckString(1); ; {
 		plain, after, found := strings.Cut(rest, "%")
 		if out.write(plain); !found {
 			return t.Return(out.finish())
 		}
 		c, length := parseFormatSpec(after)
-		t.SpendSteps(20 + length)
+		t.ChargeExecutionSteps(20 + length)
 		switch rest = after[length:]; {
 		case c.verb == '%' && length == 1:
 			out.write("%")
@@ -56,15 +56,15 @@ func stringFormat(t *Thread) int {
 			t.Errorf("invalid option '%%%s' to 'format'", after[:length])
 		default:
 			arg++
-			c.write(&out, arg)
+			c.writeArg(&out, arg)
 		}
 	}
 }
 
 // write formats one argument of the current string.format call according to c
 // and appends it to out. arg is the argument's index.
-func (c formatSpec) write(out *stringBuilder, arg int) {
-	t := out.t
+func (c formatSpec) writeArg(out *stringBuilder, arg int) {
+	t := out.thread
 	if arg > t.argCount {
 		t.ArgError(arg, "no value")
 	}
@@ -82,7 +82,7 @@ func (c formatSpec) write(out *stringBuilder, arg int) {
 	case 'd', 'i', 'u', 'o', 'x', 'X':
 		c.writeInteger(out, t.CheckNumber(arg))
 	default:
-		t.SpendSteps(50)
+		t.ChargeExecutionSteps(50)
 		c.writeFloat(out, t.CheckNumber(arg))
 	}
 }
@@ -104,7 +104,7 @@ func (c formatSpec) writePadded(out *stringBuilder, prefix, text string, zeros b
 	}
 }
 
-func (c formatSpec) sign(negative bool) string {
+func (c formatSpec) signPrefix(negative bool) string {
 	switch {
 	case negative:
 		return "-"
@@ -127,7 +127,7 @@ func (c formatSpec) writeInteger(out *stringBuilder, n float64) {
 	prefix, base := "", 10
 	switch c.verb {
 	case 'd', 'i':
-		if prefix = c.sign(int64(bits) < 0); prefix == "-" {
+		if prefix = c.signPrefix(int64(bits) < 0); prefix == "-" {
 			bits = -bits
 		}
 	case 'o':
@@ -151,7 +151,7 @@ func (c formatSpec) writeInteger(out *stringBuilder, n float64) {
 }
 
 func (c formatSpec) writeFloat(out *stringBuilder, n float64) {
-	prefix, finite := c.sign(math.Signbit(n)), !math.IsInf(n, 0) && !math.IsNaN(n)
+	prefix, finite := c.signPrefix(math.Signbit(n)), !math.IsInf(n, 0) && !math.IsNaN(n)
 	var text string
 	switch n = math.Abs(n); {
 	case math.IsNaN(n):
@@ -181,7 +181,7 @@ func (c formatSpec) formatDecimal(n float64) string {
 		precision = 6
 	}
 	format := func(verb byte, precision int) (mantissa, exponent string) {
-		text, tie := roundTieUp(n, verb, precision)
+		text, tie := formatTieAwayFromZero(n, verb, precision)
 		if !tie {
 			text = strconv.FormatFloat(n, verb, precision, 64)
 		}
@@ -216,7 +216,7 @@ func writeQuoted(out *stringBuilder, text string) {
 		switch c := text[i]; {
 		case c == '"', c == '\\', c == '\n':
 			out.write(`\` + text[i:i+1])
-		case !inClass(c, 'c'):
+		case !inCharClass(c, 'c'):
 			out.write(text[i : i+1])
 		case i+1 < len(text) && isDigit(text[i+1]):
 			out.write(`\` + strconv.Itoa(1000 + int(c))[1:])

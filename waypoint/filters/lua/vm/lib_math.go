@@ -59,12 +59,12 @@ func (s *State) newMathLibrary() *Table {
 		"ldexp": func(x, y float64) float64 { return math.Ldexp(x, toInt(y)) },
 	} {
 		library[name] = func(t *Thread) int {
-			t.SpendSteps(20)
+			t.ChargeExecutionSteps(20)
 			return t.Return(Number(f(t.CheckNumber(1), t.CheckNumber(2))))
 		}
 	}
 	table := s.NewTable(0, len(library)+2)
-	s.register(table, library)
+	s.registerLibrary(table, library)
 	s.SetField(table, "pi", Number(math.Pi))
 	s.SetField(table, "huge", Number(math.Inf(1)))
 	return table
@@ -86,7 +86,7 @@ func log10(x float64) float64 {
 // the next number (x).
 func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	return func(t *Thread) int {
-		t.SpendSteps(t.argCount)
+		t.ChargeExecutionSteps(t.argCount)
 		best := t.CheckNumber(1)
 		for i := 2; i <= t.argCount; i++ {
 			if x := t.CheckNumber(i); !keep(best, x) {
@@ -115,7 +115,7 @@ func bitLibrary() Library {
 	}
 	fold := func(f func(x, y uint32) uint32) NativeFunc {
 		return func(t *Thread) int {
-			t.SpendSteps(t.argCount / 4)
+			t.ChargeExecutionSteps(t.argCount / 4)
 			v := checkUint32Arg(t, 1)
 			for i := 2; i <= t.argCount; i++ {
 				v = f(v, checkUint32Arg(t, i))
@@ -141,7 +141,7 @@ func bitLibrary() Library {
 				format, digits = "%0*X", -digits
 			}
 			digits = min(digits, 254)
-			t.SpendSteps(20)
+			t.ChargeExecutionSteps(20)
 			text := fmt.Sprintf(format, digits, x)
 			return t.Return(t.String(text[len(text)-digits:]))
 		},

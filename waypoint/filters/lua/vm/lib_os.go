@@ -44,7 +44,7 @@ func osTime(t *Thread) int {
 	}
 	table := t.CheckTable(1).Value()
 	field := func(name string, fallback int) int {
-		n, ok := t.toNumber(t.index(table, t.String(name)))
+		n, ok := t.toNumber(t.indexWithMetamethods(table, t.String(name)))
 		switch {
 		case ok:
 			return toInt(n)
@@ -81,14 +81,14 @@ func osDate(t *Thread) int {
 		t.SetField(table, "isdst", Bool(when.IsDST()))
 		return 1
 	}
-	b := stringBuilder{t: t}
+	b := stringBuilder{thread: t}
 	for i := 0; i < len(format); i++ {
 		if format[i] != '%' || i+1 == len(format) {
 			b.write(format[i : i+1])
 			continue
 		}
 		i++
-		t.SpendSteps(30)
+		t.ChargeExecutionSteps(30)
 		b.write(formatTime(when, format[i]))
 	}
 	return t.Return(b.finish())

@@ -10,11 +10,11 @@ func stringLibrary() Library {
 	transform := func(change func([]byte)) NativeFunc {
 		return func(t *Thread) int {
 			text := t.CheckString(1)
-			t.SpendSteps(len(text) / 4)
+			t.ChargeExecutionSteps(len(text) / 4)
 			b := t.allocBytes(len(text))
 			copy(b, text)
 			change(b)
-			return t.Return(adoptString(b))
+			return t.Return(newStringNoCopy(b))
 		}
 	}
 	each := func(change func(byte) byte) NativeFunc {
@@ -56,10 +56,10 @@ func stringSub(t *Thread) int {
 func stringByte(t *Thread) int {
 	text, first := t.CheckString(1), t.OptInt(2, 1)
 	text = substring(text, first, t.OptInt(3, first))
-	if len(text) > maxResults {
+	if len(text) > maxReturnValues {
 		t.Errorf("string slice too long")
 	}
-	t.SpendSteps(len(text))
+	t.ChargeExecutionSteps(len(text))
 	for i := range len(text) {
 		t.Push(Int(int(text[i])))
 	}
@@ -67,7 +67,7 @@ func stringByte(t *Thread) int {
 }
 
 func stringChar(t *Thread) int {
-	t.SpendSteps(t.argCount)
+	t.ChargeExecutionSteps(t.argCount)
 	b := make([]byte, t.argCount)
 	for i := range b {
 		c := t.CheckInt(i + 1)
@@ -90,7 +90,7 @@ func stringRep(t *Thread) int {
 	for done < len(b) {
 		done += copy(b[done:], b[:done])
 	}
-	return t.Return(adoptString(b))
+	return t.Return(newStringNoCopy(b))
 }
 
 // stringFind implements string.find if positions is true, and string.match
@@ -101,16 +101,16 @@ func stringFind(t *Thread, positions bool) int {
 		from += len(text) + 1
 	}
 	from, end := max(from-1, 0), noMatch
-	p := patternMatcher{t: t, text: text}
-	t.SpendSteps(len(pattern) / 8)
+	p := patternMatcher{thread: t, text: text}
+	t.ChargeExecutionSteps(len(pattern) / 8)
 	switch {
 	case from > len(text):
 	case positions && (t.Arg(4).Truthy() || !strings.ContainsAny(pattern, patternSpecialChars)):
 		if i := strings.Index(text[from:], pattern); i >= 0 {
-			t.SpendStepsForBytes(i)
+			t.ChargeStepsForBytes(i)
 			from, end = from+i, from+i+len(pattern)
 		} else {
-			t.SpendStepsForBytes(len(text) - from)
+			t.ChargeStepsForBytes(len(text) - from)
 		}
 	default:
 		var anchored bool
@@ -129,7 +129,7 @@ func stringFind(t *Thread, positions bool) int {
 func stringGmatch(t *Thread) int {
 	text, pattern, next := t.CheckString(1), t.CheckString(2), 0
 	return t.Return(t.NewFunction(func(t *Thread) int {
-		p := patternMatcher{t: t, text: text, pattern: pattern}
+		p := patternMatcher{thread: t, text: text, pattern: pattern}
 		from, end := p.search(next, false)
 		if end == noMatch {
 			return 0
@@ -146,7 +146,7 @@ func stringGsub(t *Thread) int {
 	if !isStringOrNumber(replacement) && replacement.Table() == nil && replacement.function() == nil {
 		t.ArgError(3, "string/function/table expected")
 	}
-	p, out := patternMatcher{t: t, text: text, pattern: pattern}, stringBuilder{t: t}
+	p, out := patternMatcher{thread: t, text: text, pattern: pattern}, stringBuilder{thread: t}
 	n, copied := 0, 0
 	for next := 0; n < limit && (n == 0 || !anchored); n++ {
 		from, end := p.search(next, anchored)
@@ -157,7 +157,7 @@ func stringGsub(t *Thread) int {
 		p.writeReplacement(&out, replacement, from, end)
 		copied, next = end, max(end, from+1)
 	}
-	if n == 0 && t.Arg(1).str() != nil {
+	if n == 0 && t.Arg(1).asLuaString() != nil {
 		return t.Return(t.Arg(1), Int(0))
 	}
 	out.write(text[copied:])
@@ -167,17 +167,17 @@ func stringGsub(t *Thread) int {
 // writeReplacement writes the string.gsub replacement for the match
 // p.text[from:end] to out.
 func (p *patternMatcher) writeReplacement(out *stringBuilder, replacement Value, from, end int) {
-	t := p.t
+	t := p.thread
 	var v Value
 	switch replacement.Kind() {
 	case KindTable:
-		v = t.index(replacement, p.capture(0, from, end))
+		v = t.indexWithMetamethods(replacement, p.capture(0, from, end))
 	case KindFunction:
-		slot := t.top
+		slot := t.stackTop
 		t.Push(replacement)
 		p.pushCaptures(max(p.captureCount, 1), from, end)
 		var err *Error
-		if v, err = t.tryCallPushed(slot); err != nil {
+		if v, err = t.tryCallWithPushedArgs(slot); err != nil {
 			panic(err)
 		}
 	default:

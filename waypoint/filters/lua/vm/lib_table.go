@@ -9,15 +9,15 @@ func tableLibrary() Library {
 		"getn":   func(t *Thread) int { return t.Return(Int(t.CheckTable(1).Len())) },
 		"pack": func(t *Thread) int {
 			table := t.NewTable(t.argCount, 1)
-			t.setConstructorItems(table, 1, t.stack[t.base:t.top])
+			t.setConstructorItems(table, 1, t.stack[t.argBase:t.stackTop])
 			t.SetField(table, "n", Int(t.argCount))
 			return t.Return(table.Value())
 		},
 		"maxn": func(t *Thread) int {
 			table := t.CheckTable(1)
-			t.SpendSteps(len(table.entries))
+			t.ChargeExecutionSteps(len(table.hashEntries))
 			n := float64(table.Len())
-			for _, e := range table.entries {
+			for _, e := range table.hashEntries {
 				if e.key.isNumber() && !e.value.IsNil() {
 					n = max(n, e.key.float())
 				}
@@ -25,7 +25,7 @@ func tableLibrary() Library {
 			return t.Return(Number(n))
 		},
 		"foreach": func(t *Thread) int {
-			table, fn := t.CheckTable(1), t.checkKind(2, KindFunction)
+			table, fn := t.CheckTable(1), t.checkArgKind(2, KindFunction)
 			for k, v := t.Next(table, Value{}); !k.IsNil(); k, v = t.Next(table, k) {
 				if result := t.Call(fn, k, v); !result.IsNil() {
 					return t.Return(result)
@@ -34,7 +34,7 @@ func tableLibrary() Library {
 			return 0
 		},
 		"foreachi": func(t *Thread) int {
-			table, fn := t.CheckTable(1), t.checkKind(2, KindFunction)
+			table, fn := t.CheckTable(1), t.checkArgKind(2, KindFunction)
 			for i := range table.Len() {
 				if result := t.Call(fn, Int(i+1), table.Get(Int(i+1))); !result.IsNil() {
 					return t.Return(result)
@@ -51,7 +51,7 @@ func tableNew(t *Thread) int {
 
 func tableClear(t *Thread) int {
 	table := t.CheckTable(1)
-	table.array, table.entries, table.hashIndex, table.numericKeyCount = nil, nil, nil, 0
+	table.array, table.hashEntries, table.hashIndex, table.numericKeyCount = nil, nil, nil, 0
 	return 0
 }
 
@@ -69,11 +69,11 @@ func tableInsert(t *Thread) int {
 		t.Append(table, table.array[n-1])
 	}
 	if position >= 1 && position <= n && table.Len() > n {
-		t.SpendStepsForBytes((n - position) * valueSize / 4)
+		t.ChargeStepsForBytes((n - position) * valueSize / 4)
 		copy(table.array[position:n], table.array[position-1:])
 	} else { // The keys are not all in the array.
 		for i := n; i >= position; i-- {
-			t.SpendSteps(4)
+			t.ChargeExecutionSteps(4)
 			t.Set(table, Int(i+1), table.Get(Int(i)))
 		}
 	}
@@ -89,7 +89,7 @@ func tableRemove(t *Thread) int {
 		return 0
 	}
 	removed := table.array[position-1]
-	t.SpendStepsForBytes((n - position) * valueSize / 4)
+	t.ChargeStepsForBytes((n - position) * valueSize / 4)
 	copy(table.array[position-1:], table.array[position:])
 	t.Set(table, Int(n), Value{})
 	return t.Return(removed)
@@ -97,7 +97,7 @@ func tableRemove(t *Thread) int {
 
 func tableConcat(t *Thread) int {
 	table, separator := t.CheckTable(1), t.OptString(2, "")
-	b := stringBuilder{t: t}
+	b := stringBuilder{thread: t}
 	for i, last := t.OptInt(3, 1), t.OptInt(4, table.Len()); i <= last; i++ {
 		v := table.Get(Int(i))
 		text, ok := v.AsString()
@@ -123,7 +123,7 @@ func tableMove(t *Thread) int {
 		if backward {
 			offset = last - first - i
 		}
-		t.SpendSteps(4)
+		t.ChargeExecutionSteps(4)
 		t.Set(to, Int(at+offset), from.Get(Int(first+offset)))
 	}
 	return t.Return(to.Value())
@@ -141,7 +141,7 @@ type tableSorter struct {
 func tableSort(t *Thread) int {
 	s := tableSorter{t: t, table: t.CheckTable(1)}
 	if !t.Arg(2).IsNil() {
-		s.lessFunc = t.checkKind(2, KindFunction)
+		s.lessFunc = t.checkArgKind(2, KindFunction)
 	}
 	s.sort(1, s.table.Len())
 	return 0
@@ -157,7 +157,7 @@ func (s tableSorter) swap(i, j int) {
 
 func (s tableSorter) less(a, b Value) bool {
 	if s.lessFunc.IsNil() {
-		s.t.SpendSteps(4)
+		s.t.ChargeExecutionSteps(4)
 		return s.t.less(a, b)
 	}
 	return s.t.Call(s.lessFunc, a, b).Truthy()

@@ -18,7 +18,7 @@ var (
 
 // luajitMain is a Lua script that runs the programs on standard input. Each
 // program ends with a form feed.
-const luajitMain = `
+const luajitDriverScript = `
 local run = dofile("testdata/driver.lua")
 for source in io.read("*a"):gmatch("(.-)\f") do io.write(run(source), "\n") end`
 
@@ -29,7 +29,7 @@ func TestSameAsLuaJIT(t *testing.T) {
 		for seed := first; seed < min(first+batch, end); seed++ {
 			sources = append(sources, generateProgram(seed))
 		}
-		luajit := exec.CommandContext(t.Context(), "luajit", "-joff", "-e", luajitMain)
+		luajit := exec.CommandContext(t.Context(), "luajit", "-joff", "-e", luajitDriverScript)
 		luajit.Stdin, luajit.Stderr = strings.NewReader(strings.Join(sources, "\f")+"\f"), os.Stderr
 		output, err := luajit.Output()
 		if err != nil {

@@ -23,16 +23,16 @@ type Budget interface {
 
 // The sizes of objects in bytes, without their variable parts.
 const (
-	valueSize      = int(unsafe.Sizeof(Value{}))
-	stringSize     = int(unsafe.Sizeof(luaString{}))
-	tableSize      = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
-	tableEntrySize = int(unsafe.Sizeof(tableEntry{}))
-	functionSize   = int(unsafe.Sizeof(function{})) + 8
-	nativeSize     = 32 // an estimate for the Go closure
-	cellSize       = int(unsafe.Sizeof(upvalueCell{}))
-	userdataSize   = int(unsafe.Sizeof(Userdata{})) + 8
-	threadSize     = int(unsafe.Sizeof(Thread{}))
-	frameSize      = int(unsafe.Sizeof(frame{}))
+	valueSize       = int(unsafe.Sizeof(Value{}))
+	stringSize      = int(unsafe.Sizeof(luaString{}))
+	tableSize       = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
+	tableEntrySize  = int(unsafe.Sizeof(tableEntry{}))
+	functionSize    = int(unsafe.Sizeof(function{})) + 8
+	nativeFuncSize  = 32 // an estimate for the Go closure
+	upvalueCellSize = int(unsafe.Sizeof(upvalueCell{}))
+	userdataSize    = int(unsafe.Sizeof(Userdata{})) + 8
+	threadSize      = int(unsafe.Sizeof(Thread{}))
+	frameSize       = int(unsafe.Sizeof(frame{}))
 )
 
 // unreservedSlackBytes is the number of bytes that a Lua state may allocate in
@@ -50,8 +50,8 @@ type memoryAccount struct {
 	totalAllocatedBytes int // allocated since the state was created
 	// closedTaskBytes is the memory allocated by the tasks that were closed
 	// since the last measurement.
-	closedTaskBytes int
-	markEpoch       uint32
+	closedThreadBytes int
+	gcMarkEpoch       uint32
 }
 
 // chargeAllocation counts n bytes that are about to be allocated. It aborts the
@@ -93,7 +93,7 @@ func (s *State) setReservation(total int) bool {
 // bytes alive. Such memory is not freed when a script invocation ends. The
 // result is based on the last measurement of the Lua heap, so recent growth may
 // be missed.
-func (s *State) RetainsMoreThan(limit int) bool {
+func (s *State) GlobalsExceedBytes(limit int) bool {
 	if s.persistentBytes > limit {
 		// The script may have dropped the data since.
 		s.measureReachableMemory()
@@ -104,10 +104,10 @@ func (s *State) RetainsMoreThan(limit int) bool {
 // measureReachableMemory finds the reachable memory and clears the entries of
 // weak tables that refer to unreachable objects.
 func (s *State) measureReachableMemory() {
-	s.markEpoch++
+	s.gcMarkEpoch++
 	w := heapWalker{
-		markEpoch: s.markEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeKey: s.eventNames[eventMode],
-		grayObjects: s.spareGrayList,
+		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)), weakModeKey: s.metamethodNames[eventMode],
+		grayObjects: s.reusableGCGrayList,
 	}
 	w.markValue(s.globals.Value())
 	w.markValue(s.Registry.Value())
@@ -116,28 +116,28 @@ func (s *State) measureReachableMemory() {
 	}
 	w.visitGrayObjects()
 	s.persistentBytes = w.reachableBytes
-	for t := s.tasks; t != nil; t = t.nextTask {
+	for t := s.openRootThreads; t != nil; t = t.nextRootThread {
 		w.markValue(t.value())
 	}
 	w.visitGrayObjects()
 	w.clearWeakEntries()
-	if s.lastConcat != nil && s.lastConcat.gcMark != s.markEpoch {
-		s.lastConcat, s.lastConcatBuf = nil, nil
+	if s.lastConcatResult != nil && s.lastConcatResult.gcMark != s.gcMarkEpoch {
+		s.lastConcatResult, s.lastConcatBuf = nil, nil
 	}
 	if cap(w.grayObjects) <= 256 {
 		clear(w.grayObjects[:cap(w.grayObjects)])
-		s.spareGrayList = w.grayObjects
+		s.reusableGCGrayList = w.grayObjects
 	} else {
-		s.spareGrayList = nil
+		s.reusableGCGrayList = nil
 	}
-	s.reachableBytes, s.usedBytes, s.closedTaskBytes = w.reachableBytes, w.reachableBytes, 0
+	s.reachableBytes, s.usedBytes, s.closedThreadBytes = w.reachableBytes, w.reachableBytes, 0
 	s.remainingSteps -= w.visitedCount / 4
 }
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
 type heapWalker struct {
 	markEpoch      uint32
-	modeKey        Value   // the string "__mode"
+	weakModeKey    Value   // the string "__mode"
 	grayObjects    []Value // marked objects whose references have not been followed
 	weakTables     []*Table
 	reachableBytes int
@@ -157,18 +157,18 @@ func gcMarkOf(v Value) *uint32 {
 		return &v.Userdata().gcMark
 	case KindThread:
 		return &v.thread().gcMark
-	case kindCell:
-		return &v.cell().gcMark
+	case kindUpvalueCell:
+		return &v.asUpvalueCell().gcMark
 	}
 	return nil
 }
 
 func (w *heapWalker) markValue(v Value) {
 	w.visitedCount++
-	if s := v.str(); s != nil {
+	if s := v.asLuaString(); s != nil {
 		if s.gcMark != w.markEpoch {
 			s.gcMark = w.markEpoch
-			w.reachableBytes += stringSize + s.size
+			w.reachableBytes += stringSize + s.retainedBytes
 		}
 	} else if mark := gcMarkOf(v); mark != nil && *mark != w.markEpoch {
 		*mark = w.markEpoch
@@ -192,23 +192,23 @@ func (w *heapWalker) visitGrayObjects() {
 		case KindFunction:
 			w.visitFunction(v.function())
 		case KindUserdata:
-			w.reachableBytes += userdataSize + v.Userdata().Size
-			w.markTable(v.Userdata().Meta)
+			w.reachableBytes += userdataSize + v.Userdata().DataBytes
+			w.markTable(v.Userdata().Metatable)
 		case KindThread:
 			w.visitThread(v.thread())
-		case kindCell:
-			w.reachableBytes += cellSize
-			w.markValue(v.cell().v)
+		case kindUpvalueCell:
+			w.reachableBytes += upvalueCellSize
+			w.markValue(v.asUpvalueCell().captured)
 		}
 	}
 }
 
 func (w *heapWalker) visitTable(t *Table) {
-	w.reachableBytes += tableSize + cap(t.array)*valueSize + entriesSize(cap(t.entries))
+	w.reachableBytes += tableSize + cap(t.array)*valueSize + hashPartBytes(cap(t.hashEntries))
 	var weakKeys, weakValues bool
-	if t.meta != nil {
-		w.markTable(t.meta)
-		if mode := t.meta.Get(w.modeKey).str(); mode != nil && len(mode.text) < 16 {
+	if t.metatable != nil {
+		w.markTable(t.metatable)
+		if mode := t.metatable.Get(w.weakModeKey).asLuaString(); mode != nil && len(mode.text) < 16 {
 			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
 			w.weakTables = append(w.weakTables, t)
 		}
@@ -221,9 +221,9 @@ func (w *heapWalker) visitTable(t *Table) {
 	for _, v := range t.array {
 		follow(v, weakValues)
 	}
-	for i := range t.entries {
-		follow(t.entries[i].key, weakKeys)
-		follow(t.entries[i].value, weakValues)
+	for i := range t.hashEntries {
+		follow(t.hashEntries[i].key, weakKeys)
+		follow(t.hashEntries[i].value, weakValues)
 	}
 }
 
@@ -234,7 +234,7 @@ func (w *heapWalker) visitFunction(f *function) {
 		w.markValue(c.value())
 	}
 	if f.proto == nil {
-		w.reachableBytes += nativeSize
+		w.reachableBytes += nativeFuncSize
 		return
 	}
 	w.visitProto(f.proto)
@@ -251,7 +251,7 @@ func (w *heapWalker) visitProto(p *funcProto) {
 	for _, v := range p.constants {
 		w.markValue(v)
 	}
-	for _, child := range p.children {
+	for _, child := range p.nestedFunctions {
 		w.visitProto(child)
 	}
 }
@@ -283,8 +283,8 @@ func (w *heapWalker) clearWeakEntries() {
 			}
 		}
 		t.trimArray()
-		for i := range t.entries {
-			if e := &t.entries[i]; unreachable(e.key) {
+		for i := range t.hashEntries {
+			if e := &t.hashEntries[i]; unreachable(e.key) {
 				e.key, e.value = Value{}, Value{}
 			} else if unreachable(e.value) {
 				e.value = Value{}
@@ -304,26 +304,26 @@ func (t *Thread) ChargeTemporaryMemory(n int) {
 // ChargeTaskMemory counts n bytes of Go memory against the script's memory
 // limit until the top-level Lua thread is closed with [State.CloseTask]. A
 // negative n undoes an earlier call.
-func (t *Thread) ChargeTaskMemory(n int) {
+func (t *Thread) ChargeRootThreadMemory(n int) {
 	t.chargeAllocation(max(n, 0))
-	t.task.retainedBytes += n
+	t.rootThread.retainedBytes += n
 }
 
 // A stringBuilder builds the string result of a Lua library function and counts
 // the buffer against the script's memory limit.
 type stringBuilder struct {
-	t     *Thread
-	bytes []byte
+	thread *Thread
+	bytes  []byte
 }
 
 func (b *stringBuilder) write(text string) {
 	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
 		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
-		b.t.ChargeTemporaryMemory(size)
-		b.t.temporaryBytes -= cap(b.bytes)
+		b.thread.ChargeTemporaryMemory(size)
+		b.thread.temporaryBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
-	b.t.SpendSteps(1 + len(text)/bytesPerStep)
+	b.thread.ChargeExecutionSteps(1 + len(text)/bytesPerExecutionStep)
 	b.bytes = append(b.bytes, text...)
 }
 
@@ -331,7 +331,7 @@ func (b *stringBuilder) write(text string) {
 // afterwards.
 func (b *stringBuilder) finish() Value {
 	if len(b.bytes) < 256 {
-		return b.t.Bytes(b.bytes)
+		return b.thread.Bytes(b.bytes)
 	}
-	return adoptString(b.bytes)
+	return newStringNoCopy(b.bytes)
 }

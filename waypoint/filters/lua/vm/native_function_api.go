@@ -15,18 +15,18 @@ func (t *Thread) Arg(i int) Value {
 	if i > t.argCount {
 		return Value{}
 	}
-	return t.stack[t.base+i-1]
+	return t.stack[t.argBase+i-1]
 }
 
 // Push pushes v onto the Lua stack as a result of the current Go function.
 // Memory accounting treats values on the stack as reachable, so callers push a
 // new table before they fill it.
 func (t *Thread) Push(v Value) {
-	if t.top >= len(t.stack) {
-		t.growStack(t.top + 1)
+	if t.stackTop >= len(t.stack) {
+		t.growStack(t.stackTop + 1)
 	}
-	t.stack[t.top] = v
-	t.top++
+	t.stack[t.stackTop] = v
+	t.stackTop++
 }
 
 // Return pushes the values and returns their number.
@@ -38,7 +38,7 @@ func (t *Thread) Return(values ...Value) int {
 }
 
 // CheckAny returns argument i, which may be nil but must be present.
-func (t *Thread) CheckAny(i int) Value {
+func (t *Thread) CheckArgPresent(i int) Value {
 	if i > t.argCount {
 		t.ArgError(i, "value expected")
 	}
@@ -87,9 +87,9 @@ func (t *Thread) OptInt(i, fallback int) int {
 }
 
 // CheckTable returns argument i, which must be a table.
-func (t *Thread) CheckTable(i int) *Table { return t.checkKind(i, KindTable).Table() }
+func (t *Thread) CheckTable(i int) *Table { return t.checkArgKind(i, KindTable).Table() }
 
-func (t *Thread) checkKind(i int, k Kind) Value {
+func (t *Thread) checkArgKind(i int, k Kind) Value {
 	v := t.Arg(i)
 	if v.Kind() != k {
 		t.ArgTypeError(i, k.String())
@@ -100,8 +100,8 @@ func (t *Thread) checkKind(i int, k Kind) Value {
 // toNumber converts v to a number like [Value.Float]. If v is a string, the
 // cost of parsing it counts against the script's limit on execution steps.
 func (t *Thread) toNumber(v Value) (float64, bool) {
-	if s := v.str(); s != nil {
-		t.SpendSteps(10 + len(s.text))
+	if s := v.asLuaString(); s != nil {
+		t.ChargeExecutionSteps(10 + len(s.text))
 	}
 	return v.Float()
 }
@@ -135,18 +135,20 @@ func (t *Thread) Raise(v Value) { panic(&Error{value: v}) }
 // Errorf raises a Lua error from a function implemented in Go. The message
 // includes the source position of the Lua code that called the function.
 func (t *Thread) Errorf(format string, args ...any) {
-	t.Raise(t.String(t.positionAt(1) + fmt.Sprintf(format, args...)))
+	t.Raise(t.String(t.errorPositionPrefixAt(1) + fmt.Sprintf(format, args...)))
 }
 
 // RaiseUnsupported is like Errorf, but marks the error as caused by a feature
 // that Envoy has and this interpreter lacks.
 func (t *Thread) RaiseUnsupported(format string, args ...any) {
-	panic(&Error{value: t.String(t.positionAt(1) + fmt.Sprintf(format, args...)), Unsupported: true})
+	panic(&Error{
+		value: t.String(t.errorPositionPrefixAt(1) + fmt.Sprintf(format, args...)), IsUnsupportedFeature: true,
+	})
 }
 
 // runtimeError raises an error from the instruction that is being executed.
 func (t *Thread) runtimeError(format string, args ...any) {
-	t.Raise(t.String(t.positionAt(0) + fmt.Sprintf(format, args...)))
+	t.Raise(t.String(t.errorPositionPrefixAt(0) + fmt.Sprintf(format, args...)))
 }
 
 // typeError raises the Lua error for a value v whose type does not support an
@@ -175,7 +177,7 @@ func (f *frame) currentPos() *sourcePos {
 	if f == nil || f.fn.proto == nil {
 		return nil
 	}
-	return &f.fn.proto.positions[max(f.pc-1, 0)]
+	return &f.fn.proto.sourcePositions[max(f.pc-1, 0)]
 }
 
 // operandName describes an operand of the current instruction at a level of the
@@ -190,7 +192,7 @@ func (t *Thread) operandName(level, operand int) string {
 
 // positionAt returns "chunk:line: " for the given level of the call stack, or
 // "" if that level is not a Lua function.
-func (t *Thread) positionAt(level int) string {
+func (t *Thread) errorPositionPrefixAt(level int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil {
 		return f.fn.proto.chunkName + ":" + strconv.Itoa(int(o.line)) + ": "
@@ -200,9 +202,9 @@ func (t *Thread) positionAt(level int) string {
 
 // position returns "chunk:line: " for the innermost Lua function on the call
 // stack, or "" if there is none.
-func (t *Thread) position() string {
+func (t *Thread) errorPositionPrefix() string {
 	for level := range t.frames {
-		if where := t.positionAt(level); where != "" {
+		if where := t.errorPositionPrefixAt(level); where != "" {
 			return where
 		}
 	}

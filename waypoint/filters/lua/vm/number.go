@@ -19,7 +19,7 @@ func formatNumber(n float64) string {
 	case math.IsInf(n, -1):
 		return "-inf"
 	}
-	if text, ok := roundTieUp(n, 'e', 13); ok {
+	if text, ok := formatTieAwayFromZero(n, 'e', 13); ok {
 		n, _ = strconv.ParseFloat(text, 64)
 	}
 	return strconv.FormatFloat(n, 'g', 14, 64)
@@ -29,7 +29,7 @@ func formatNumber(n float64) string {
 // between two results and strconv would round it toward zero. LuaJIT rounds all
 // such ties away from zero. verb ('e' or 'f') and precision have the same
 // meaning as in strconv. For any other number it returns false.
-func roundTieUp(n float64, verb byte, precision int) (string, bool) {
+func formatTieAwayFromZero(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
 	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")
 	kept, endsInFive := strings.CutSuffix(digits, "5")

@@ -28,7 +28,7 @@ const (
 	eventIpairs
 	eventMetatable
 	eventMode
-	eventCount
+	metaEventCount
 )
 
 func (e metaEvent) String() string {
@@ -39,27 +39,27 @@ func (e metaEvent) String() string {
 }
 
 // maxIndexChain is LuaJIT's limit on a chain of __index or __newindex tables.
-const maxIndexChain = 100
+const maxIndexMetamethodChain = 100
 
 func (s *State) metatable(v Value) *Table {
 	switch v.Kind() {
 	case KindTable:
-		return v.Table().meta
+		return v.Table().metatable
 	case KindUserdata:
-		return v.Userdata().Meta
+		return v.Userdata().Metatable
 	}
 	return s.typeMetatables[v.Kind()]
 }
 
 func (s *State) metamethod(v Value, e metaEvent) Value {
 	if meta := s.metatable(v); meta != nil {
-		return meta.Get(s.eventNames[e])
+		return meta.Get(s.metamethodNames[e])
 	}
 	return Value{}
 }
 
 // eitherMetamethod returns the metamethod e of x, or that of y if x has none.
-func (s *State) eitherMetamethod(x, y Value, e metaEvent) Value {
+func (s *State) metamethodOfEitherOperand(x, y Value, e metaEvent) Value {
 	if handler := s.metamethod(x, e); !handler.IsNil() {
 		return handler
 	}
@@ -68,14 +68,15 @@ func (s *State) eitherMetamethod(x, y Value, e metaEvent) Value {
 
 // startMetamethod starts a call of handler, using the stack slots above the
 // registers of the running function.
-func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Value) {
+func (t *Thread) startMetamethod(results callResultTarget, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
-	slot := int(f.base) + f.fn.proto.registerCount
-	t.top = slot
+	slot := int(f.registerBase) + f.fn.proto.registerCount
+	t.stackTop = slot
 	t.Push(handler)
 	t.Return(args...)
-	if results.continuation == thenSkipIfTrue || results.continuation == thenSkipIfFalse || results.wantedCount == 0 {
-		results.firstSlot = int32(slot)
+	if results.afterReturn == afterReturnSkipIfTrue || results.afterReturn == afterReturnSkipIfFalse ||
+		results.expectedResultCount == 0 {
+		results.firstStackSlot = int32(slot)
 	}
 	if handler.function() == nil && t.metamethod(handler, eventCall).function() == nil {
 		t.typeError(handler, "call", noOperand)
@@ -88,13 +89,13 @@ func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Va
 // value, it returns that value and a nil handler. If it reaches an __index
 // function, it returns the function as handler and the object to pass to it as
 // v.
-func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
-	t.spendStepsForCompare(key)
+func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
+	t.chargeStepsForCompare(key)
 	operand := 0
-	for range maxIndexChain {
+	for range maxIndexMetamethodChain {
 		table := object.Table()
 		if table != nil {
-			if v := table.Get(key); !v.IsNil() || table.meta == nil {
+			if v := table.Get(key); !v.IsNil() || table.metatable == nil {
 				return v, Value{}
 			}
 		}
@@ -117,19 +118,19 @@ func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 // getIndexed stores object[key] in the stack slot dst. It returns false if it
 // started a metamethod call instead.
 func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
-	v, handler := t.lookupIndex(object, key)
+	v, handler := t.lookupValueOrMetamethod(object, key)
 	if handler.IsNil() {
 		t.stack[dst] = v
 		return true
 	}
-	t.startMetamethod(resultTarget{firstSlot: int32(dst), wantedCount: 1}, handler, v, key)
+	t.startMetamethod(callResultTarget{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, key)
 	return false
 }
 
 // index returns object[key], and calls an __index metamethod if necessary. It
 // is for library functions implemented in Go.
-func (t *Thread) index(object, key Value) Value {
-	v, handler := t.lookupIndex(object, key)
+func (t *Thread) indexWithMetamethods(object, key Value) Value {
+	v, handler := t.lookupValueOrMetamethod(object, key)
 	if handler.IsNil() {
 		return v
 	}
@@ -140,7 +141,7 @@ func (t *Thread) index(object, key Value) Value {
 // metamethod call instead.
 func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 	operand := 0
-	for range maxIndexChain {
+	for range maxIndexMetamethodChain {
 		t.remainingSteps -= 2
 		table, handler := object.Table(), t.metamethod(object, eventNewIndex)
 		switch {
@@ -150,8 +151,8 @@ func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 		case handler.IsNil():
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
-			t.spendStepsForCompare(key)
-			t.startMetamethod(resultTarget{}, handler, object, key, v)
+			t.chargeStepsForCompare(key)
+			t.startMetamethod(callResultTarget{}, handler, object, key, v)
 			return false
 		}
 		object, operand = handler, noOperand
@@ -168,7 +169,7 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	} else if key.isNumber() && !rawEqual(key, key) {
 		t.runtimeError("table index is NaN")
 	}
-	t.spendStepsForCompare(key)
+	t.chargeStepsForCompare(key)
 	t.Set(table, key, v)
 }
 
@@ -182,10 +183,10 @@ func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 		t.stack[dst] = Number(applyArithmetic(op, a, b))
 		return
 	}
-	handler := t.eitherMetamethod(x, y, eventAdd+metaEvent(op-opAdd))
+	handler := t.metamethodOfEitherOperand(x, y, eventAdd+metaEvent(op-opAdd))
 	switch {
 	case !handler.IsNil():
-		t.startMetamethod(resultTarget{firstSlot: int32(dst), wantedCount: 1}, handler, x, y)
+		t.startMetamethod(callResultTarget{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, x, y)
 	case xOK:
 		t.typeError(y, "perform arithmetic on", 1)
 	default:
@@ -195,13 +196,13 @@ func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 
 // length stores the length of v (Lua's #v) in the stack slot dst. It returns
 // false if it started a metamethod call instead.
-func (t *Thread) length(v Value, dst int) (done bool) {
-	if s := v.str(); s != nil {
+func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
+	if s := v.asLuaString(); s != nil {
 		t.stack[dst] = Int(len(s.text))
 		return true
 	}
 	if handler := t.metamethod(v, eventLen); !handler.IsNil() {
-		t.startMetamethod(resultTarget{firstSlot: int32(dst), wantedCount: 1}, handler, v, v)
+		t.startMetamethod(callResultTarget{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, v)
 		return false
 	}
 	if v.Table() == nil {
@@ -217,8 +218,8 @@ func (t *Thread) length(v Value, dst int) (done bool) {
 // argument.
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
-	if a, b := x.str(), y.str(); a != nil && b != nil {
-		t.SpendStepsForBytes(min(len(a.text), len(b.text)))
+	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
+		t.ChargeStepsForBytes(min(len(a.text), len(b.text)))
 		switch op {
 		case opEqual:
 			return a.text == b.text, true
@@ -236,27 +237,27 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 			return false, true
 		}
 	case opLess:
-		handler = t.eitherMetamethod(x, y, eventLess)
+		handler = t.metamethodOfEitherOperand(x, y, eventLess)
 	default:
-		if handler = t.eitherMetamethod(x, y, eventLessEqual); handler.IsNil() {
+		if handler = t.metamethodOfEitherOperand(x, y, eventLessEqual); handler.IsNil() {
 			// Without __le, x <= y is not (y < x).
-			if handler = t.eitherMetamethod(y, x, eventLess); !handler.IsNil() {
+			if handler = t.metamethodOfEitherOperand(y, x, eventLess); !handler.IsNil() {
 				x, y, jumpIf = y, x, !jumpIf
 			}
 		}
 	}
 	if handler.IsNil() {
-		t.compareError(x, y)
+		t.raiseCompareError(x, y)
 	}
-	then := thenSkipIfTrue
+	then := afterReturnSkipIfTrue
 	if jumpIf {
-		then = thenSkipIfFalse
+		then = afterReturnSkipIfFalse
 	}
-	t.startMetamethod(resultTarget{wantedCount: 1, continuation: then}, handler, x, y)
+	t.startMetamethod(callResultTarget{expectedResultCount: 1, afterReturn: then}, handler, x, y)
 	return false, false
 }
 
-func (t *Thread) compareError(x, y Value) {
+func (t *Thread) raiseCompareError(x, y Value) {
 	a, b := x.Kind().String(), y.Kind().String()
 	if a == b {
 		t.runtimeError("attempt to compare two %s values", a)
@@ -270,18 +271,18 @@ func (t *Thread) less(x, y Value) bool {
 	if x.isNumber() && y.isNumber() {
 		return x.float() < y.float()
 	}
-	if a, b := x.str(), y.str(); a != nil && b != nil {
-		t.spendStepsForCompare(x)
+	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
+		t.chargeStepsForCompare(x)
 		return a.text < b.text
 	}
-	handler := t.eitherMetamethod(x, y, eventLess)
+	handler := t.metamethodOfEitherOperand(x, y, eventLess)
 	if handler.IsNil() {
-		t.compareError(x, y)
+		t.raiseCompareError(x, y)
 	}
 	return t.Call(handler, x, y).Truthy()
 }
 
-func isStringOrNumber(v Value) bool { return v.isNumber() || v.str() != nil }
+func isStringOrNumber(v Value) bool { return v.isNumber() || v.asLuaString() != nil }
 
 // concat concatenates the stack slots first to last, from right to left, and
 // leaves the result in slot first. It returns false if it started a metamethod
@@ -298,14 +299,16 @@ func (t *Thread) concat(first, last int) (done bool) {
 			last = from
 			continue
 		}
-		handler := t.eitherMetamethod(x, y, eventConcat)
+		handler := t.metamethodOfEitherOperand(x, y, eventConcat)
 		if handler.IsNil() {
 			if !isStringOrNumber(x) {
 				y, last = x, last-1
 			}
-			t.concatError(y, last-first)
+			t.raiseConcatError(y, last-first)
 		}
-		t.startMetamethod(resultTarget{firstSlot: int32(last - 1), wantedCount: 1, continuation: thenConcat},
+		t.startMetamethod(callResultTarget{
+			firstStackSlot: int32(last - 1), expectedResultCount: 1, afterReturn: afterReturnConcat,
+		},
 			handler, x, y)
 		return false
 	}
@@ -314,7 +317,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 
 // concatError raises the error for operand i of the current opConcat. The
 // compiler stores the names of all its operands consecutively.
-func (t *Thread) concatError(v Value, i int) {
+func (t *Thread) raiseConcatError(v Value, i int) {
 	f := t.frameAt(0)
 	if name := f.fn.proto.operandNames[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {
 		t.runtimeError("attempt to concatenate %s (a %s value)", name, v.Kind())
@@ -324,7 +327,7 @@ func (t *Thread) concatError(v Value, i int) {
 
 // longStringLen is the minimum length at which the result of a concatenation
 // gets spare capacity.
-const longStringLen = 256
+const minConcatLenForSpareCap = 256
 
 // joinStrings concatenates strings and numbers. It overwrites the numbers in
 // parts.
@@ -336,24 +339,24 @@ func (s *State) joinStrings(parts []Value) Value {
 	size := 0
 	for i, v := range parts {
 		if v.isNumber() {
-			s.SpendSteps(20)
+			s.ChargeExecutionSteps(20)
 			parts[i] = s.String(formatNumber(v.float()))
 		}
-		size += len(parts[i].str().text)
+		size += len(parts[i].asLuaString().text)
 	}
-	s.SpendSteps(10)
-	var small [longStringLen]byte
+	s.ChargeExecutionSteps(10)
+	var small [minConcatLenForSpareCap]byte
 	if size < len(small) {
 		n := 0
 		for _, v := range parts {
-			n += copy(small[n:], v.str().text)
+			n += copy(small[n:], v.asLuaString().text)
 		}
 		return s.Bytes(small[:n])
 	}
 	b := s.lastConcatBuf
-	if first := parts[0].str(); first == s.lastConcat && size <= cap(b) {
+	if first := parts[0].asLuaString(); first == s.lastConcatResult && size <= cap(b) {
 		s.chargeAllocation(stringSize + size - len(b))
-		s.SpendStepsForBytes(size - len(b))
+		s.ChargeStepsForBytes(size - len(b))
 		parts = parts[1:]
 	} else if len(first.text) > size/2 {
 		b = s.allocBytes(size + size/4)[:0]
@@ -361,9 +364,9 @@ func (s *State) joinStrings(parts []Value) Value {
 		b = s.allocBytes(size)[:0]
 	}
 	for _, v := range parts {
-		b = append(b, v.str().text...)
+		b = append(b, v.asLuaString().text...)
 	}
-	result := adoptString(b)
-	s.lastConcat, s.lastConcatBuf = result.str(), b
+	result := newStringNoCopy(b)
+	s.lastConcatResult, s.lastConcatBuf = result.asLuaString(), b
 	return result
 }

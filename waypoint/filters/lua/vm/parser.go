@@ -19,28 +19,28 @@ type UndeclaredReference struct {
 // A parser builds the syntax tree of a chunk.
 type parser struct {
 	lexer
-	function *functionNode
-	scope    []*variable // the visible variables, innermost last
+	currentFunction  *functionNode
+	visibleVariables []*variable // the visible variables, innermost last
 	// firstLocal is the index in scope of the current function's first
 	// variable.
-	firstLocal  int
-	depth       int
-	onReference func(UndeclaredReference) // may be nil
+	firstLocalIndex       int
+	nestingDepth          int
+	onUndeclaredReference func(UndeclaredReference) // may be nil
 }
 
-func (p *parser) reportReference(name string) {
-	if p.onReference != nil {
-		p.onReference(UndeclaredReference{p.previousTokenLine, name})
+func (p *parser) reportUndeclaredReference(name string) {
+	if p.onUndeclaredReference != nil {
+		p.onUndeclaredReference(UndeclaredReference{p.previousTokenLine, name})
 	}
 }
 
-func (p *parser) chargeNodeCost() {
-	p.t.ChargeTemporaryMemory(nodeSize)
-	p.t.SpendSteps(50)
+func (p *parser) chargeSyntaxNodeCost() {
+	p.thread.ChargeTemporaryMemory(syntaxNodeBytes)
+	p.thread.ChargeExecutionSteps(50)
 }
 
 func (p *parser) newExpr(e expr) *expr {
-	p.chargeNodeCost()
+	p.chargeSyntaxNodeCost()
 	if e.line == 0 {
 		e.line = p.previousTokenLine
 	}
@@ -57,7 +57,7 @@ func (p *parser) accept(t token) bool {
 
 func (p *parser) expect(t token) {
 	if !p.accept(t) {
-		p.fail("'%s' expected", t)
+		p.raiseSyntaxError("'%s' expected", t)
 	}
 }
 
@@ -66,13 +66,13 @@ func (p *parser) expect(t token) {
 // line. It raises a syntax error if the closing token is missing.
 func (p *parser) expectClosing(closing, opening token, line int) {
 	if p.token != closing && line != p.line {
-		p.fail("'%s' expected (to close '%s' at line %d)", closing, opening, line)
+		p.raiseSyntaxError("'%s' expected (to close '%s' at line %d)", closing, opening, line)
 	}
 	p.expect(closing)
 }
 
 func (p *parser) parseName() string {
-	name := p.text
+	name := p.tokenText
 	p.expect(tokenName)
 	return name
 }
@@ -84,15 +84,15 @@ func (p *parser) lookahead() token {
 	return ahead.token
 }
 
-func (p *parser) incDepth() {
-	if p.depth++; p.depth > maxSyntaxDepth {
-		p.fail("chunk has too many syntax levels")
+func (p *parser) incNestingDepth() {
+	if p.nestingDepth++; p.nestingDepth > maxSyntaxDepth {
+		p.raiseSyntaxError("chunk has too many syntax levels")
 	}
 }
 
 func (p *parser) newVariable(name string) *variable {
-	p.chargeNodeCost()
-	return &variable{name: name, owner: p.function}
+	p.chargeSyntaxNodeCost()
+	return &variable{name: name, declaringFunction: p.currentFunction}
 }
 
 // parseVariables parses a list of variable names. The variables are not visible
@@ -105,32 +105,33 @@ func (p *parser) parseVariables() []*variable {
 	return list
 }
 
-func (p *parser) declare(list ...*variable) {
-	if p.scope = append(p.scope, list...); len(p.scope)-p.firstLocal > maxLocals {
-		p.failAt(p.line, "function at line %d has more than %d local variables", p.function.line, maxLocals)
+func (p *parser) declareLocals(list ...*variable) {
+	if p.visibleVariables = append(p.visibleVariables, list...); len(p.visibleVariables)-p.firstLocalIndex > maxLocals {
+		p.raiseSyntaxErrorAt(p.line, "function at line %d has more than %d local variables",
+			p.currentFunction.line, maxLocals)
 	}
 }
 
 func (p *parser) resolveName(name string) *expr {
-	p.t.SpendSteps(len(p.scope) / 4)
-	for _, v := range slices.Backward(p.scope) {
+	p.thread.ChargeExecutionSteps(len(p.visibleVariables) / 4)
+	for _, v := range slices.Backward(p.visibleVariables) {
 		if v.name == name {
-			v.captured = v.captured || v.owner != p.function
+			v.capturedByClosure = v.capturedByClosure || v.declaringFunction != p.currentFunction
 			return p.newExpr(expr{kind: exprLocal, variable: v})
 		}
 	}
-	p.reportReference(name)
+	p.reportUndeclaredReference(name)
 	return p.newExpr(expr{kind: exprGlobal, text: name})
 }
 
 // parseChunk parses the whole source as the body of a function.
 func (p *parser) parseChunk() *functionNode {
-	p.function = &functionNode{variadic: true}
+	p.currentFunction = &functionNode{variadic: true}
 	p.next()
-	p.function.body = p.parseStatements()
-	p.function.endLine = p.previousTokenLine
+	p.currentFunction.body = p.parseStatements()
+	p.currentFunction.endLine = p.previousTokenLine
 	p.expect(tokenEOF)
-	return p.function
+	return p.currentFunction
 }
 
 func (p *parser) atBlockEnd() bool {
@@ -140,13 +141,13 @@ func (p *parser) atBlockEnd() bool {
 // parseStatements parses the statements of a block and leaves the block's
 // variables in scope.
 func (p *parser) parseStatements() []*stmt {
-	p.incDepth()
+	p.incNestingDepth()
 	var list []*stmt
 	for !p.atBlockEnd() {
 		if p.accept(";") {
 			continue
 		}
-		p.chargeNodeCost()
+		p.chargeSyntaxNodeCost()
 		s := &stmt{line: p.line}
 		p.parseStatement(s)
 		if list = append(list, s); s.kind == stmtReturn {
@@ -154,17 +155,17 @@ func (p *parser) parseStatements() []*stmt {
 			break
 		}
 	}
-	p.depth--
+	p.nestingDepth--
 	return list
 }
 
 // parseBlock parses a block in which the given variables are visible, and
 // appends it to s.blocks.
 func (p *parser) parseBlock(s *stmt, variables ...*variable) {
-	outer := len(p.scope)
-	p.declare(variables...)
+	outer := len(p.visibleVariables)
+	p.declareLocals(variables...)
 	s.blocks = append(s.blocks, p.parseStatements())
-	p.scope = p.scope[:outer]
+	p.visibleVariables = p.visibleVariables[:outer]
 }
 
 func (p *parser) parseStatement(s *stmt) {
@@ -191,11 +192,11 @@ func (p *parser) parseStatement(s *stmt) {
 		p.parseForHeader(s)
 		p.parseLoopBody(s, opening)
 	case p.accept("repeat"):
-		outer := len(p.scope)
+		outer := len(p.visibleVariables)
 		s.kind, s.blocks = stmtRepeat, [][]*stmt{p.parseStatements()}
 		p.expectClosing("until", opening, s.line)
 		s.values = []*expr{p.parseExpr()}
-		p.scope = p.scope[:outer]
+		p.visibleVariables = p.visibleVariables[:outer]
 	case p.accept("function"):
 		p.parseFunctionStatement(s)
 	case p.accept("local"):
@@ -209,7 +210,7 @@ func (p *parser) parseStatement(s *stmt) {
 	case p.accept("::"):
 		s.kind, s.label = stmtLabel, p.parseName()
 		p.expect("::")
-	case p.token == tokenName && p.text == "goto" && p.lookahead() == tokenName:
+	case p.token == tokenName && p.tokenText == "goto" && p.lookahead() == tokenName:
 		p.next()
 		s.kind, s.label = stmtGoto, p.parseName()
 	default:
@@ -231,12 +232,12 @@ func (p *parser) parseForHeader(s *stmt) {
 		if s.values = append(s.values, p.parseExpr()); p.accept(",") {
 			s.values = append(s.values, p.parseExpr())
 		} else {
-			s.values = append(s.values, p.newExpr(expr{value: Int(1)}))
+			s.values = append(s.values, p.newExpr(expr{constantValue: Int(1)}))
 		}
 	case p.accept("in"):
 		s.kind, s.values = stmtGenericFor, p.parseExprList()
 	default:
-		p.fail("'=' or 'in' expected")
+		p.raiseSyntaxError("'=' or 'in' expected")
 	}
 }
 
@@ -249,20 +250,20 @@ func (p *parser) parseFunctionStatement(s *stmt) {
 	if method {
 		target = p.parseField(target)
 	}
-	s.kind, s.targets, s.values = stmtAssign, []*expr{target}, []*expr{p.parseFunctionBody(s.line, method)}
+	s.kind, s.assignTargets, s.values = stmtAssign, []*expr{target}, []*expr{p.parseFunctionBody(s.line, method)}
 }
 
 func (p *parser) parseLocalStatement(s *stmt) {
 	if p.accept("function") {
 		s.kind, s.variables = stmtLocalFunction, []*variable{p.newVariable(p.parseName())}
-		p.declare(s.variables...)
+		p.declareLocals(s.variables...)
 		s.values = []*expr{p.parseFunctionBody(s.line, false)}
 		return
 	}
 	if s.kind, s.variables = stmtLocal, p.parseVariables(); p.accept("=") {
 		s.values = p.parseExprList()
 	}
-	p.declare(s.variables...)
+	p.declareLocals(s.variables...)
 }
 
 func (p *parser) parseCallOrAssignment(s *stmt) {
@@ -273,10 +274,10 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 	}
 	for s.kind = stmtAssign; ; e = p.parseSuffixedExpr() {
 		if e.kind != exprLocal && e.kind != exprGlobal && e.kind != exprIndex {
-			p.fail("syntax error")
+			p.raiseSyntaxError("syntax error")
 		}
-		if s.targets = append(s.targets, e); len(s.targets) > maxSyntaxDepth {
-			p.fail("too many variables in an assignment")
+		if s.assignTargets = append(s.assignTargets, e); len(s.assignTargets) > maxSyntaxDepth {
+			p.raiseSyntaxError("too many variables in an assignment")
 		}
 		if !p.accept(",") {
 			break
@@ -288,9 +289,9 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 }
 
 func (p *parser) parseFunctionBody(line int, method bool) *expr {
-	p.chargeNodeCost()
-	f, outer, first := &functionNode{line: line}, p.function, p.firstLocal
-	p.function, p.firstLocal = f, len(p.scope)
+	p.chargeSyntaxNodeCost()
+	f, outer, first := &functionNode{line: line}, p.currentFunction, p.firstLocalIndex
+	p.currentFunction, p.firstLocalIndex = f, len(p.visibleVariables)
 	if method {
 		f.params = append(f.params, p.newVariable("self"))
 	}
@@ -301,10 +302,10 @@ func (p *parser) parseFunctionBody(line int, method bool) *expr {
 		}
 	}
 	p.expect(")")
-	p.declare(f.params...)
+	p.declareLocals(f.params...)
 	f.body, f.endLine = p.parseStatements(), p.line
 	p.expectClosing("end", "function", line)
-	p.function, p.scope, p.firstLocal = outer, p.scope[:p.firstLocal], first
+	p.currentFunction, p.visibleVariables, p.firstLocalIndex = outer, p.visibleVariables[:p.firstLocalIndex], first
 	return p.newExpr(expr{kind: exprFunction, function: f})
 }
 
@@ -345,12 +346,12 @@ func precedence(t token) int {
 // parseOperatorExpr parses an expression with operators. It stops at a binary
 // operator whose precedence is not higher than the argument floor.
 func (p *parser) parseOperatorExpr(floor int) *expr {
-	p.incDepth()
+	p.incNestingDepth()
 	var e *expr
 	if operator := p.token; p.accept("not") || p.accept("-") || p.accept("#") {
 		e = p.parseOperatorExpr(unaryPrecedence)
-		if operator == "-" && e.value.isNumber() {
-			e.value = Number(-e.value.float())
+		if operator == "-" && e.constantValue.isNumber() {
+			e.constantValue = Number(-e.constantValue.float())
 		} else {
 			e = p.newExpr(expr{kind: exprUnary, operator: operator, left: e})
 		}
@@ -365,7 +366,7 @@ func (p *parser) parseOperatorExpr(floor int) *expr {
 		}
 		e = p.newExpr(expr{kind: exprBinary, operator: operator, left: e, right: p.parseOperatorExpr(level)})
 	}
-	p.depth--
+	p.nestingDepth--
 	return e
 }
 
@@ -374,14 +375,14 @@ func (p *parser) parseOperand() *expr {
 	switch line := p.line; p.token {
 	case "nil":
 	case "true", "false":
-		e.value = Bool(p.token == "true")
+		e.constantValue = Bool(p.token == "true")
 	case tokenNumber:
-		e.value = Number(p.number)
+		e.constantValue = Number(p.tokenNumber)
 	case tokenString:
-		e.kind, e.text = exprString, p.text
+		e.kind, e.text = exprString, p.tokenText
 	case "...":
-		if e.kind = exprVarargs; !p.function.variadic {
-			p.fail("cannot use '...' outside a vararg function")
+		if e.kind = exprVarargs; !p.currentFunction.variadic {
+			p.raiseSyntaxError("cannot use '...' outside a vararg function")
 		}
 	case "{":
 		return p.parseTable()
@@ -396,12 +397,14 @@ func (p *parser) parseOperand() *expr {
 }
 
 // parseKey parses a name that is used as a string key.
-func (p *parser) parseKey() *expr { return p.newExpr(expr{kind: exprString, text: p.parseName()}) }
+func (p *parser) parseNameAsStringKey() *expr {
+	return p.newExpr(expr{kind: exprString, text: p.parseName()})
+}
 
 func (p *parser) parseField(object *expr) *expr {
-	key := p.parseKey()
-	if object.kind == exprGlobal && p.onReference != nil {
-		p.reportReference(object.text + "." + key.text)
+	key := p.parseNameAsStringKey()
+	if object.kind == exprGlobal && p.onUndeclaredReference != nil {
+		p.reportUndeclaredReference(object.text + "." + key.text)
 	}
 	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
 }
@@ -417,7 +420,7 @@ func (p *parser) parseSuffixedExpr() *expr {
 		e = p.newExpr(expr{kind: exprParen, left: p.parseExpr()})
 		p.expectClosing(")", "(", line)
 	default:
-		p.fail("unexpected symbol")
+		p.raiseSyntaxError("unexpected symbol")
 	}
 	for {
 		switch {
@@ -427,8 +430,8 @@ func (p *parser) parseSuffixedExpr() *expr {
 			e = p.newExpr(expr{kind: exprIndex, left: e, right: p.parseExpr()})
 			p.expect("]")
 		case p.accept(":"):
-			method := p.parseKey()
-			p.reportReference(":" + method.text)
+			method := p.parseNameAsStringKey()
+			p.reportUndeclaredReference(":" + method.text)
 			e = p.parseCall(e, method)
 		case p.token == "(", p.token == "{", p.token == tokenString:
 			e = p.parseCall(e, nil)
@@ -443,19 +446,20 @@ func (p *parser) parseCall(callee, method *expr) *expr {
 	switch p.token {
 	case "(":
 		if p.line != p.previousTokenLine {
-			p.fail("ambiguous syntax (function call x new statement)")
+			p.raiseSyntaxError("ambiguous syntax (function call x new statement)")
 		}
 		if p.next(); p.token != ")" {
-			e.list = p.parseExprList()
+			e.subexprs = p.parseExprList()
 		}
 		p.expectClosing(")", "(", e.line)
 	case "{", tokenString:
-		e.list = []*expr{p.parseOperand()}
+		e.subexprs = []*expr{p.parseOperand()}
 	default:
-		p.fail("function arguments expected")
+		p.raiseSyntaxError("function arguments expected")
 	}
-	if callee.kind == exprGlobal && callee.text == "require" && len(e.list) > 0 && e.list[0].kind == exprString {
-		p.reportReference("require " + e.list[0].text)
+	if callee.kind == exprGlobal && callee.text == "require" && len(e.subexprs) > 0 &&
+		e.subexprs[0].kind == exprString {
+		p.reportUndeclaredReference("require " + e.subexprs[0].text)
 	}
 	return e
 }
@@ -470,10 +474,10 @@ func (p *parser) parseTable() *expr {
 			p.expect("]")
 			p.expect("=")
 		} else if p.token == tokenName && p.lookahead() == "=" {
-			key = p.parseKey()
+			key = p.parseNameAsStringKey()
 			p.next()
 		}
-		if e.list = append(e.list, key, p.parseExpr()); !p.accept(",") && !p.accept(";") {
+		if e.subexprs = append(e.subexprs, key, p.parseExpr()); !p.accept(",") && !p.accept(";") {
 			break
 		}
 	}

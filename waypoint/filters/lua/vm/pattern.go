@@ -7,12 +7,12 @@ import "strings"
 // limit on execution steps, so a pattern that takes exponential time aborts the
 // script.
 type patternMatcher struct {
-	t                    *Thread
-	text, pattern        string
-	depth                int
-	captureCount         int // how many captures have been opened
-	unchargedComparisons int // comparisons that have not been charged yet
-	captures             [maxCaptures]captureSpan
+	thread                     *Thread
+	text, pattern              string
+	recursionDepth             int
+	captureCount               int // how many captures have been opened
+	comparisonsSinceStepCharge int // comparisons that have not been charged yet
+	captures                   [maxCaptures]captureSpan
 }
 
 // These limits are the same as in LuaJIT. Exceeding them raises an error that
@@ -38,18 +38,18 @@ const noMatch = -1
 // matchAt matches the whole pattern at position s of the subject. It returns
 // the end of the match, or noMatch.
 func (p *patternMatcher) matchAt(s int) int {
-	p.captureCount, p.depth = 0, 0
+	p.captureCount, p.recursionDepth = 0, 0
 	return p.match(s, 0)
 }
 
 // match matches p.pattern[i:] against p.text[s:]. It returns the end of the
 // match, or noMatch.
 func (p *patternMatcher) match(s, i int) int {
-	if p.depth++; p.depth > maxMatchDepth {
-		p.t.Errorf("pattern too complex")
+	if p.recursionDepth++; p.recursionDepth > maxMatchDepth {
+		p.thread.Errorf("pattern too complex")
 	}
 	s = p.matchItems(s, i)
-	p.depth--
+	p.recursionDepth--
 	return s
 }
 
@@ -72,7 +72,7 @@ func (p *patternMatcher) matchItems(s, i int) int {
 			s, i = p.matchSpecialEscape(s, i)
 			continue
 		}
-		next := p.classEnd(i)
+		next := p.charClassEndIndex(i)
 		p.chargeComparisons((next - i) / 4)
 		class, repeat := p.pattern[i:next], byte(0)
 		if next < len(p.pattern) {
@@ -131,7 +131,7 @@ func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 
 func (p *patternMatcher) openCapture(s, i, kind int) int {
 	if p.captureCount == maxCaptures {
-		p.t.Errorf("too many captures")
+		p.thread.Errorf("too many captures")
 	}
 	p.captures[p.captureCount] = captureSpan{s, kind}
 	p.captureCount++
@@ -153,7 +153,7 @@ func (p *patternMatcher) closeCapture(s, i int) int {
 			return end
 		}
 	}
-	p.t.Errorf("invalid pattern capture")
+	p.thread.Errorf("invalid pattern capture")
 	return noMatch
 }
 
@@ -163,22 +163,22 @@ func (p *patternMatcher) matchSpecialEscape(s, i int) (end, next int) {
 	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
 	case 'b':
 		if len(rest) < 2 {
-			p.t.Errorf("unbalanced pattern")
+			p.thread.Errorf("unbalanced pattern")
 		}
 		return p.matchBalanced(s, rest[0], rest[1]), i + 4
 	case 'f':
 		if !strings.HasPrefix(rest, "[") {
-			p.t.Errorf("missing '[' after '%%f' in pattern")
+			p.thread.Errorf("missing '[' after '%%f' in pattern")
 		}
-		next = p.classEnd(i + 2)
-		if set := p.pattern[i+2 : next]; inSet(p.byteAt(s-1), set) || !inSet(p.byteAt(s), set) {
+		next = p.charClassEndIndex(i + 2)
+		if set := p.pattern[i+2 : next]; inBracketSet(p.byteAt(s-1), set) || !inBracketSet(p.byteAt(s), set) {
 			return noMatch, next
 		}
 		return s, next
 	}
 	k := int(p.pattern[i+1]) - '1'
 	if k < 0 || k >= p.captureCount || p.captures[k].to < 0 {
-		p.t.Errorf("invalid capture index")
+		p.thread.Errorf("invalid capture index")
 	}
 	again := p.text[p.captures[k].from:p.captures[k].to]
 	p.chargeComparisons(len(again) / 16)
@@ -218,11 +218,11 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 // classEnd returns the index just after the character class that starts at
 // index i of the pattern. A class is a single character, an escape such as %d,
 // or a set in brackets.
-func (p *patternMatcher) classEnd(i int) int {
+func (p *patternMatcher) charClassEndIndex(i int) int {
 	switch p.pattern[i] {
 	case '%':
 		if i+1 == len(p.pattern) {
-			p.t.Errorf("malformed pattern (ends with '%%')")
+			p.thread.Errorf("malformed pattern (ends with '%%')")
 		}
 		return i + 2
 	case '[':
@@ -237,7 +237,7 @@ func (p *patternMatcher) classEnd(i int) int {
 				i++
 			}
 		}
-		p.t.Errorf("malformed pattern (missing ']')")
+		p.thread.Errorf("malformed pattern (missing ']')")
 	}
 	return i + 1
 }
@@ -252,21 +252,21 @@ func (p *patternMatcher) matchesClassAt(s int, class string) bool {
 	case '.':
 		return true
 	case '%':
-		return inClass(c, class[1])
+		return inCharClass(c, class[1])
 	case '[':
-		return inSet(c, class)
+		return inBracketSet(c, class)
 	default:
 		return c == class[0]
 	}
 }
 
 // inSet reports whether c is in a set, which includes its brackets.
-func inSet(c byte, set string) bool {
+func inBracketSet(c byte, set string) bool {
 	set, negated := strings.CutPrefix(set[1:len(set)-1], "^")
 	for set != "" {
 		found, n := set[0] == c, 1
 		if set[0] == '%' && len(set) > 1 {
-			found, n = inClass(c, set[1]), 2
+			found, n = inCharClass(c, set[1]), 2
 		} else if len(set) > 2 && set[1] == '-' {
 			found, n = set[0] <= c && c <= set[2], 3
 		}
@@ -280,7 +280,7 @@ func inSet(c byte, set string) bool {
 
 // inClass reports whether c is in the class that a letter after % names. An
 // uppercase letter negates the class.
-func inClass(c, class byte) bool {
+func inCharClass(c, class byte) bool {
 	visible := c > ' ' && c < 0x7f
 	var found bool
 	switch toLowerASCII(class) {
@@ -317,22 +317,22 @@ func inClass(c, class byte) bool {
 func (p *patternMatcher) capture(k, s, end int) Value {
 	switch {
 	case k == 0 && p.captureCount == 0:
-		return p.t.String(p.text[s:end])
+		return p.thread.String(p.text[s:end])
 	case k >= p.captureCount:
-		p.t.Errorf("invalid capture index")
+		p.thread.Errorf("invalid capture index")
 	case p.captures[k].to == captureUnfinished:
-		p.t.Errorf("unfinished capture")
+		p.thread.Errorf("unfinished capture")
 	case p.captures[k].to == capturePosition:
 		return Int(p.captures[k].from + 1)
 	}
-	return p.t.String(p.text[p.captures[k].from:p.captures[k].to])
+	return p.thread.String(p.text[p.captures[k].from:p.captures[k].to])
 }
 
 // pushCaptures pushes the first n captures of the match from s to end, and
 // returns n.
 func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	for k := range n {
-		p.t.Push(p.capture(k, s, end))
+		p.thread.Push(p.capture(k, s, end))
 	}
 	return n
 }
@@ -340,23 +340,23 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 // chargeComparisons counts n character comparisons against the running script's
 // limit on execution steps. Two comparisons cost one step.
 func (p *patternMatcher) chargeComparisons(n int) {
-	p.unchargedComparisons += n
-	p.t.SpendSteps(p.unchargedComparisons / 2)
-	p.unchargedComparisons %= 2
+	p.comparisonsSinceStepCharge += n
+	p.thread.ChargeExecutionSteps(p.comparisonsSinceStepCharge / 2)
+	p.comparisonsSinceStepCharge %= 2
 }
 
 // search finds the first match at or after position s, or only at s if anchored
 // is true. end is noMatch if there is no match.
 func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
-	literal := p.firstLiteral()
+	literal := p.requiredFirstByte()
 	for ; s <= len(p.text); s++ {
 		if literal >= 0 && !anchored {
 			skip := strings.IndexByte(p.text[s:], byte(literal))
 			if skip < 0 {
-				p.t.SpendStepsForBytes(len(p.text) - s)
+				p.thread.ChargeStepsForBytes(len(p.text) - s)
 				break
 			}
-			p.t.SpendStepsForBytes(skip)
+			p.thread.ChargeStepsForBytes(skip)
 			s += skip
 		}
 		if end = p.matchAt(s); end != noMatch || anchored {
@@ -367,7 +367,7 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 }
 
 // firstLiteral returns the byte that every match starts with, or -1.
-func (p *patternMatcher) firstLiteral() int {
+func (p *patternMatcher) requiredFirstByte() int {
 	if p.pattern == "" || strings.IndexByte(patternSpecialChars+")", p.pattern[0]) >= 0 ||
 		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {
 		return -1

@@ -17,16 +17,16 @@ import (
 // expression of that type, and @N, @S and so on with a variable of that type.
 type programGenerator struct {
 	*rand.Rand
-	out       strings.Builder
-	scope     []scopedVariable
-	nameCount int
-	inLoop    bool
-	variadic  bool
+	source             strings.Builder
+	visibleVariables   []scopedVariable
+	nameCount          int
+	inLoop             bool
+	inVariadicFunction bool
 }
 
 type scopedVariable struct {
-	name string
-	kind byte
+	name       string
+	typeLetter byte
 }
 
 // expressionTemplates lists the expression templates for each type. The
@@ -163,38 +163,38 @@ gn, gs, ga = 5, "global", false
 
 // generateProgram returns the random program for a seed.
 func generateProgram(seed uint64) string {
-	g := &programGenerator{Rand: rand.New(rand.NewPCG(seed, 0)), variadic: true}
-	g.scope = []scopedVariable{
+	g := &programGenerator{Rand: rand.New(rand.NewPCG(seed, 0)), inVariadicFunction: true}
+	g.visibleVariables = []scopedVariable{
 		{"n", 'N'}, {"s", 'S'}, {"b", 'B'}, {"l", 'L'}, {"r", 'R'}, {"a", 'A'}, {"f", 'F'}, {"o", 'O'},
 		{"gn", 'N'}, {"gs", 'S'}, {"ga", 'A'},
 	}
-	g.out.WriteString(programPrelude)
+	g.source.WriteString(programPrelude)
 	g.writeLine(fmt.Sprint("suspend = ", g.IntN(2) == 0))
 	for range 8 + g.IntN(12) {
 		g.writeStatement(3)
 	}
 	g.writeLine("return n, s, b, l, r, a, o, gn, gs, ga, counter")
-	return g.out.String()
+	return g.source.String()
 }
 
-func pick[T any](g *programGenerator, list []T) T { return list[g.IntN(len(list))] }
+func pickRandom[T any](g *programGenerator, list []T) T { return list[g.IntN(len(list))] }
 
 var templatePlaceholder = regexp.MustCompile(`[$@][A-Za-z]`)
 
-func (g *programGenerator) expand(template string, depth int) string {
+func (g *programGenerator) expandTemplate(template string, depth int) string {
 	return templatePlaceholder.ReplaceAllStringFunc(template, func(p string) string {
 		kind := p[1]
 		switch simple := toLowerASCII(kind); {
 		case p[0] == '@':
 			return g.pickVariable(kind)
-		case kind == 'V' && g.variadic:
+		case kind == 'V' && g.inVariadicFunction:
 			return "..."
 		case kind == 'V':
 			return "pair(0)"
 		case kind != 'E' && (depth <= 0 || g.IntN(4) == 0):
 			kind = simple
 		}
-		return g.expand(pick(g, expressionTemplates[kind]), depth-1)
+		return g.expandTemplate(pickRandom(g, expressionTemplates[kind]), depth-1)
 	})
 }
 
@@ -202,8 +202,8 @@ func (g *programGenerator) expand(template string, depth int) string {
 // prefers recently declared variables.
 func (g *programGenerator) pickVariable(kind byte) string {
 	var name string
-	for _, v := range slices.Backward(g.scope) {
-		if v.kind == kind {
+	for _, v := range slices.Backward(g.visibleVariables) {
+		if v.typeLetter == kind {
 			if name = v.name; g.IntN(2) == 0 {
 				break
 			}
@@ -213,7 +213,7 @@ func (g *programGenerator) pickVariable(kind byte) string {
 }
 
 func (g *programGenerator) writeLine(template string) {
-	g.out.WriteString(g.expand(template, 3) + "\n")
+	g.source.WriteString(g.expandTemplate(template, 3) + "\n")
 }
 
 // newVariable returns a variable of the given type that is not in scope yet.
@@ -228,15 +228,15 @@ func (g *programGenerator) newVariable(kind byte) scopedVariable {
 // writeBlock writes a block of random statements in which the given variables
 // are in scope. The lines in the argument end follow the statements.
 func (g *programGenerator) writeBlock(depth int, variables []scopedVariable, end ...string) {
-	outer := len(g.scope)
-	g.scope = append(g.scope, variables...)
+	outer := len(g.visibleVariables)
+	g.visibleVariables = append(g.visibleVariables, variables...)
 	for range 1 + g.IntN(4) {
 		g.writeStatement(depth - 1)
 	}
 	for _, line := range end {
 		g.writeLine(line)
 	}
-	g.scope = g.scope[:outer]
+	g.visibleVariables = g.visibleVariables[:outer]
 }
 
 func (g *programGenerator) writeLoop(depth int, header, end string, variables ...scopedVariable) {
@@ -251,16 +251,16 @@ func (g *programGenerator) writeLoop(depth int, header, end string, variables ..
 // two string arguments are the source code to write in front of the function
 // and after it.
 func (g *programGenerator) writeFunction(depth int, before, after string) {
-	inLoop, variadic := g.inLoop, g.variadic
-	g.inLoop, g.variadic = false, g.IntN(2) == 0
+	inLoop, variadic := g.inLoop, g.inVariadicFunction
+	g.inLoop, g.inVariadicFunction = false, g.IntN(2) == 0
 	first, number, text := g.newVariable('A'), g.newVariable('N'), g.newVariable('S')
-	rest := map[bool]string{true: ", ..."}[g.variadic]
+	rest := map[bool]string{true: ", ..."}[g.inVariadicFunction]
 	g.writeLine(fmt.Sprintf("%s(%s, %s, %s%s) tick()", before, first.name, number.name, text.name, rest))
 	g.writeLine(fmt.Sprintf("%[1]s = tonumber(%[1]s) or 2; if type(%[2]s) ~= 'string' then %[2]s = 'arg' end",
 		number.name, text.name))
-	result := pick(g, []string{"", "return", "return $M", "return $M", "return $A"})
+	result := pickRandom(g, []string{"", "return", "return $M", "return $M", "return $A"})
 	g.writeBlock(depth, []scopedVariable{first, number, text}, result)
-	g.inLoop, g.variadic = inLoop, variadic
+	g.inLoop, g.inVariadicFunction = inLoop, variadic
 	g.writeLine("end" + after)
 }
 
@@ -283,10 +283,10 @@ func (g *programGenerator) writeStatement(depth int) {
 	case 2:
 		i := g.newVariable('N')
 		g.writeLoop(depth,
-			"for "+i.name+" = "+pick(g, []string{"1, 3", "$i, 3, 2", "3, $i, -2", "0, 1, 0.5"})+" do", "end", i)
+			"for "+i.name+" = "+pickRandom(g, []string{"1, 3", "$i, 3, 2", "3, $i, -2", "0, 1, 0.5"})+" do", "end", i)
 	case 3:
 		i, v := g.newVariable('N'), g.newVariable('A')
-		iterator := pick(g, []string{
+		iterator := pickRandom(g, []string{
 			"ipairs({$A, $A})", "ipairs($L)", "function(_, i) if i < 2 then return i + 1, i end end, nil, 0",
 		})
 		g.writeLoop(depth, fmt.Sprintf("for %s, %s in %s do", i.name, v.name, iterator), "end", i, v)
@@ -309,7 +309,7 @@ func (g *programGenerator) writeStatement(depth int) {
 	case 9, 10:
 		fn := scopedVariable{fmt.Sprint("f", g.nameCount), 'F'}
 		g.writeFunction(depth, "local function "+fn.name, "")
-		g.scope = append(g.scope, fn)
+		g.visibleVariables = append(g.visibleVariables, fn)
 		g.writeLine("out(" + fn.name + "($M))")
 	case 11:
 		g.writeFunction(depth, "out(pcall(function", ", $M))")
@@ -323,10 +323,10 @@ func (g *programGenerator) writeStatement(depth int) {
 			g.writeLine("if $B then break end")
 		}
 	case 15, 16, 17, 18:
-		v := g.newVariable(pick(g, []byte("NNSSBLROAA")))
-		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.kind))
-		g.scope = append(g.scope, v)
+		v := g.newVariable(pickRandom(g, []byte("NNSSBLROAA")))
+		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.typeLetter))
+		g.visibleVariables = append(g.visibleVariables, v)
 	default:
-		g.writeLine(pick(g, simpleStatements))
+		g.writeLine(pickRandom(g, simpleStatements))
 	}
 }

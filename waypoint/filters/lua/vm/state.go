@@ -23,7 +23,7 @@ type Error struct {
 	AbortReason error
 	// Unsupported is true if the script used a feature of LuaJIT that this
 	// interpreter does not provide.
-	Unsupported bool
+	IsUnsupportedFeature bool
 
 	value    Value
 	position string // the position in the script at which the task was aborted
@@ -61,25 +61,25 @@ type State struct {
 	// Print receives the output of print and io.write. It may be nil.
 	Print func(t *Thread, text string)
 
-	globals        *Table
-	typeMetatables [kindCell]*Table  // the metatables that all values of a type share
-	eventNames     [eventCount]Value // the names of metamethods
-	oneByteStrings [256]*luaString   // strings of one byte
-	random         *rand.PCG
+	globals         *Table
+	typeMetatables  [kindUpvalueCell]*Table // the metatables that all values of a type share
+	metamethodNames [metaEventCount]Value   // the names of metamethods
+	oneByteStrings  [256]*luaString         // strings of one byte
+	random          *rand.PCG
 
 	// These fields belong to the task that is running.
 	runningThread  *Thread // nil if no task is running
 	remainingSteps int     // steps that the task has left
 	goStackDepth   int     // how many interpreter loops are on the Go stack
 
-	tasks         *Thread // the list of open tasks
-	spareTask     *Thread // a closed task, for reuse
-	spareGrayList []Value // for reuse by measure
+	openRootThreads    *Thread // the list of open tasks
+	reusableRootThread *Thread // a closed task, for reuse
+	reusableGCGrayList []Value // for reuse by measure
 
 	// lastConcat is the result of the last long concatenation, and
 	// lastConcatBuf is its backing memory. See [State.joinStrings].
-	lastConcat    *luaString
-	lastConcatBuf []byte
+	lastConcatResult *luaString
+	lastConcatBuf    []byte
 }
 
 // New returns a State with the standard library. It reserves its memory from
@@ -87,8 +87,8 @@ type State struct {
 func New(budget Budget) *State {
 	s := &State{memoryAccount: memoryAccount{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
-	for e := range eventCount {
-		s.eventNames[e] = s.String(e.String())
+	for e := range metaEventCount {
+		s.metamethodNames[e] = s.String(e.String())
 	}
 	s.openLibraries()
 	return s
@@ -103,11 +103,11 @@ func (s *State) Close() { s.setReservation(0) }
 
 // bytesPerStep is the number of bytes that can be copied or compared in about
 // the time of one instruction.
-const bytesPerStep = 32
+const bytesPerExecutionStep = 32
 
 // SpendSteps counts n execution steps against the running script's step limit,
 // which bounds its CPU time. It aborts the script if the limit is exceeded.
-func (s *State) SpendSteps(n int) {
+func (s *State) ChargeExecutionSteps(n int) {
 	if s.remainingSteps -= n; s.remainingSteps < 0 && s.runningThread != nil {
 		Abort(ErrStepLimit)
 	}
@@ -115,44 +115,44 @@ func (s *State) SpendSteps(n int) {
 
 // SpendStepsForBytes counts the cost of copying or comparing n bytes against
 // the running script's limit on execution steps.
-func (s *State) SpendStepsForBytes(n int) { s.SpendSteps(n / bytesPerStep) }
+func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesPerExecutionStep) }
 
 // spendStepsForCompare counts the cost of comparing v with another value
 // against the running script's limit on execution steps.
-func (s *State) spendStepsForCompare(v Value) {
-	if o := v.str(); o != nil {
-		s.SpendStepsForBytes(len(o.text))
+func (s *State) chargeStepsForCompare(v Value) {
+	if o := v.asLuaString(); o != nil {
+		s.ChargeStepsForBytes(len(o.text))
 	}
 }
 
 // GrantSteps raises the running script's limit on execution steps by n.
-func (s *State) GrantSteps(n int) { s.remainingSteps += n }
+func (s *State) RaiseStepLimit(n int) { s.remainingSteps += n }
 
 // NewTask returns a new task, which is a top-level Lua thread on which Go code
 // can run a Lua function. The argument is an arbitrary value that library
 // functions can retrieve with [Thread.HostData]. The caller must close the
 // task.
-func (s *State) NewTask(host any) *Thread {
-	t := s.spareTask
-	if s.spareTask = nil; t == nil {
+func (s *State) NewRootThread(host any) *Thread {
+	t := s.reusableRootThread
+	if s.reusableRootThread = nil; t == nil {
 		t = &Thread{State: s}
-		t.task = t
+		t.rootThread = t
 	}
-	t.hostData, t.status, t.nextTask = host, statusSuspended, s.tasks
-	if s.tasks != nil {
-		s.tasks.previousTask = t
+	t.hostData, t.status, t.nextRootThread = host, statusSuspended, s.openRootThreads
+	if s.openRootThreads != nil {
+		s.openRootThreads.previousRootThread = t
 	}
-	s.tasks = t
+	s.openRootThreads = t
 	return t
 }
 
 // HostData returns the value that was passed to [State.NewTask] when t, or the
 // top-level thread that resumed the coroutine t, was created.
-func (t *Thread) HostData() any { return t.task.hostData }
+func (t *Thread) HostData() any { return t.rootThread.hostData }
 
 // IsTask reports whether t is a top-level thread created by [State.NewTask]
 // rather than a coroutine created by the script.
-func (t *Thread) IsTask() bool { return t.task == t }
+func (t *Thread) IsRootThread() bool { return t.rootThread == t }
 
 // Resume starts the top-level Lua thread t or continues it after a yield, and
 // lets it run for the given number of execution steps. The callback pushes
@@ -167,7 +167,7 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	t.allocatedBytes += s.totalAllocatedBytes
 	if err != nil {
 		if err.AbortReason != nil && err.position == "" {
-			err.position = t.position()
+			err.position = t.errorPositionPrefix()
 		}
 		return false, err
 	}
@@ -179,36 +179,36 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 func (t *Thread) RunUnlocked(f func()) {
 	s := t.State
 	steps, depth := s.remainingSteps, s.goStackDepth
-	t.task.allocatedBytes += s.totalAllocatedBytes
+	t.rootThread.allocatedBytes += s.totalAllocatedBytes
 	s.runningThread = nil
 	s.Unlock()
 	defer func() {
 		s.Lock()
 		s.runningThread, s.remainingSteps, s.goStackDepth = t, steps, depth
-		t.task.allocatedBytes -= s.totalAllocatedBytes
+		t.rootThread.allocatedBytes -= s.totalAllocatedBytes
 	}()
 	f()
 }
 
 // CloseTask ends a task and releases the memory that only it was using.
-func (s *State) CloseTask(t *Thread) {
-	if t.nextTask != nil {
-		t.nextTask.previousTask = t.previousTask
+func (s *State) CloseRootThread(t *Thread) {
+	if t.nextRootThread != nil {
+		t.nextRootThread.previousRootThread = t.previousRootThread
 	}
-	if t.previousTask != nil {
-		t.previousTask.nextTask = t.nextTask
+	if t.previousRootThread != nil {
+		t.previousRootThread.nextRootThread = t.nextRootThread
 	} else {
-		s.tasks = t.nextTask
+		s.openRootThreads = t.nextRootThread
 	}
-	s.closedTaskBytes += t.allocatedBytes
+	s.closedThreadBytes += t.allocatedBytes
 	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.visibleToScript
-	*t = Thread{State: s, task: t, status: statusDead}
+	*t = Thread{State: s, rootThread: t, status: statusDead}
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
 		clear(stack)
 		clear(frames)
-		t.stack, t.frames, s.spareTask = stack, frames[:0], t
+		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
 	}
-	if s.closedTaskBytes > max(s.reachableBytes/4, unreservedSlackBytes) || s.reservedBytes == 0 {
+	if s.closedThreadBytes > max(s.reachableBytes/4, unreservedSlackBytes) || s.reservedBytes == 0 {
 		s.measureReachableMemory()
 		// If this fails, so does the next task that allocates.
 		s.adjustReservation(s.reachableBytes)

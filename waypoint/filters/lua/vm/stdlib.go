@@ -10,7 +10,7 @@ import (
 type Library map[string]NativeFunc
 
 // register adds the functions of a library to a table.
-func (s *State) register(t *Table, library Library) {
+func (s *State) registerLibrary(t *Table, library Library) {
 	for _, name := range slices.Sorted(maps.Keys(library)) {
 		s.SetField(t, name, s.NewFunction(library[name]))
 	}
@@ -19,7 +19,7 @@ func (s *State) register(t *Table, library Library) {
 // NewLibrary returns a table with the functions of a library.
 func (s *State) NewLibrary(library Library) *Table {
 	t := s.NewTable(0, len(library))
-	s.register(t, library)
+	s.registerLibrary(t, library)
 	return t
 }
 
@@ -41,11 +41,11 @@ func (s *State) openLibraries() {
 	define("io", s.newIOLibrary())
 	define("package", s.newPackageLibrary(loaded))
 	s.typeMetatables[KindString] = s.NewTable(0, 1)
-	s.Set(s.typeMetatables[KindString], s.eventNames[eventIndex],
+	s.Set(s.typeMetatables[KindString], s.metamethodNames[eventIndex],
 		define("string", s.NewLibrary(stringLibrary())).Value())
 	for _, feature := range unsupportedFunctions() {
 		table := s.globals
-		for _, name := range strings.Fields(feature.names) {
+		for _, name := range strings.Fields(feature.functionNames) {
 			field := name
 			if library, rest, ok := strings.Cut(name, "."); ok {
 				table, field = s.globals.Field(library).Table(), rest
@@ -58,7 +58,7 @@ func (s *State) openLibraries() {
 	}
 }
 
-type unsupportedFeature struct{ names, reason string }
+type unsupportedFeature struct{ functionNames, reason string }
 
 // unsupportedFunctions lists the LuaJIT functions that raise an error in this
 // interpreter. They are still defined, because libraries often store them
@@ -81,7 +81,7 @@ func unsupportedFunctions() [4]unsupportedFeature {
 
 // Unsupported returns a message if r refers to a part of LuaJIT that is not
 // available, and "" otherwise.
-func (r UndeclaredReference) Unsupported() string {
+func (r UndeclaredReference) UnsupportedMessage() string {
 	if module, ok := strings.CutPrefix(r.Name, "require "); ok {
 		if slices.Contains(strings.Fields(builtinModules), module) {
 			return ""
@@ -95,7 +95,7 @@ func (r UndeclaredReference) Unsupported() string {
 		return ""
 	}
 	for _, feature := range unsupportedFunctions() {
-		if slices.Contains(strings.Fields(feature.names), r.Name) {
+		if slices.Contains(strings.Fields(feature.functionNames), r.Name) {
 			return r.Name + " is not supported: " + feature.reason
 		}
 	}
@@ -118,7 +118,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 		s.SetField(preload, "table."+name, s.NewFunction(func(t *Thread) int {
 			t.Push(t.NewFunction(f))
 			if table := loaded.Field("table").Table(); table != nil {
-				t.SetField(table, name, t.stack[t.top-1])
+				t.SetField(table, name, t.stack[t.stackTop-1])
 			}
 			return 1
 		}, loaded.Value()))
@@ -178,10 +178,10 @@ func defineModule(t *Thread, loaded *Table) int {
 
 func packageSeeAll(t *Thread) int {
 	m := t.CheckTable(1)
-	if m.meta == nil {
-		m.meta = t.NewTable(0, 1)
+	if m.metatable == nil {
+		m.metatable = t.NewTable(0, 1)
 	}
-	t.Set(m.meta, t.eventNames[eventIndex], t.globals.Value())
+	t.Set(m.metatable, t.metamethodNames[eventIndex], t.globals.Value())
 	return 0
 }
 
@@ -190,7 +190,7 @@ func packageSeeAll(t *Thread) int {
 func (s *State) newIOLibrary() *Table {
 	write := func(first int) NativeFunc {
 		return func(t *Thread) int {
-			b := stringBuilder{t: t}
+			b := stringBuilder{thread: t}
 			for i := first; i <= t.argCount; i++ {
 				b.write(t.CheckString(i))
 			}
@@ -216,7 +216,7 @@ func (t *Thread) print(text string) {
 func debugLibrary() Library {
 	return Library{
 		"getmetatable": func(t *Thread) int {
-			if meta := t.metatable(t.CheckAny(1)); meta != nil {
+			if meta := t.metatable(t.CheckArgPresent(1)); meta != nil {
 				return t.Return(meta.Value())
 			}
 			return t.Return(Value{})
@@ -224,9 +224,9 @@ func debugLibrary() Library {
 		"setmetatable": func(t *Thread) int {
 			switch v, meta := t.Arg(1), t.Arg(2).Table(); v.Kind() {
 			case KindTable:
-				v.Table().meta = meta
+				v.Table().metatable = meta
 			case KindUserdata:
-				v.Userdata().Meta = meta
+				v.Userdata().Metatable = meta
 			case KindFalse, KindTrue:
 				t.typeMetatables[KindFalse], t.typeMetatables[KindTrue] = meta, meta
 			default:
@@ -259,7 +259,7 @@ func debugGetInfo(t *Thread) int {
 	}
 	what, source, defined := "C", "[C]", -1
 	if p := fn.proto; p != nil {
-		if what, source, defined = "Lua", p.chunkName, p.line; defined == 0 {
+		if what, source, defined = "Lua", p.chunkName, p.definitionLine; defined == 0 {
 			what = "main"
 		}
 	}
@@ -280,7 +280,7 @@ func debugTraceback(t *Thread) int {
 	if other := t.Arg(1).thread(); other != nil {
 		of, arg, level = other, 2, 0
 	}
-	b := stringBuilder{t: t}
+	b := stringBuilder{thread: t}
 	if message, ok := t.Arg(arg).AsString(); ok {
 		b.write(message)
 		b.write("\n")
@@ -294,7 +294,7 @@ func debugTraceback(t *Thread) int {
 			b.write("\n\t...")
 			level = len(of.frames) - tail
 		}
-		where, name := of.positionAt(level), of.operandName(level+1, 0)
+		where, name := of.errorPositionPrefixAt(level), of.operandName(level+1, 0)
 		if where == "" {
 			where = "[C]: "
 		}

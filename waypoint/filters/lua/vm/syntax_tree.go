@@ -7,10 +7,10 @@ import "unsafe"
 
 // A variable is a local variable or a parameter.
 type variable struct {
-	name     string
-	owner    *functionNode
-	captured bool // it is stored in a cell
-	register int  // set by the compiler
+	name              string
+	declaringFunction *functionNode
+	capturedByClosure bool // it is stored in a cell
+	register          int  // set by the compiler
 }
 
 type functionNode struct {
@@ -38,15 +38,15 @@ const (
 )
 
 type expr struct {
-	kind        exprKind
-	line        int
-	operator    token
-	text        string
-	value       Value
-	left, right *expr
-	list        []*expr
-	variable    *variable
-	function    *functionNode
+	kind          exprKind
+	line          int
+	operator      token
+	text          string
+	constantValue Value
+	left, right   *expr
+	subexprs      []*expr
+	variable      *variable
+	function      *functionNode
 }
 
 // isMultiValue reports whether e can have any number of values.
@@ -73,14 +73,14 @@ const (
 )
 
 type stmt struct {
-	kind            stmtKind
-	line            int
-	label           string
-	variables       []*variable
-	targets, values []*expr
-	blocks          [][]*stmt
+	kind                  stmtKind
+	line                  int
+	label                 string
+	variables             []*variable
+	assignTargets, values []*expr
+	blocks                [][]*stmt
 }
 
 // nodeSize is the memory charged for each syntax tree node while a chunk is
 // compiled, in bytes. It includes the code that is generated for the node.
-const nodeSize = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32
+const syntaxNodeBytes = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32

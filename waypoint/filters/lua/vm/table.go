@@ -14,12 +14,12 @@ type Table struct {
 	array []Value
 	// entries keeps the key of a removed value until the next rehash, so that a
 	// traversal can continue from it.
-	entries []tableEntry
+	hashEntries []tableEntry
 	// hashIndex is an open-addressing hash table whose elements are positions
 	// in entries, plus one. It is nil if entries is short enough for a linear
 	// search.
 	hashIndex       []int32
-	meta            *Table
+	metatable       *Table
 	numericKeyCount int32 // how many keys in entries are numbers
 	gcMark          uint32
 }
@@ -31,13 +31,13 @@ type tableEntry struct {
 
 // maxLinearEntries is the largest number of entries that are searched without
 // an index.
-const maxLinearEntries = 8
+const maxLinearSearchEntries = 8
 
 // NewTable returns an empty table with capacity for the given number of array
 // elements and other entries.
 func (s *State) NewTable(array, entries int) *Table {
-	s.chargeAllocation(tableSize + array*valueSize + entriesSize(entries))
-	s.SpendStepsForBytes(array*valueSize + entries*tableEntrySize)
+	s.chargeAllocation(tableSize + array*valueSize + hashPartBytes(entries))
+	s.ChargeStepsForBytes(array*valueSize + entries*tableEntrySize)
 	t := &Table{}
 	if array > 0 {
 		t.array = make([]Value, 0, array)
@@ -49,29 +49,29 @@ func (s *State) NewTable(array, entries int) *Table {
 }
 
 func hashIndexLen(entries int) int {
-	if entries <= maxLinearEntries {
+	if entries <= maxLinearSearchEntries {
 		return 0
 	}
 	return 1 << bits.Len(uint(entries+entries/2))
 }
 
-func entriesSize(entries int) int { return entries*tableEntrySize + 4*hashIndexLen(entries) }
+func hashPartBytes(entries int) int { return entries*tableEntrySize + 4*hashIndexLen(entries) }
 
 func hashOf(key Value) uint32 {
-	if s := key.str(); s != nil {
+	if s := key.asLuaString(); s != nil {
 		return s.cachedHash()
 	}
 	if key.isNumber() && key.float() == 0 {
 		return 0 // 0 and -0 are the same key.
 	}
-	return uint32(maphash.Comparable(hashSeed, key.n^uint64(uintptr(key.p))))
+	return uint32(maphash.Comparable(hashSeed, key.kindOrNumberBits^uint64(uintptr(key.objectPtr))))
 }
 
 // findEntry returns the position of key in entries, or -1.
 func (t *Table) findEntry(key Value, hash uint32) int {
 	if t.hashIndex == nil {
-		for i := range t.entries {
-			if e := &t.entries[i]; e.hash == hash && rawEqual(e.key, key) {
+		for i := range t.hashEntries {
+			if e := &t.hashEntries[i]; e.hash == hash && rawEqual(e.key, key) {
 				return i
 			}
 		}
@@ -80,7 +80,7 @@ func (t *Table) findEntry(key Value, hash uint32) int {
 	mask := uint32(len(t.hashIndex) - 1)
 	for slot := hash & mask; t.hashIndex[slot] != 0; slot = (slot + 1) & mask {
 		i := int(t.hashIndex[slot] - 1)
-		if e := &t.entries[i]; e.hash == hash && rawEqual(e.key, key) {
+		if e := &t.hashEntries[i]; e.hash == hash && rawEqual(e.key, key) {
 			return i
 		}
 	}
@@ -102,9 +102,9 @@ func (t *Table) Get(key Value) Value {
 	if i, ok := arrayIndex(key, len(t.array)); ok {
 		return t.array[i]
 	}
-	if len(t.entries) > 0 {
+	if len(t.hashEntries) > 0 {
 		if i := t.findEntry(key, hashOf(key)); i >= 0 {
-			return t.entries[i].value
+			return t.hashEntries[i].value
 		}
 	}
 	return Value{}
@@ -121,7 +121,7 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 	if i, ok := arrayIndex(key, len(table.array)); ok {
 		position = i + 1
 	} else if !key.IsNil() {
-		t.spendStepsForCompare(key)
+		t.chargeStepsForCompare(key)
 		i := table.findEntry(key, hashOf(key))
 		// The array shrinks when a traversal removes its last element.
 		if _, trimmed := arrayIndex(key, cap(table.array)); i < 0 && !trimmed {
@@ -135,8 +135,8 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 		}
 		t.remainingSteps--
 	}
-	for i := position - len(table.array); i < len(table.entries); i++ {
-		if e := &table.entries[i]; !e.value.IsNil() {
+	for i := position - len(table.array); i < len(table.hashEntries); i++ {
+		if e := &table.hashEntries[i]; !e.value.IsNil() {
 			return e.key, e.value
 		}
 		t.remainingSteps--
@@ -170,18 +170,18 @@ func (s *State) Set(t *Table, key, v Value) {
 		case ok:
 			t.array = append(t.array, v)
 			if t.numericKeyCount > 0 {
-				t.removeKey(key)
-				s.moveToArray(t)
+				t.removeNumericKey(key)
+				s.moveEntriesToArrayPart(t)
 			}
 			return
 		}
 		hash := hashOf(key)
 		switch i := t.findEntry(key, hash); {
 		case i >= 0:
-			t.entries[i].value = v
+			t.hashEntries[i].value = v
 		case v.IsNil():
-		case len(t.entries) == cap(t.entries):
-			s.growEntries(t, 1)
+		case len(t.hashEntries) == cap(t.hashEntries):
+			s.growHashPart(t, 1)
 			continue
 		default:
 			t.insert(tableEntry{key, v, hash})
@@ -207,7 +207,7 @@ func (s *State) setConstructorItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
 	}
-	s.SpendSteps(len(values))
+	s.ChargeExecutionSteps(len(values))
 	for i, v := range values {
 		s.setConstructorItem(t, first+i, v)
 	}
@@ -225,13 +225,13 @@ func (t *Table) trimArray() {
 // removeKey deletes a numeric key from the hash part of the table and returns
 // its value. Unlike assigning nil, it does not keep the key for traversals that
 // are in progress.
-func (t *Table) removeKey(key Value) Value {
+func (t *Table) removeNumericKey(key Value) Value {
 	i := t.findEntry(key, hashOf(key))
 	if i < 0 {
 		return Value{}
 	}
-	v := t.entries[i].value
-	t.entries[i].key, t.entries[i].value = Value{}, Value{}
+	v := t.hashEntries[i].value
+	t.hashEntries[i].key, t.hashEntries[i].value = Value{}, Value{}
 	t.numericKeyCount--
 	return v
 }
@@ -240,10 +240,10 @@ func (t *Table) removeKey(key Value) Value {
 // long as their integer keys continue the array. It checks the memory limit
 // last, because exceeding the limit aborts the script and must leave the table
 // consistent.
-func (s *State) moveToArray(t *Table) {
+func (s *State) moveEntriesToArrayPart(t *Table) {
 	capacity := cap(t.array)
 	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {
-		t.array = append(t.array, t.removeKey(key))
+		t.array = append(t.array, t.removeNumericKey(key))
 	}
 	if cap(t.array) > capacity {
 		s.chargeAllocation(cap(t.array) * valueSize)
@@ -264,7 +264,7 @@ func (s *State) growArray(t *Table) {
 		s.resizeArray(t, max(2*len(t.array), 4))
 		return
 	}
-	s.growEntries(t, used)
+	s.growHashPart(t, used)
 	old := t.array
 	t.array = nil
 	for i, v := range old {
@@ -272,7 +272,7 @@ func (s *State) growArray(t *Table) {
 			t.insert(tableEntry{key, v, hashOf(key)})
 		}
 	}
-	s.moveToArray(t)
+	s.moveEntriesToArrayPart(t)
 }
 
 func (s *State) resizeArray(t *Table, capacity int) {
@@ -281,21 +281,21 @@ func (s *State) resizeArray(t *Table, capacity int) {
 }
 
 // growEntries drops removed keys and makes room for at least n more entries.
-func (s *State) growEntries(t *Table, n int) {
+func (s *State) growHashPart(t *Table, n int) {
 	used := 0
-	for i := range t.entries {
-		if !t.entries[i].value.IsNil() {
+	for i := range t.hashEntries {
+		if !t.hashEntries[i].value.IsNil() {
 			used++
 		}
 	}
 	capacity := max(2*used, used+n, 4)
-	s.chargeAllocation(entriesSize(capacity))
+	s.chargeAllocation(hashPartBytes(capacity))
 	t.rehash(capacity)
 }
 
 func (t *Table) rehash(capacity int) {
-	old := t.entries
-	t.entries, t.hashIndex, t.numericKeyCount = make([]tableEntry, 0, capacity), nil, 0
+	old := t.hashEntries
+	t.hashEntries, t.hashIndex, t.numericKeyCount = make([]tableEntry, 0, capacity), nil, 0
 	if n := hashIndexLen(capacity); n > 0 {
 		t.hashIndex = make([]int32, n)
 	}
@@ -308,7 +308,7 @@ func (t *Table) rehash(capacity int) {
 
 // insert adds a key that is not in the table. There must be capacity for it.
 func (t *Table) insert(e tableEntry) {
-	t.entries = append(t.entries, e)
+	t.hashEntries = append(t.hashEntries, e)
 	if e.key.isNumber() {
 		t.numericKeyCount++
 	}
@@ -318,6 +318,6 @@ func (t *Table) insert(e tableEntry) {
 		for t.hashIndex[slot] != 0 {
 			slot = (slot + 1) & mask
 		}
-		t.hashIndex[slot] = int32(len(t.entries))
+		t.hashIndex[slot] = int32(len(t.hashEntries))
 	}
 }

@@ -12,8 +12,8 @@ import (
 // value has its Kind in n and its object, if any, in p. Unlike an interface,
 // this layout stores a number without allocating.
 type Value struct {
-	p unsafe.Pointer
-	n uint64
+	objectPtr        unsafe.Pointer
+	kindOrNumberBits uint64
 }
 
 // numberTag is never read or written. Only its address is used.
@@ -33,7 +33,7 @@ const (
 	KindFunction
 	KindUserdata
 	KindThread
-	kindCell // a captured local variable; scripts never see one
+	kindUpvalueCell // a captured local variable; scripts never see one
 )
 
 // String returns the name that Lua's type function uses.
@@ -52,9 +52,9 @@ func Int(n int) Value { return Number(float64(n)) }
 // Bool returns b as a Value.
 func Bool(b bool) Value {
 	if b {
-		return Value{n: uint64(KindTrue)}
+		return Value{kindOrNumberBits: uint64(KindTrue)}
 	}
-	return Value{n: uint64(KindFalse)}
+	return Value{kindOrNumberBits: uint64(KindFalse)}
 }
 
 // Kind returns the type of v.
@@ -62,37 +62,39 @@ func (v Value) Kind() Kind {
 	if v.isNumber() {
 		return KindNumber
 	}
-	return Kind(v.n)
+	return Kind(v.kindOrNumberBits)
 }
 
 // IsNil reports whether v is nil.
 func (v Value) IsNil() bool { return v == Value{} }
 
 // Truthy reports whether v is neither nil nor false.
-func (v Value) Truthy() bool { return v.p != nil || v.n == uint64(KindTrue) }
+func (v Value) Truthy() bool { return v.objectPtr != nil || v.kindOrNumberBits == uint64(KindTrue) }
 
-func (v Value) isNumber() bool { return v.p == unsafe.Pointer(&numberTag) }
-func (v Value) float() float64 { return math.Float64frombits(v.n) }
+func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberTag) }
+func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
 
 // object returns the object pointer of v if v has kind k, and nil otherwise.
 // All conversions from v.p use this check.
-func (v Value) object(k Kind) unsafe.Pointer {
-	if v.n != uint64(k) || v.isNumber() {
+func (v Value) objectPtrIfKind(k Kind) unsafe.Pointer {
+	if v.kindOrNumberBits != uint64(k) || v.isNumber() {
 		return nil
 	}
-	return v.p
+	return v.objectPtr
 }
 
 // Table returns v as a table, or nil if it is not one.
-func (v Value) Table() *Table { return (*Table)(v.object(KindTable)) }
+func (v Value) Table() *Table { return (*Table)(v.objectPtrIfKind(KindTable)) }
 
 // Userdata returns v as a userdata object, or nil if it is not one.
-func (v Value) Userdata() *Userdata { return (*Userdata)(v.object(KindUserdata)) }
+func (v Value) Userdata() *Userdata { return (*Userdata)(v.objectPtrIfKind(KindUserdata)) }
 
-func (v Value) str() *luaString     { return (*luaString)(v.object(KindString)) }
-func (v Value) function() *function { return (*function)(v.object(KindFunction)) }
-func (v Value) thread() *Thread     { return (*Thread)(v.object(KindThread)) }
-func (v Value) cell() *upvalueCell  { return (*upvalueCell)(v.object(kindCell)) }
+func (v Value) asLuaString() *luaString { return (*luaString)(v.objectPtrIfKind(KindString)) }
+func (v Value) function() *function     { return (*function)(v.objectPtrIfKind(KindFunction)) }
+func (v Value) thread() *Thread         { return (*Thread)(v.objectPtrIfKind(KindThread)) }
+func (v Value) asUpvalueCell() *upvalueCell {
+	return (*upvalueCell)(v.objectPtrIfKind(kindUpvalueCell))
+}
 
 // Value returns t as a Value.
 func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable)} }
@@ -103,12 +105,12 @@ func (u *Userdata) Value() Value { return Value{unsafe.Pointer(u), uint64(KindUs
 func (s *luaString) value() Value   { return Value{unsafe.Pointer(s), uint64(KindString)} }
 func (f *function) value() Value    { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
 func (t *Thread) value() Value      { return Value{unsafe.Pointer(t), uint64(KindThread)} }
-func (c *upvalueCell) value() Value { return Value{unsafe.Pointer(c), uint64(kindCell)} }
+func (c *upvalueCell) value() Value { return Value{unsafe.Pointer(c), uint64(kindUpvalueCell)} }
 
 // AsString returns v if it is a string, or formats v as Lua does if it is a
 // number. It returns false for any other value.
 func (v Value) AsString() (string, bool) {
-	if s := v.str(); s != nil {
+	if s := v.asLuaString(); s != nil {
 		return s.text, true
 	}
 	if v.isNumber() {
@@ -123,7 +125,7 @@ func (v Value) Float() (float64, bool) {
 	if v.isNumber() {
 		return v.float(), true
 	}
-	if s := v.str(); s != nil {
+	if s := v.asLuaString(); s != nil {
 		return parseNumber(s.text)
 	}
 	return 0, false
@@ -137,16 +139,16 @@ func rawEqual(a, b Value) bool {
 	if a == b {
 		return true
 	}
-	x, y := a.str(), b.str()
+	x, y := a.asLuaString(), b.asLuaString()
 	return x != nil && y != nil && x.text == y.text
 }
 
 // A luaString is a Lua string. Strings are not interned.
 type luaString struct {
-	text   string
-	size   int    // the bytes that text keeps alive
-	hash   uint32 // 0 until it is needed
-	gcMark uint32
+	text          string
+	retainedBytes int    // the bytes that text keeps alive
+	hash          uint32 // 0 until it is needed
+	gcMark        uint32
 }
 
 // hashSeed is random so that clients cannot choose colliding table keys.
@@ -175,24 +177,24 @@ func (s *State) String(text string) Value {
 	case len(text) == 1:
 		c := &s.oneByteStrings[text[0]]
 		if *c == nil {
-			*c = s.shortString(text)
+			*c = s.newShortString(text)
 		}
 		return (*c).value()
 	case len(text) <= len(shortLuaString{}.bytes):
-		return s.shortString(text).value()
+		return s.newShortString(text).value()
 	}
 	b := s.allocBytes(len(text))
 	copy(b, text)
-	return adoptString(b)
+	return newStringNoCopy(b)
 }
 
 // Bytes returns a Lua string with a copy of b.
 func (s *State) Bytes(b []byte) Value { return s.String(unsafeString(b)) }
 
-func (s *State) shortString(text string) *luaString {
+func (s *State) newShortString(text string) *luaString {
 	s.chargeAllocation(stringSize + len(shortLuaString{}.bytes))
 	o := &shortLuaString{}
-	o.text, o.size = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
+	o.text, o.retainedBytes = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
 	return &o.luaString
 }
 
@@ -200,14 +202,16 @@ func (s *State) shortString(text string) *luaString {
 // the script's memory limit.
 func (s *State) allocBytes(n int) []byte {
 	s.chargeAllocation(stringSize + n)
-	s.SpendStepsForBytes(n)
+	s.ChargeStepsForBytes(n)
 	return make([]byte, n)
 }
 
 // adoptString turns b into a Lua string without copying it. The caller must
 // already have counted b against the script's memory limit, and must not change
 // its first len(b) bytes afterwards.
-func adoptString(b []byte) Value { return (&luaString{text: unsafeString(b), size: cap(b)}).value() }
+func newStringNoCopy(b []byte) Value {
+	return (&luaString{text: unsafeString(b), retainedBytes: cap(b)}).value()
+}
 
 // unsafeString returns b as a string without copying it.
 func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
@@ -227,34 +231,34 @@ type function struct {
 
 // An upvalueCell holds a local variable that a closure has captured.
 type upvalueCell struct {
-	v      Value
-	gcMark uint32
+	captured Value
+	gcMark   uint32
 }
 
 // NewFunction wraps the Go function f as a Lua function. If f is a closure that
 // refers to Lua values, the caller must list them as additional arguments, so
 // that they keep counting against the script's memory limit.
 func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
-	s.chargeAllocation(functionSize + nativeSize + len(keep)*(8+cellSize))
+	s.chargeAllocation(functionSize + nativeFuncSize + len(keep)*(8+upvalueCellSize))
 	fn := &function{native: f, env: s.globals}
 	for _, v := range keep {
-		fn.upvalues = append(fn.upvalues, &upvalueCell{v: v})
+		fn.upvalues = append(fn.upvalues, &upvalueCell{captured: v})
 	}
 	return fn.value()
 }
 
 // A Userdata is a Lua object that wraps an arbitrary Go value.
 type Userdata struct {
-	Data any
-	Meta *Table
+	Data      any
+	Metatable *Table
 	// Size is the memory that Data keeps alive, in bytes.
-	Size   int
-	gcMark uint32
+	DataBytes int
+	gcMark    uint32
 }
 
 // NewUserdata returns a userdata object that wraps data. size is the number of
 // bytes that data keeps alive.
 func (s *State) NewUserdata(data any, meta *Table, size int) *Userdata {
 	s.chargeAllocation(userdataSize + size)
-	return &Userdata{Data: data, Meta: meta, Size: size}
+	return &Userdata{Data: data, Metatable: meta, DataBytes: size}
 }

@@ -15,14 +15,14 @@ import (
 
 // A secretKeychain is the keychain of an image pull secret. It ignores
 // credential helpers, because a secret must not make the proxy run a program.
-type secretKeychain struct{ file configfile.ConfigFile }
+type secretKeychain struct{ dockerConfig configfile.ConfigFile }
 
 func newKeychain(secret string) (authn.Keychain, error) {
 	if secret == "" {
 		return authn.DefaultKeychain, nil
 	}
 	s := &secretKeychain{}
-	if err := s.file.LoadFromReader(strings.NewReader(secret)); err != nil {
+	if err := s.dockerConfig.LoadFromReader(strings.NewReader(secret)); err != nil {
 		// The library's error may quote the secret.
 		return nil, errors.New("image pull secret is not a valid Docker config JSON file")
 	}
@@ -35,7 +35,7 @@ func newKeychain(secret string) (authn.Keychain, error) {
 func (s *secretKeychain) Resolve(r authn.Resource) (authn.Authenticator, error) {
 	auth, best := authn.Anonymous, -1
 	repository := strings.TrimPrefix(r.String(), r.RegistryStr()) + "/"
-	for _, key := range slices.Sorted(maps.Keys(s.file.AuthConfigs)) {
+	for _, key := range slices.Sorted(maps.Keys(s.dockerConfig.AuthConfigs)) {
 		host := credentials.ConvertToHostname(key)
 		if host != r.RegistryStr() && (host != "docker.io" || r.RegistryStr() != name.DefaultRegistry) {
 			continue
@@ -47,7 +47,7 @@ func (s *secretKeychain) Resolve(r authn.Resource) (authn.Authenticator, error) 
 			rank = len(path)
 		}
 		if rank > best {
-			a := s.file.AuthConfigs[key]
+			a := s.dockerConfig.AuthConfigs[key]
 			best, auth = rank, authn.FromConfig(authn.AuthConfig{
 				Username: a.Username, Password: a.Password, IdentityToken: a.IdentityToken,
 				RegistryToken: a.RegistryToken,
@@ -64,7 +64,7 @@ var (
 
 // Redact removes the user information and the query from a URL, or from the
 // quoted URLs in a message. Both often hold credentials.
-func Redact(text string) string {
+func RedactURLCredentials(text string) string {
 	return queryPattern.ReplaceAllString(userInfoPattern.ReplaceAllString(text, "://"), "")
 }
 
@@ -72,5 +72,5 @@ func Redact(text string) string {
 // which include the targets of redirects.
 type redactedError struct{ err error }
 
-func (e *redactedError) Error() string { return Redact(e.err.Error()) }
+func (e *redactedError) Error() string { return RedactURLCredentials(e.err.Error()) }
 func (e *redactedError) Unwrap() error { return e.err }

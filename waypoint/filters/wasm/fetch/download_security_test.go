@@ -106,10 +106,11 @@ func TestConfiguredLimits(t *testing.T) {
 		want    any
 	}{
 		{Fetcher{BlockedRanges: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}, new(*forbiddenAddressError)},
-		{Fetcher{MaxBytes: int64(len(emptyModule)) - 1}, new(*TooLargeError)},
+		{Fetcher{MaxModuleBytes: int64(len(emptyModule)) - 1}, new(*TooLargeError)},
 		{
 			Fetcher{
-				MaxBytes: int64(len(emptyModule)), BlockedRanges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
+				MaxModuleBytes: int64(len(emptyModule)),
+				BlockedRanges:  []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 			}, nil,
 		},
 	} {

@@ -30,7 +30,7 @@ import (
 
 // MaxBytes is the default size limit of a module, both compressed and
 // uncompressed. It matches Istio's agent.
-const MaxBytes = 256 << 20
+const DefaultMaxModuleBytes = 256 << 20
 
 // MaxAttempts is the number of times that a download is attempted if it fails
 // with a transient error. By default, the first retry follows after half a
@@ -53,7 +53,7 @@ type Source struct {
 	// applies.
 	Timeout time.Duration
 	// MaxBytes lowers the Fetcher's size limit for this module, unless it is 0.
-	MaxBytes int64
+	MaxModuleBytes int64
 }
 
 // A Fetcher downloads modules. It is safe for concurrent use.
@@ -71,7 +71,7 @@ type Fetcher struct {
 	// MaxBytes is the size limit of a module
 	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant MaxBytes
 	// applies.
-	MaxBytes int64
+	MaxModuleBytes int64
 
 	// testBlockedAddr is treated like a cloud metadata address. Tests run a
 	// server there, so that they never need to dial a real metadata service.
@@ -81,8 +81,8 @@ type Fetcher struct {
 // FetchModule downloads the module that s describes. Its errors contain no
 // credentials and no URL queries.
 func (f *Fetcher) FetchModule(ctx context.Context, s Source) ([]byte, error) {
-	limit := cmp.Or(f.MaxBytes, MaxBytes)
-	s.MaxBytes = min(limit, cmp.Or(s.MaxBytes, limit))
+	limit := cmp.Or(f.MaxModuleBytes, DefaultMaxModuleBytes)
+	s.MaxModuleBytes = min(limit, cmp.Or(s.MaxModuleBytes, limit))
 	module, err := f.download(ctx, s)
 	if err != nil {
 		return nil, &redactedError{err}
@@ -156,11 +156,11 @@ func (f *Fetcher) fetchFile(ctx context.Context, client *http.Client, u *url.URL
 		}
 		return nil, err
 	}
-	packed, err := readLimited(a.Body, s.MaxBytes)
+	packed, err := readLimited(a.Body, s.MaxModuleBytes)
 	if err != nil {
 		return nil, classifyNetworkError(err)
 	}
-	module, err := unpack(packed, s.MaxBytes)
+	module, err := unpack(packed, s.MaxModuleBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -194,14 +194,14 @@ func classifyNetworkError(err error) error {
 
 // A TooLargeError reports that a module exceeds the size limit.
 type TooLargeError struct {
-	Limit int64 // in bytes
+	LimitBytes int64 // in bytes
 }
 
 func (e *TooLargeError) Error() string {
-	if e.Limit < 1<<20 {
-		return fmt.Sprintf("module is larger than %d bytes", e.Limit)
+	if e.LimitBytes < 1<<20 {
+		return fmt.Sprintf("module is larger than %d bytes", e.LimitBytes)
 	}
-	return fmt.Sprintf("module is larger than %d MiB", e.Limit>>20)
+	return fmt.Sprintf("module is larger than %d MiB", e.LimitBytes>>20)
 }
 
 func readLimited(r io.Reader, limit int64) ([]byte, error) {

@@ -176,7 +176,7 @@ func TestOversizedModuleIsRejected(t *testing.T) {
 	_, _ = io.CopyN(z, zeroReader{}, 1<<20)
 	_ = z.Close()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), MaxBytes>>20+1))
+		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), DefaultMaxModuleBytes>>20+1))
 	}))
 	defer server.Close()
 	if _, err := fetchModule(Source{URL: server.URL}); err == nil ||
@@ -192,8 +192,8 @@ func FuzzUnpack(f *testing.F) {
 	f.Add([]byte{0x1f, 0x8b, 8})
 	f.Add(append(make([]byte, 257), "ustar\x0000-------------------------"...))
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		_, _ = unpack(b, MaxBytes)
-		_, _ = extractFromLayer(bytes.NewReader(b), MaxBytes)
+		_, _ = unpack(b, DefaultMaxModuleBytes)
+		_, _ = extractFromLayer(bytes.NewReader(b), DefaultMaxModuleBytes)
 	})
 }
 
@@ -230,7 +230,7 @@ func TestOversizedLayerIsRejected(t *testing.T) {
 		_, err := io.CopyN(w, zeroReader{}, long)
 		_ = out.CloseWithError(err) // the reader has stopped by then
 	}()
-	_, err := extractFromLayer(in, MaxBytes)
+	_, err := extractFromLayer(in, DefaultMaxModuleBytes)
 	if _ = in.Close(); !errors.As(err, new(*TooLargeError)) {
 		t.Error(err)
 	}

@@ -45,7 +45,7 @@ func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.UR
 	if err := verifyChecksum(digest.Hex, s.SHA256); err != nil {
 		return nil, err
 	}
-	module, err := extractModule(img, s.MaxBytes)
+	module, err := extractModule(img, s.MaxModuleBytes)
 	if err != nil {
 		return nil, classifyRegistryError(err)
 	}

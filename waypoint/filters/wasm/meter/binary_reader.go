@@ -5,8 +5,8 @@ import "errors"
 // A binaryReader decodes the binary format of a module from the front of b.
 // After an error, all reads return zero values and err holds the first error.
 type binaryReader struct {
-	b   []byte
-	err error
+	unread []byte
+	err    error
 }
 
 var errTruncated = errors.New("unexpected end of module")
@@ -15,16 +15,16 @@ func (r *binaryReader) fail(err error) {
 	if r.err == nil {
 		r.err = err
 	}
-	r.b = nil
+	r.unread = nil
 }
 
 func (r *binaryReader) readByte() byte {
-	if len(r.b) == 0 {
+	if len(r.unread) == 0 {
 		r.fail(errTruncated)
 		return 0
 	}
-	c := r.b[0]
-	r.b = r.b[1:]
+	c := r.unread[0]
+	r.unread = r.unread[1:]
 	return c
 }
 
@@ -57,12 +57,12 @@ func (r *binaryReader) skipLEB128(maxBytes int) {
 }
 
 func (r *binaryReader) readBytes(n uint32) []byte {
-	if uint64(n) > uint64(len(r.b)) {
+	if uint64(n) > uint64(len(r.unread)) {
 		r.fail(errTruncated)
 		return nil
 	}
-	out := r.b[:n]
-	r.b = r.b[n:]
+	out := r.unread[:n]
+	r.unread = r.unread[n:]
 	return out
 }
 
@@ -70,7 +70,7 @@ func (r *binaryReader) readBytes(n uint32) []byte {
 func (r *binaryReader) readLengthPrefixed() []byte { return r.readBytes(r.readU32()) }
 
 // readLimits reads the initial and the maximum size of a memory or a table.
-func (r *binaryReader) readLimits() (initial, limit uint64) {
+func (r *binaryReader) readMemoryOrTableLimits() (initial, limit uint64) {
 	flags := r.readByte()
 	initial, limit = uint64(r.readU32()), 1<<32-1
 	if flags&1 != 0 {

@@ -12,7 +12,7 @@ import (
 // function that refills the fuel counter is appended.
 func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	n := r.readU32()
-	if r.err == nil && uint64(n) != uint64(len(m.funcTypes)) {
+	if r.err == nil && uint64(n) != uint64(len(m.typeIndexByFunc)) {
 		return nil, errors.New("function count does not match the number of function bodies")
 	}
 	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuelGlobalIndex())),
@@ -35,14 +35,14 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 		}
 		out = append(binary.AppendUvarint(out, uint64(len(body))), body...)
 	}
-	if len(r.b) > 0 {
+	if len(r.unread) > 0 {
 		return nil, errors.New("unexpected data at the end of a module section")
 	}
 	getSlices := slices.Concat([]byte{opGlobalGet}, slicesLeft)
 	rest := slices.Concat(
 		// Growing the memory by zero pages makes wazero leave the machine code,
 		// which lets Go preempt the goroutine.
-		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeSignedLEB128(IterationsPerSlice), set,
+		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeSignedLEB128(IterationsPerCPUTimeSlice), set,
 		getSlices, []byte{opConst, 1, opSub, opGlobalSet}, slicesLeft,
 		getSlices, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opUnreachable, opEnd, opEnd},
 	)
@@ -60,19 +60,19 @@ type funcRewriter struct {
 }
 
 func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
-	r := &binaryReader{b: body}
+	r := &binaryReader{unread: body}
 	locals := uint64(0)
 	for n := r.readU32(); n > 0 && r.err == nil; n-- {
 		locals += uint64(r.readU32())
 		r.readByte()
 	}
-	declared := body[:len(body)-len(r.b)]
-	shape := f.funcTypes[index]
-	if locals > 50_000 || uint64(shape) >= uint64(len(f.paramCounts)) {
+	declared := body[:len(body)-len(r.unread)]
+	shape := f.typeIndexByFunc[index]
+	if locals > 50_000 || uint64(shape) >= uint64(len(f.paramCountByType)) {
 		return nil, errors.New("a function has too many local variables, or one of an unknown type")
 	}
-	f.scratchLocal = f.paramCounts[shape] + uint32(locals)
-	code := r.b
+	f.scratchLocal = f.paramCountByType[shape] + uint32(locals)
+	code := r.unread
 	f.rewrittenBody = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheckCode)), f.fuelCheckCode...)
 	// The second added local holds the stack size including this frame. Storing
 	// it before each call avoids restoring the global at every function exit.
@@ -81,12 +81,12 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
 	calls := false
 	from := 0 // code[:from] has been copied
-	for len(r.b) > 0 {
-		at := len(code) - len(r.b)
+	for len(r.unread) > 0 {
+		at := len(code) - len(r.unread)
 		switch op := r.readByte(); op {
 		case opLoop:
 			r.skipLEB128(5)
-			here := len(code) - len(r.b)
+			here := len(code) - len(r.unread)
 			f.rewrittenBody = append(append(f.rewrittenBody, code[from:here]...), f.fuelCheckCode...)
 			from = here
 		case opCall, opCallIndirect:
@@ -97,7 +97,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 			const tableGrow = 15
 			if subOpcode := r.readU32(); subOpcode == tableGrow {
 				table := r.readU32()
-				here := len(code) - len(r.b)
+				here := len(code) - len(r.unread)
 				f.rewrittenBody = append(f.rewrittenBody, code[from:here]...)
 				from = here
 				f.emitTableGrowCheck(table)
@@ -120,7 +120,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeSignedLEB128(64+8*f.scratchLocal),
 			[]byte{opAdd, opLocalTee}, frame,
 			[]byte{opConst}, encodeSignedLEB128(maxStackBytes), []byte{opGreaterUnsigned},
-			f.conditionalTrapCode(StackExceeded),
+			f.conditionalTrapCode(TrapStackExceeded),
 		)
 	}
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
@@ -137,14 +137,14 @@ func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 // on a limit that [Instrument] has added. A plugin that ignored the failure
 // would behave differently on Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
-	if uint64(table) >= uint64(len(f.tableClamped)) || !f.tableClamped[table] {
+	if uint64(table) >= uint64(len(f.tableMaxLowered)) || !f.tableMaxLowered[table] {
 		return
 	}
 	const minusOne = 0x7f
 	result := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual},
-		f.conditionalTrapCode(TableExceeded),
+		f.conditionalTrapCode(TrapTableExceeded),
 	)...)
 }
 

@@ -25,23 +25,23 @@ import (
 // global holds the module's remaining CPU budget, in slices of
 // [IterationsPerSlice] loop iterations and function calls. The host sets it
 // before each call.
-const FuelSlicesGlobal = "gowaypoint.slices"
+const CPUTimeSlicesGlobalName = "gowaypoint.slices"
 
 // StackSizeGlobal is the name of an i32 global that [Instrument] exports. It
 // holds an estimate of the size of the call stack. The host resets it before
 // each call.
-const StackSizeGlobal = "gowaypoint.stack"
+const StackSizeGlobalName = "gowaypoint.stack"
 
 // StartupFuelSlices is the initial value of [FuelSlicesGlobal], about a minute
 // of CPU time. It is enough for plugins that compile thousands of rules when
 // they start.
-const StartupFuelSlices = 120_000
+const StartupCPUTimeSlices = 120_000
 
 // These are the values of [FuelSlicesGlobal] after a module has trapped on a
 // limit other than CPU time.
 const (
-	StackExceeded = -1
-	TableExceeded = -2
+	TrapStackExceeded = -1
+	TrapTableExceeded = -2
 )
 
 const (
@@ -58,7 +58,7 @@ const (
 // IterationsPerSlice is the number of loop iterations and function calls that a
 // module may execute in one CPU time slice. A slice takes a fraction of a
 // millisecond, which is the longest that other goroutines may wait for the CPU.
-const IterationsPerSlice = 100_000
+const IterationsPerCPUTimeSlice = 100_000
 
 // These are the IDs of a module's sections. Sections appear in the order of
 // their IDs, except that custom sections may appear anywhere.
@@ -103,8 +103,8 @@ const (
 // A moduleInfo holds the information about a Wasm module that is needed to
 // instrument it.
 type moduleInfo struct {
-	paramCounts []uint32 // parameter count of each type
-	funcTypes   []uint32 // type index of each defined function
+	paramCountByType []uint32 // parameter count of each type
+	typeIndexByFunc  []uint32 // type index of each defined function
 	// Imported functions and globals precede the module's own in the index
 	// space.
 	importedFuncCount, importedGlobalCount uint32
@@ -112,7 +112,7 @@ type moduleInfo struct {
 	hasMemory                              bool
 	// tableClamped records for each table whether its maximum size has been
 	// lowered.
-	tableClamped []bool
+	tableMaxLowered []bool
 }
 
 // fuelGlobalIndex returns the index of the added Wasm global that counts the
@@ -123,7 +123,7 @@ func (m *moduleInfo) fuelGlobalIndex() uint32 { return m.importedGlobalCount + m
 // refuelFuncIndex returns the index of the added Wasm function that runs
 // whenever the module has used up a CPU time slice.
 func (m *moduleInfo) refuelFuncIndex() uint32 {
-	return m.importedFuncCount + uint32(len(m.funcTypes))
+	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
 } // the function count fits in 32 bits
 
 // Instrument returns a copy of the given Wasm module with added code that
@@ -140,13 +140,13 @@ func Instrument(wasm []byte) ([]byte, error) {
 			"unsupported WebAssembly binary version: expected a version 1 core module, not a component")
 	}
 	m := &moduleInfo{}
-	r := &binaryReader{b: wasm[8:]}
+	r := &binaryReader{unread: wasm[8:]}
 	out := append(make([]byte, 0, len(wasm)+len(wasm)/4), wasm[:8]...)
 	last := 0
 	emit := func(id byte, body []byte) {
 		out = append(binary.AppendUvarint(append(out, id), uint64(len(body))), body...)
 	}
-	for len(r.b) > 0 {
+	for len(r.unread) > 0 {
 		id, body := r.readByte(), r.readLengthPrefixed()
 		if r.err != nil {
 			return nil, r.err
@@ -192,7 +192,7 @@ func sectionOrder(id byte) int {
 // rewriteSection returns the body of the section id as it appears in the
 // instrumented module.
 func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
-	r := &binaryReader{b: body}
+	r := &binaryReader{unread: body}
 	if id > sectionDataCount {
 		return nil, errors.New("unknown section")
 	}
@@ -206,10 +206,10 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 		out = body
 	case sectionFunction:
 		for n := r.readU32(); n > 0 && r.err == nil; n-- {
-			m.funcTypes = append(m.funcTypes, r.readU32())
+			m.typeIndexByFunc = append(m.typeIndexByFunc, r.readU32())
 		}
 		// The type of the refuel function.
-		out = appendToVector(body, binary.AppendUvarint(nil, uint64(len(m.paramCounts)-1)))
+		out = appendToVector(body, binary.AppendUvarint(nil, uint64(len(m.paramCountByType)-1)))
 	case sectionTable:
 		out = m.limitTableSizes(r)
 	case sectionMemory:
@@ -219,7 +219,7 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 		out = m.addGlobals(body, r)
 		return out, r.err
 	case sectionExport:
-		for i, name := range []string{FuelSlicesGlobal, StackSizeGlobal} {
+		for i, name := range []string{CPUTimeSlicesGlobalName, StackSizeGlobalName} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
 			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuelGlobalIndex())+1+uint64(i)))
 		}
@@ -229,7 +229,7 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 	default:
 		return body, nil
 	}
-	if r.err == nil && len(r.b) > 0 {
+	if r.err == nil && len(r.unread) > 0 {
 		r.fail(errors.New("unexpected data at the end of a module section"))
 	}
 	return out, r.err
@@ -238,19 +238,19 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 // appendToVector returns the encoded Wasm vector with entry appended and its
 // count incremented.
 func appendToVector(vector, entry []byte) []byte {
-	r := &binaryReader{b: vector}
+	r := &binaryReader{unread: vector}
 	n := r.readU32()
-	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.b, entry)
+	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.unread, entry)
 }
 
 // addGlobals returns the global section body with the fuel counter,
 // FuelSlicesGlobal and StackSizeGlobal appended. r must be at the start of the
 // section.
 func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
-	if len(r.b) > 0 {
+	if len(r.unread) > 0 {
 		m.definedGlobalCount = r.readU32()
 	}
-	for _, initial := range []uint32{IterationsPerSlice, StartupFuelSlices, 0} {
+	for _, initial := range []uint32{IterationsPerCPUTimeSlice, StartupCPUTimeSlices, 0} {
 		body = appendToVector(body,
 			slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
 	}
@@ -264,9 +264,9 @@ func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 	out := binary.AppendUvarint(nil, uint64(n))
 	for ; n > 0 && r.err == nil; n-- {
 		kind := r.readByte()
-		initial, declared := r.readLimits()
+		initial, declared := r.readMemoryOrTableLimits()
 		limit := min(declared, initial+maxTableGrowth)
-		m.tableClamped = append(m.tableClamped, limit < declared)
+		m.tableMaxLowered = append(m.tableMaxLowered, limit < declared)
 		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
 	}
 	return out
@@ -281,9 +281,9 @@ func (m *moduleInfo) readTypes(r *binaryReader) {
 		params := r.readU32()
 		r.readBytes(params)
 		r.readBytes(r.readU32())
-		m.paramCounts = append(m.paramCounts, params)
+		m.paramCountByType = append(m.paramCountByType, params)
 	}
-	m.paramCounts = append(m.paramCounts, 0) // the type of the refuel function
+	m.paramCountByType = append(m.paramCountByType, 0) // the type of the refuel function
 }
 
 func (m *moduleInfo) readImports(r *binaryReader) {
@@ -296,9 +296,9 @@ func (m *moduleInfo) readImports(r *binaryReader) {
 			m.importedFuncCount++
 		case 1:
 			r.readByte()
-			r.readLimits()
+			r.readMemoryOrTableLimits()
 		case 2:
-			r.readLimits()
+			r.readMemoryOrTableLimits()
 			m.hasMemory = true
 		case 3:
 			r.readBytes(2)

@@ -40,7 +40,7 @@ func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g, ok := m.ExportedGlobal(FuelSlicesGlobal).(api.MutableGlobal); ok {
+	if g, ok := m.ExportedGlobal(CPUTimeSlicesGlobalName).(api.MutableGlobal); ok {
 		g.Set(slices)
 	}
 	out, err := m.ExportedFunction("f").Call(ctx, x)
@@ -71,11 +71,11 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			t.Errorf("%d: %d, %v", x, got, err)
 		}
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*IterationsPerSlice, 3); err == nil ||
+	if _, err := runModule(t, mustInstrument(t, sum), 3*IterationsPerCPUTimeSlice, 3); err == nil ||
 		!strings.Contains(err.Error(), "unreachable") {
 		t.Errorf("too long: %v", err)
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*IterationsPerSlice, 5); err != nil {
+	if _, err := runModule(t, mustInstrument(t, sum), 3*IterationsPerCPUTimeSlice, 5); err != nil {
 		t.Errorf("long enough: %v", err)
 	}
 	for name, code := range map[string][]byte{

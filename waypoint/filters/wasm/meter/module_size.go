@@ -22,19 +22,19 @@ func Measure(wasm []byte) (ModuleSize, error) {
 	}
 	var size ModuleSize
 	// Instrument reports malformed sections.
-	for r := (&binaryReader{b: wasm[header:]}); len(r.b) > 0; {
-		id, section := r.readByte(), &binaryReader{b: r.readLengthPrefixed()}
+	for r := (&binaryReader{unread: wasm[header:]}); len(r.unread) > 0; {
+		id, section := r.readByte(), &binaryReader{unread: r.readLengthPrefixed()}
 		switch id {
 		case sectionCode:
-			size.CodeBytes += int64(len(section.b))
+			size.CodeBytes += int64(len(section.unread))
 		case sectionMemory:
 			section.readU32()
-			initial, _ := section.readLimits()
+			initial, _ := section.readMemoryOrTableLimits()
 			size.InitialMemoryBytes = int64(initial) * pageSize // at most 32 bits
 		case sectionTable:
 			for n := section.readU32(); n > 0 && section.err == nil; n-- {
 				section.readByte()
-				initial, limit := section.readLimits()
+				initial, limit := section.readMemoryOrTableLimits()
 				// At most 32 bits.
 				size.MaxTableBytes += int64(min(limit, initial+maxTableGrowth)) * elementSize
 			}

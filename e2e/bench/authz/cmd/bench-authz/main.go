@@ -72,7 +72,8 @@ const libraryBenchmarkPattern = "^(BenchmarkDecide|BenchmarkPrincipalRegex|Bench
 
 func run(ctx context.Context, o *commandFlags) error {
 	r := &authzbench.Report{
-		Machine: bench.ThisMachine(), Command: "make bench-authz", EnvoyCosts: map[int][]authzbench.CPUCost{},
+		Machine: bench.DescribeCurrentMachine(), Command: "make bench-authz",
+		EnvoyCPUCostsByPolicyCount: map[int][]authzbench.CPUCost{},
 	}
 	r.Machine.EnvoyVersion = envoy.Version
 	own, err := moduleDir(ctx, "github.com/gowaypoint/gowaypoint/e2e/bench/authz")
@@ -90,17 +91,17 @@ func run(ctx context.Context, o *commandFlags) error {
 		return err
 	}
 	args := []string{"test", "-run", "^$", "-count", strconv.Itoa(o.benchmarkCount), "-benchtime", o.benchtime.String()}
-	if r.EngineOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
+	if r.EngineBenchmarkOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
 		return err
 	}
-	if r.LibraryOutput, err = goCommand(ctx, library,
+	if r.LibraryBenchmarkOutput, err = goCommand(ctx, library,
 		append(args, "-bench", libraryBenchmarkPattern, "./authz", "./authz/rbac")...); err != nil {
 		return err
 	}
-	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineOutput); err != nil {
+	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineBenchmarkOutput); err != nil {
 		return err
 	}
-	if r.LibraryBenchstat, err = benchstat(ctx, own, r.LibraryOutput); err != nil {
+	if r.LibraryBenchstat, err = benchstat(ctx, own, r.LibraryBenchmarkOutput); err != nil {
 		return err
 	}
 	if o.outFile == "" {
@@ -127,9 +128,9 @@ func writeReport(o *commandFlags, r *authzbench.Report) error {
 	}
 	var missed []error
 	for _, x := range results {
-		if !x.Met {
+		if !x.TargetMet {
 			missed = append(missed, fmt.Errorf("missed: %s, %s: %s, want %s", x.Benchmark, x.Unit,
-				strconv.FormatFloat(x.MeasuredValue, 'g', 3, 64), x.LimitLabel))
+				strconv.FormatFloat(x.MeasuredValue, 'g', 3, 64), x.FormattedLimit))
 		}
 	}
 	return errors.Join(missed...)
@@ -173,13 +174,13 @@ func measureEnvoy(ctx context.Context, o *commandFlags, r *authzbench.Report) er
 		}
 	}
 	for i := range o.envoyRounds {
-		for _, n := range append([]int{authzbench.NoRBAC}, authzbench.PolicyCounts...) {
+		for _, n := range append([]int{authzbench.NoRBACPolicyCount}, authzbench.PolicyCounts...) {
 			cost, err := e.Measure(ctx, n, o.envoyMeasureDuration)
 			if err != nil {
 				return errors.Join(err, e.Stop())
 			}
 			fmt.Fprintf(os.Stderr, "round %d: Envoy with %d policies: %v per request\n", i+1, n, cost.PerRequest())
-			r.EnvoyCosts[n] = append(r.EnvoyCosts[n], cost)
+			r.EnvoyCPUCostsByPolicyCount[n] = append(r.EnvoyCPUCostsByPolicyCount[n], cost)
 		}
 	}
 	return e.Stop()
