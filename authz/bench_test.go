@@ -56,8 +56,8 @@ func allowGETPolicySet(tb testing.TB) *authz.PolicySet {
 	})
 }
 
-// numberedPolicySet returns a set of n policies that test the method, path and
-// principal. Only the last policy matches sampleRequest.
+// policySetWithNPolicies returns a set of n policies that test the method, path
+// and principal. Only the last policy matches sampleRequest.
 func policySetWithNPolicies(tb testing.TB, n int) *authz.PolicySet {
 	var policies []authz.Policy
 	for i := range n {
@@ -90,9 +90,9 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 	return p
 }
 
-// allClausesPolicySet returns a policy set that contains one clause of each
-// type. To decide the request that allClausesRequest returns, the set has to
-// evaluate every clause.
+// policySetWithEveryClauseType returns a policy set that contains one clause of
+// each type. To decide the request that requestForEveryClauseType returns, the
+// set has to evaluate every clause.
 func policySetWithEveryClauseType(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
 	if err != nil {

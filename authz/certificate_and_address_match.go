@@ -45,9 +45,9 @@ func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	return false
 }
 
-// namesOfKind returns the certificate's names of the given kind. An empty
-// subject counts as no name. The subject is returned in scratch to avoid an
-// allocation.
+// certificateNamesOfKind returns the certificate's names of the given kind. An
+// empty subject counts as no name. The subject is returned in scratch to avoid
+// an allocation.
 func (p *Peer) certificateNamesOfKind(kind CertificateNames, scratch *[1]string) []string {
 	switch {
 	case kind == URINames:
@@ -110,7 +110,7 @@ func (e *requestEvaluation) matchFormattedAddress(addr netip.Addr, c *AddressTex
 		r == possibleMatch && addr.Is4In6() && e.matchFormattedBytes(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
-// matchAppendedText reports whether the bytes that appendText writes match p.
+// matchFormattedBytes reports whether the bytes that appendText writes match p.
 // It uses a pooled buffer to avoid allocating a string.
 func (e *requestEvaluation) matchFormattedBytes(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)

@@ -32,8 +32,8 @@ func (w largePolicySetGenerator) randomPolicies() []Policy {
 	return all
 }
 
-// policySetOrNil returns a random policy set with the given action. With a
-// probability of one third, it returns nil instead.
+// randomPolicySetOrNil returns a random policy set with the given action. With
+// a probability of one third, it returns nil instead.
 func (w largePolicySetGenerator) randomPolicySetOrNil(action Action) *PolicySet {
 	if w.IntN(3) == 0 {
 		return nil
@@ -41,8 +41,9 @@ func (w largePolicySetGenerator) randomPolicySetOrNil(action Action) *PolicySet 
 	return mustCompileSet(action, w.randomPolicies()...)
 }
 
-// chain returns a random chain with the kinds of stages that istiod generates:
-// CUSTOM, AUDIT, DENY and ALLOW. The last two also have dry-run policies.
+// randomChain returns a random chain with the kinds of stages that istiod
+// generates: CUSTOM, AUDIT, DENY and ALLOW. The last two also have dry-run
+// policies.
 func (w largePolicySetGenerator) randomChain() Chain {
 	c := Chain{
 		{Shadow: w.randomPolicySetOrNil(Deny), Provider: "p"}, {Enforced: w.randomPolicySetOrNil(Log)},

@@ -52,8 +52,8 @@ type Header struct {
 	// value.
 	singleValued       bool
 	joinsRepeatedLines bool // set by Compile; see OneLine
-	// foldedPattern is the case-insensitive form of Pattern. Compile sets it
-	// for host clauses; see Pattern.caseInsensitive.
+	// caseInsensitivePattern is the case-insensitive form of Pattern. Compile
+	// sets it for host clauses; see Pattern.caseInsensitive.
 	caseInsensitivePattern *Pattern
 }
 

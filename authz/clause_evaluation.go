@@ -32,11 +32,11 @@ type requestEvaluation struct {
 	policySet      *PolicySet           // provides the buffer pools
 	headerLines    *repeatedHeaderCache // nil until a repeated header is read
 	attributeCache *attributeCache
-	// remainingSearchSteps is the number of steps that the current index search
-	// may still take. See index.firstMatch.
+	// remainingIndexSearchSteps is the number of steps that the current index
+	// search may still take. See index.firstMatch.
 	remainingIndexSearchSteps int
-	// maxListedValues limits how many expected values of one attribute a reason
-	// lists. Zero means no limit.
+	// maxExpectedValuesPerReason limits how many expected values of one
+	// attribute a reason lists. Zero means no limit.
 	maxExpectedValuesPerReason int
 }
 
@@ -120,10 +120,10 @@ func (e *requestEvaluation) requestAddress(selector Address) netip.Addr {
 	return netip.Addr{}
 }
 
-// alternateAddress returns a second client address, [Request].AlsoRemoteIP,
-// that an address clause has to test in addition to the address chosen by
-// selector. It returns the zero address if the clause has no second address to
-// test.
+// alternateClientAddress returns a second client address,
+// [Request].AlsoRemoteIP, that an address clause has to test in addition to the
+// address chosen by selector. It returns the zero address if the clause has no
+// second address to test.
 //
 // The second address is used only where a match causes a denial. It is not used
 // under a negation: a policy that denies everything except an office's

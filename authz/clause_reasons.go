@@ -61,9 +61,9 @@ func (e *requestEvaluation) mismatchReasonsForOperands(
 	return []Reason{{AnyOf: compound}}
 }
 
-// A reasonMerger shortens the explanation of a policy by merging the Reason
-// values that have the same request attribute and the same actual value. For
-// example, a policy with ten thousand principals yields one Reason. To keep
+// A mismatchReasonMerger shortens the explanation of a policy by merging the
+// Reason values that have the same request attribute and the same actual value.
+// For example, a policy with ten thousand principals yields one Reason. To keep
 // merging cheap, the expected values are joined only once, at the end.
 type mismatchReasonMerger struct {
 	reasons                  []Reason
@@ -100,9 +100,9 @@ func (m *mismatchReasonMerger) mergedReasons(joiner string, limit int) []Reason 
 	return m.reasons
 }
 
-// reasonsForResult explains why the clause c has the given result under match
-// mode r. If one operand of an And or Or determines the result, only the first
-// such operand is reported.
+// explainClauseResult explains why the clause c has the given result under
+// match mode r. If one operand of an And or Or determines the result, only the
+// first such operand is reported.
 func (e *requestEvaluation) explainClauseResult(c Clause, r matchMode, result bool) []Reason {
 	var operands []Clause
 	var oneIsEnough bool
@@ -133,7 +133,7 @@ func (e *requestEvaluation) explainClauseResult(c Clause, r matchMode, result bo
 	return all.mergedReasons(" and ", e.maxExpectedValuesPerReason)
 }
 
-// leafReasons describes how the request compares with c, a clause without
+// explainLeafClause describes how the request compares with c, a clause without
 // subclauses. It marks the request's value as ambiguous if c has different
 // results in certainMatch and possibleMatch mode.
 func (e *requestEvaluation) explainLeafClause(c Clause, negated bool) []Reason {

@@ -84,14 +84,14 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// unmatchableRulePenalty is the score that clausesToChange gives a rule that
-// can never match. The score of any other rule is the number of its clauses
-// that would have to change, which is always lower. An unmatchable rule thus
-// ranks last in the search for the policy that was closest to matching.
+// unmatchableRulePenalty is the score that minClausesToChangeForMatch gives a
+// rule that can never match. The score of any other rule is the number of its
+// clauses that would have to change, which is always lower. An unmatchable rule
+// thus ranks last in the search for the policy that was closest to matching.
 const unmatchableRulePenalty = 1 << 20
 
-// clausesToChange returns the smallest number of clauses in reasons whose
-// result would have to change for the policy to match.
+// minClausesToChangeForMatch returns the smallest number of clauses in reasons
+// whose result would have to change for the policy to match.
 func minClausesToChangeForMatch(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
@@ -142,7 +142,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	return x
 }
 
-// selectTopPolicies chooses up to n policies to explain and returns their
+// selectPoliciesToExplain chooses up to n policies to explain and returns their
 // indexes in ascending order. firstMatchIndex is the index of the first
 // matching policy, or len(policies) if none matches. The result nearest is the
 // index of the policy that was closest to matching, or -1 if a policy matched.

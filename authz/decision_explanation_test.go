@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// headerIsOne returns a clause that requires the named header to have the value
-// "1".
+// headerEqualsOneClause returns a clause that requires the named header to have
+// the value "1".
 func headerEqualsOneClause(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
-// anyHeaderIsOne returns an Or of headerIsOne clauses for the headers named "0"
-// to n-1.
+// anyHeaderEqualsOneClause returns an Or of headerEqualsOneClause clauses for
+// the headers named "0" to n-1.
 func anyHeaderEqualsOneClause(n int) Or {
 	var all Or
 	for i := range n {

@@ -17,10 +17,10 @@ import (
 
 const propertyIterations = 20_000
 
-// iterationCount returns the number of random cases that a property test runs:
-// n, or a tenth of n with -short. Short mode is meant for the race detector. It
-// makes each case ten times as expensive, and more cases on a single goroutine
-// cannot reveal a race.
+// propertyTestIterations returns the number of random cases that a property
+// test runs: n, or a tenth of n with -short. Short mode is meant for the race
+// detector. It makes each case ten times as expensive, and more cases on a
+// single goroutine cannot reveal a race.
 func propertyTestIterations(n uint64) uint64 {
 	if testing.Short() {
 		return n / 10
@@ -95,8 +95,8 @@ func (w policyGenerator) randomPossiblyUnknownAddr() netip.Addr {
 	return w.randomAddr()
 }
 
-// filterStateAddr returns a random value for the filter state key "b". It is
-// usually an address.
+// randomFilterStateAddr returns a random value for the filter state key "b". It
+// is usually an address.
 func (w policyGenerator) randomFilterStateAddr() string {
 	if addr := w.randomPossiblyUnknownAddr(); addr.IsValid() {
 		return addr.String()
@@ -283,7 +283,7 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 	})
 }
 
-// hasNonAddressIPClause reports whether c contains a FilterStateIP clause on
+// hasIPClauseOnNonIPKey reports whether c contains a FilterStateIP clause on
 // the filter state key "a". Generated requests never store an IP address under
 // that key. The result of such a clause is therefore ambiguous, even if the
 // generator produces no other ambiguous values.

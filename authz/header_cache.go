@@ -5,8 +5,8 @@ import (
 	"unsafe"
 )
 
-// A headerLineCache holds the repeated headers of one request, so that each is
-// read only once. Ten thousand policies may all test the same header, and a
+// A repeatedHeaderCache holds the repeated headers of one request, so that each
+// is read only once. Ten thousand policies may all test the same header, and a
 // [Headers] implementation may have to scan every request header to find one
 // line. Caches are pooled and reused across requests.
 type repeatedHeaderCache struct {
@@ -15,12 +15,12 @@ type repeatedHeaderCache struct {
 	joinedValues []byte   // joined values of all cached headers
 }
 
-// A repeatedHeader locates the lines of one header, and their comma-joined
-// value, in a headerLineCache.
+// A repeatedHeaderOffsets locates the lines of one header, and their
+// comma-joined value, in a repeatedHeaderCache.
 type repeatedHeaderOffsets struct {
 	name                   string
-	valuesStart, valuesEnd int // range in headerLineCache.values
-	joinedStart, joinedEnd int // range in headerLineCache.joinedValues
+	valuesStart, valuesEnd int // range in repeatedHeaderCache.values
+	joinedStart, joinedEnd int // range in repeatedHeaderCache.joinedValues
 }
 
 // repeatedHeaderLines returns the lines of the named repeated header, and the
@@ -73,8 +73,8 @@ func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) [
 	return append(b, line...)
 }
 
-// release ends the evaluation and returns its header buffers to the pool,
-// dropping their references to the request.
+// releaseHeaderBuffers ends the evaluation and returns its header buffers to
+// the pool, dropping their references to the request.
 func (e *requestEvaluation) releaseHeaderBuffers() {
 	if e.headerLines != nil {
 		e.headerLines.release(&e.policySet.headerLineCachePool)

@@ -24,8 +24,8 @@ type policySetIndexer struct {
 
 	keyExtractor *indexKeyExtractor
 	indexes      []*matchIndex
-	// memberConditions[i][j] lists the conditions that are necessary for member
-	// j of indexes[i] to match.
+	// conditionsByIndexAndMember[i][j] lists the conditions that are necessary
+	// for member j of indexes[i] to match.
 	conditionsByIndexAndMember [][][]indexCondition
 	// indexedAttributePositions maps each of the extractor's attributes to its
 	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
@@ -116,16 +116,16 @@ func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 	return chosen
 }
 
-// An indexCandidate is a policy, or an alternative of an Or, that the index
+// A policyToIndex is a policy, or an alternative of an Or, that the index
 // builder is assigning to a node.
 type policyToIndex struct {
 	positionInList         int32
 	splitConditionsBitmask uint32 // bit mask of conditions already split on
 }
 
-// An indexBuilder builds the lookup tree of one matchIndex node by node. It
-// partitions groups of policies or Or alternatives by the attribute values
-// (keys) that they require, starting with the largest groups.
+// A policyIndexTreeBuilder builds the lookup tree of one matchIndex node by
+// node. It partitions groups of policies or Or alternatives by the attribute
+// values (keys) that they require, starting with the largest groups.
 //
 // The builder spends at most as many keys on splitting groups as the policies
 // require in total. An index therefore has at most twice as many entries as its
@@ -141,7 +141,7 @@ type policyIndexTreeBuilder struct {
 	policyPositionArena       sliceArena[int32]
 }
 
-// An unsplitMemberGroup is a list of policies or Or alternatives that the index
+// An unsplitPolicyGroup is a list of policies or Or alternatives that the index
 // builder still has to partition by another request attribute. Several
 // attribute values can lead to the same list, which is then split only once.
 type unsplitPolicyGroup struct {
@@ -257,9 +257,9 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNod
 	return n
 }
 
-// countKeys counts how many of the candidate policies require each attribute
-// value, and replaces w.keyCounts with the result. It skips the requirements by
-// which a candidate has already been partitioned.
+// countKeyFrequencies counts how many of the candidate policies require each
+// attribute value, and replaces w.keyCounts with the result. It skips the
+// requirements by which a candidate has already been partitioned.
 func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
 	w.keyHashMask = uint32(keyCounterRowSize(w.countCandidateKeys(candidates))) - 1
 	clear(w.keyFrequencyCounters[:2*(w.keyHashMask+1)])
@@ -286,10 +286,10 @@ func (w *policyIndexTreeBuilder) keyCounterIndexes(hash uint32) (one, two uint32
 	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
 
-// rarestCondition chooses the requirement, such as a path or a principal, under
-// which the policy or Or alternative c is filed in the index. It returns the
-// position of the indexCondition that the fewest other candidates share, or -1
-// if c has no usable one left.
+// mostSelectiveCondition chooses the requirement, such as a path or a
+// principal, under which the policy or Or alternative c is filed in the index.
+// It returns the position of the indexCondition that the fewest other
+// candidates share, or -1 if c has no usable one left.
 func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
 	conditions := w.conditionsByMember[c.positionInList]
@@ -348,9 +348,9 @@ func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *indexKey) lookupTableID 
 	return lookupTableID{uint8(w.indexedAttributePositions[k.attributeIndex]), k.matchKind}
 }
 
-// insertMember adds the policy or Or alternative with the given position to
-// keys[text], the index entry for the attribute value text. Positions must be
-// inserted in ascending order.
+// addPolicyUnderKey adds the policy or Or alternative with the given position
+// to keys[text], the index entry for the attribute value text. Positions must
+// be inserted in ascending order.
 func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, text string, position int32) {
 	to, ok := keys[text]
 	switch {
@@ -367,12 +367,12 @@ func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, t
 	}
 }
 
-// compactAndQueueGroups compacts the policy lists of the index groups in
+// compactAndQueuePolicyGroups compacts the policy lists of the index groups in
 // w.memberGroups[from:]. It queues the large groups so that they are later
 // partitioned by another request attribute. Groups with identical policies are
 // queued together.
 func (w *policyIndexTreeBuilder) compactAndQueuePolicyGroups(from int, candidates []policyToIndex) {
-	same := map[string]int{} // member list to index in pendingGroups
+	same := map[string]int{} // member list to index in groupsToSplit
 	for i := from; i < len(w.policyGroups); i++ {
 		g := &w.policyGroups[i]
 		packed := w.policyPositionArena.alloc(len(g.policyPositions))

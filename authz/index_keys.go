@@ -35,7 +35,7 @@ const (
 // of them. A condition without keys means that the clause never matches.
 type indexCondition struct {
 	alternativeKeys []indexKey
-	attributeIndex  int32 // common to all keys, or mixedAttributes
+	attributeIndex  int32 // common to all keys, or mixedAttributesIndex
 }
 
 const mixedAttributesIndex = -1
@@ -43,8 +43,8 @@ const mixedAttributesIndex = -1
 // maxConditionsPerClause limits how many lookup requirements (indexCondition
 // values) the policy index derives from one clause, because an And of Ors can
 // be arbitrarily long. The limit of 32 is the number of bits in
-// indexCandidate.usedConditionMask. istiod generates at most one requirement
-// per field of a rule.
+// policyToIndex.splitConditionsBitmask. istiod generates at most one
+// requirement per field of a rule.
 const maxConditionsPerClause = 32
 
 // An indexKeyExtractor determines the attribute values, such as paths or
@@ -59,7 +59,8 @@ type indexKeyExtractor struct {
 	conditionArena      sliceArena[indexCondition]
 }
 
-// An attributeID is a comparable value that uniquely identifies an attribute.
+// A requestAttributeID is a comparable value that uniquely identifies an
+// attribute.
 type requestAttributeID struct {
 	kind            attributeKind
 	addressSelector Address
@@ -107,10 +108,10 @@ func newIndexCondition(keys []indexKey) indexCondition {
 // requirement is necessary in both match modes. The result is empty if c has no
 // such requirement.
 //
-// Both match modes can share the same keys, because attributeCache.valuesOf
-// returns all values that can satisfy a clause in the given mode. Clauses under
-// a Not yield no conditions, because an index cannot look up the fact that a
-// value does not match.
+// Both match modes can share the same keys, because
+// attributeCache.valuesOfAttribute returns all values that can satisfy a clause
+// in the given mode. Clauses under a Not yield no conditions, because an index
+// cannot look up the fact that a value does not match.
 func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 	switch c := c.(type) {
 	case And:
@@ -237,8 +238,8 @@ func hasConditionOnAttribute(conditions []indexCondition, attr int32) bool {
 // each.
 //
 // Only requirements on the attribute attr are considered, or all of them if
-// attr is mixedAttributes. An alternative that never matches contributes no
-// keys. The second result is false if some alternative has no suitable
+// attr is mixedAttributesIndex. An alternative that never matches contributes
+// no keys. The second result is false if some alternative has no suitable
 // requirement.
 func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int32) (indexCondition, bool) {
 	chosen := make([]*indexCondition, len(parts))
@@ -357,9 +358,9 @@ func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern)
 	return nil
 }
 
-// affixCondition returns the lookup requirement that the request attribute a
-// starts or ends with the string text. It returns no requirement if text is
-// empty, because every value has the empty prefix and suffix.
+// prefixOrSuffixCondition returns the lookup requirement that the request
+// attribute a starts or ends with the string text. It returns no requirement if
+// text is empty, because every value has the empty prefix and suffix.
 func (x *indexKeyExtractor) prefixOrSuffixCondition(
 	a indexedAttribute, test keyMatchKind, text string,
 ) []indexCondition {
@@ -403,8 +404,8 @@ func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []ind
 	return all
 }
 
-// findSegmentAfterMarker returns the first complete path segment that follows
-// marker in literal. A segment is complete if a slash follows it, or if
+// findPathSegmentAfterMarker returns the first complete path segment that
+// follows marker in literal. A segment is complete if a slash follows it, or if
 // endsValue reports that literal is the end of the value. It returns false if
 // there is no such segment.
 func findPathSegmentAfterMarker(literal, marker string, endsValue bool) (string, bool) {

@@ -8,8 +8,8 @@ import (
 
 // BenchmarkCrossover compares linear evaluation with index lookups, for
 // policies and for the alternatives of an Or. In each case only the last member
-// matches. The results justify minIndexedPolicies, minIndexedAlternatives and
-// maxLinearGroupSize.
+// matches. The results justify minIndexedPolicies, minIndexedOrOperands and
+// maxLinearScanGroupSize.
 func BenchmarkCrossover(b *testing.B) {
 	get := &Header{Name: ":method", Pattern: Exact("GET")}
 	for _, c := range []struct {

@@ -14,7 +14,7 @@ import (
 type indexedAttribute struct {
 	kind            attributeKind
 	name            string  // lowercase header name or filter state key
-	addressSelector Address // for attrAddress
+	addressSelector Address // for attrIPAddress
 	// metadataClause is, for attrMetadata, a clause that locates the metadata
 	// value.
 	metadataClause *MetadataIs
@@ -82,8 +82,8 @@ type attributeCache struct {
 }
 
 // maxPooledBufferCapacity is the largest buffer capacity, in values or in
-// bytes, with which an attributeCache or a headerLineCache is returned to its
-// pool. It equals the usual size limit for request headers.
+// bytes, with which an attributeCache or a repeatedHeaderCache is returned to
+// its pool. It equals the usual size limit for request headers.
 const maxPooledBufferCapacity = 64 << 10
 
 // release clears the request's values and returns c to pool, unless its buffer
@@ -98,11 +98,11 @@ func (c *attributeCache) release(pool *sync.Pool) {
 	pool.Put(c)
 }
 
-// valuesOf returns the values that the request has for the indexed attribute
-// number id, such as all lines of a header. The policy index looks up each of
-// them. If a clause on the attribute matches the request under match mode r, it
-// matches at least one returned value. In certainMatch mode every line of a
-// repeated header has to match, so the first line is sufficient.
+// valuesOfAttribute returns the values that the request has for the indexed
+// attribute number id, such as all lines of a header. The policy index looks up
+// each of them. If a clause on the attribute matches the request under match
+// mode r, it matches at least one returned value. In certainMatch mode every
+// line of a repeated header has to match, so the first line is sufficient.
 func (c *attributeCache) valuesOfAttribute(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
 	if !v.loaded {
@@ -206,9 +206,9 @@ func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marke
 	c.storeCollectedValues(v, start)
 }
 
-// segmentAfter returns the path segment that follows marker, which must be a
-// prefix of s. The returned rest starts at the marker's trailing slash, because
-// another marker may start there.
+// pathSegmentAfterMarker returns the path segment that follows marker, which
+// must be a prefix of s. The returned rest starts at the marker's trailing
+// slash, because another marker may start there.
 func pathSegmentAfterMarker(s, marker string) (segment, rest string) {
 	rest = s[len(marker)-1:]
 	segment, _, _ = strings.Cut(rest[1:], "/")

@@ -31,11 +31,11 @@ type indexLookupTable struct {
 	attributeIndex       uint8 // index into PolicySet.indexedAttributes
 	keyMatchKind         keyMatchKind
 	lowestPolicyPosition int32 // lowest member position in the table
-	// maxKeyLength is the length of the longest key in exactKeys. Longer values
-	// are not looked up.
+	// maxKeyLength is the length of the longest key in entriesByExactKey.
+	// Longer values are not looked up.
 	maxKeyLength int
 
-	entriesByExactKey   map[string]indexEntry // for keyExact and keyExactFold
+	entriesByExactKey   map[string]indexEntry // for keyExact and keyExactIgnoreCase
 	prefixOrSuffixTable *prefixTable          // for prefix and suffix keys
 	cidrRanges          *cidrTable            // for keyCIDR
 	entriesByPort       map[uint16]indexEntry // for keyPort
@@ -44,10 +44,10 @@ type indexLookupTable struct {
 // An indexEntry is the result of looking up one attribute value in a policy
 // index. It identifies the policies or Or alternatives that require the value.
 // A non-negative entry is the position of a single policy or alternative. A
-// negative entry e refers to the group at matchIndex.memberGroups[^e].
+// negative entry e refers to the group at matchIndex.policyGroups[^e].
 type indexEntry int32
 
-// An indexMemberGroup holds the policies or Or alternatives that require the
+// An indexedPolicyGroup holds the policies or Or alternatives that require the
 // same attribute value, such as the same path. A small group is a plain list. A
 // large group is partitioned again by a child node of the index.
 type indexedPolicyGroup struct {
@@ -56,8 +56,8 @@ type indexedPolicyGroup struct {
 	childNode            *indexNode
 }
 
-// maxFoldedKeyLength is the maximum length in bytes of a case-insensitive exact
-// key. The longest host name has 253 bytes.
+// maxCaseInsensitiveKeyLength is the maximum length in bytes of a
+// case-insensitive exact key. The longest host name has 253 bytes.
 const maxCaseInsensitiveKeyLength = 256
 
 // firstMatch returns the position of the first indexed policy or Or alternative
@@ -114,8 +114,8 @@ func (x *matchIndex) findFirstMatchAtPositions(
 	return bestPosition
 }
 
-// matchMember reports whether the indexed policy or alternative at the given
-// position matches the request. A policy uses its own match mode, and an
+// matchesAtPosition reports whether the indexed policy or alternative at the
+// given position matches the request. A policy uses its own match mode, and an
 // alternative of an Or uses r, the mode of the Or.
 func (x *matchIndex) matchesAtPosition(e *requestEvaluation, position int32, r matchMode) bool {
 	if x.orOperands != nil {
@@ -124,9 +124,9 @@ func (x *matchIndex) matchesAtPosition(e *requestEvaluation, position int32, r m
 	return e.matchPolicy(&x.policies[position])
 }
 
-// stepLimitExceeded counts one step of an index search and reports whether the
-// step limit is now exceeded, in which case the search must stop. See
-// matchIndex.firstMatch.
+// searchStepLimitExceeded counts one step of an index search and reports
+// whether the step limit is now exceeded, in which case the search must stop.
+// See matchIndex.firstMatch.
 func (e *requestEvaluation) searchStepLimitExceeded() bool {
 	e.remainingIndexSearchSteps--
 	return e.remainingIndexSearchSteps < 0

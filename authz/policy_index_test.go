@@ -15,8 +15,8 @@ import (
 // verify that an index returns the same decision, from the same policy, for all
 // sets and requests.
 
-// A largeSetGenerator generates random policy sets that are large enough to be
-// indexed. It draws from a small pool of Istio-like identities, paths and
+// A largePolicySetGenerator generates random policy sets that are large enough
+// to be indexed. It draws from a small pool of Istio-like identities, paths and
 // hosts, so that many policies test the same values.
 type largePolicySetGenerator struct{ policyGenerator }
 
@@ -45,8 +45,8 @@ var (
 
 func pickRandom[T any](w largePolicySetGenerator, from []T) T { return from[w.IntN(len(from))] }
 
-// wordOrSubstring returns a random element of the slice words, or occasionally
-// a substring of such an element.
+// randomWordOrSubstring returns a random element of the slice words, or
+// occasionally a substring of such an element.
 func (w largePolicySetGenerator) randomWordOrSubstring(words []string) string {
 	s := pickRandom(w, words)
 	if w.IntN(4) > 0 {
@@ -153,7 +153,7 @@ func (w largePolicySetGenerator) randomLeafClause() Clause {
 	return w.policyGenerator.randomClause(1)
 }
 
-// orClause returns a random Or of leaf clauses, like those that istiod
+// randomOrClause returns a random Or of leaf clauses, like those that istiod
 // generates for the values of a field. The Or is occasionally empty, negated,
 // or large enough to be indexed.
 func (w largePolicySetGenerator) randomOrClause() Clause {
@@ -256,8 +256,8 @@ func (w largePolicySetGenerator) maybeMutateString(s string) string {
 	return s
 }
 
-// compileAllSetKinds compiles rules as an Allow set, a Deny set, a Log set and
-// an ordered set.
+// compileForEveryActionAndOrdered compiles rules as an Allow set, a Deny set, a
+// Log set and an ordered set.
 func compileForEveryActionAndOrdered(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
@@ -323,8 +323,8 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 }
 
 // TestLongCaseInsensitiveKeys verifies that case-insensitive lookups also work
-// for keys and values longer than maxFoldedKeyLength, the size of the stack
-// buffer.
+// for keys and values longer than maxCaseInsensitiveKeyLength, the size of the
+// stack buffer.
 func TestLongCaseInsensitiveKeys(t *testing.T) {
 	long := strings.Repeat("a.B", maxCaseInsensitiveKeyLength)
 	var policies []Policy

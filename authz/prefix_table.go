@@ -92,8 +92,9 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	return i
 }
 
-// commonAffixLength returns the length of the common prefix (or suffix) of the
-// key text and the value v. The first n bytes are already known to be equal.
+// commonPrefixOrSuffixLength returns the length of the common prefix (or
+// suffix) of the key text and the value v. The first n bytes are already known
+// to be equal.
 func (p *prefixTable) commonPrefixOrSuffixLength(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.matchSuffixes { // the common case

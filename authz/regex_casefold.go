@@ -36,7 +36,7 @@ type caseFoldExpander struct {
 	remainingExpr         string
 	out                   strings.Builder
 	ignoreCaseActive      bool   // (?i) is in effect
-	ignoreCaseByOpenGroup []bool // foldActive from before each open group
+	ignoreCaseByOpenGroup []bool // ignoreCaseActive from before each open group
 	sawIgnoreCaseFlag     bool   // the expression contains (?i)
 }
 
@@ -96,7 +96,8 @@ func (f *caseFoldExpander) expandCharacter(n int) error {
 	return err
 }
 
-// expandQuoted consumes a \Q...\E section, in which every character is literal.
+// expandQuotedLiteral consumes a \Q...\E section, in which every character is
+// literal.
 func (f *caseFoldExpander) expandQuotedLiteral() error {
 	text, rest, _ := strings.Cut(f.remainingExpr[2:], `\E`)
 	for _, c := range text {
@@ -112,8 +113,8 @@ func (f *caseFoldExpander) expandQuotedLiteral() error {
 	return nil
 }
 
-// openGroup consumes the start of a group, such as "(" or "(?i-s:", or a flag
-// setting for the rest of the current group, such as "(?is)".
+// consumeGroupStart consumes the start of a group, such as "(" or "(?i-s:", or
+// a flag setting for the rest of the current group, such as "(?is)".
 func (f *caseFoldExpander) consumeGroupStart() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
 		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)

@@ -14,8 +14,8 @@ import (
 // expressions match bytes.
 type glob struct {
 	literals []string
-	// minGapLengths[i] is the minimum number of bytes between literals[i] and
-	// literals[i+1].
+	// minWildcardLengths[i] is the minimum number of bytes between literals[i]
+	// and literals[i+1].
 	minWildcardLengths []int
 }
 
@@ -73,7 +73,7 @@ func regexToGlobs(expr string) ([]glob, bool) {
 }
 
 // A globToken is one element of a wildcard pattern. It is either a literal
-// string or a gap that matches at least minLength arbitrary characters.
+// string or a gap that matches at least minWildcardLength arbitrary characters.
 type globToken struct {
 	literal           string
 	isWildcard        bool

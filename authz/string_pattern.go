@@ -18,7 +18,7 @@ type Pattern struct {
 	text        string         // lowercase if ignoreCase is set
 	displayText string         // original spelling; if empty, use text
 	regex       *compiledRegex // for opRegex
-	// addressRanges holds the address ranges for opAddress.
+	// addressRanges holds the address ranges for opAddressInRanges.
 	addressRanges []netip.Prefix
 }
 

@@ -18,10 +18,10 @@ import (
 // matches neither an allow nor a deny by template.
 type Template struct {
 	text string
-	// leadingParts is matched against the start of the path. It consists of
-	// literals, which include their slashes, and "*" wildcards.
-	// hasMultiWildcard reports whether "**" follows it. suffix is the literal
-	// that must end the path.
+	// leadingLiteralsAndWildcards is matched against the start of the path. It
+	// consists of literals, which include their slashes, and "*" wildcards.
+	// hasMultiSegmentWildcard reports whether "**" follows it. suffix is the
+	// literal that must end the path.
 	leadingLiteralsAndWildcards []string
 	hasMultiSegmentWildcard     bool
 	literalSuffix               string

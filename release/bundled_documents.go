@@ -84,10 +84,10 @@ func (r *release) collectDocuments(ctx context.Context) ([]bundledFile, error) {
 	}), nil
 }
 
-// relativeLink matches a Markdown link to another file in the checkout.
+// relativeLinkPattern matches a Markdown link to another file in the checkout.
 var relativeLinkPattern = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
 
-// relativeImage matches a Markdown image whose file is in the checkout.
+// relativeImagePattern matches a Markdown image whose file is in the checkout.
 var relativeImagePattern = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
 
 // absolutizeLinks rewrites a page's relative links to point to the release's

@@ -24,9 +24,9 @@ func blobPath(dir, digest string) string {
 	return filepath.Join(dir, strings.TrimPrefix(digest, "sha256:"))
 }
 
-// indexEntryCount returns the expected number of images in the release's
-// multi-architecture OCI image index. It returns 0 for a release with a single
-// architecture, whose image has no index.
+// expectedIndexImageCount returns the expected number of images in the
+// release's multi-architecture OCI image index. It returns 0 for a release with
+// a single architecture, whose image has no index.
 func expectedIndexImageCount(t *testing.T) int {
 	t.Helper()
 	if n := len(linuxArchitectures(releasedTargets(t))); n > 1 {

@@ -13,8 +13,8 @@ import (
 // instead.
 const FailureNamespace = "failure"
 
-// failureField returns the value of the key name in the [FailureNamespace]
-// metadata for f, or "" if there is no such key.
+// failureMetadataValue returns the value of the key name in the
+// [FailureNamespace] metadata for f, or "" if there is no such key.
 func failureMetadataValue(f *failures.Failure, name string) string {
 	switch name {
 	case "cause":
@@ -35,16 +35,16 @@ func failureMetadataStruct(f *failures.Failure) *structpb.Struct {
 	return s
 }
 
-// hasBuiltinNamespace reports whether r has dynamic metadata that the proxy
-// itself provides under the given namespace. Only [AuthzNamespace] and
+// hasBuiltinMetadataNamespace reports whether r has dynamic metadata that the
+// proxy itself provides under the given namespace. Only [AuthzNamespace] and
 // [FailureNamespace] are provided by the proxy.
 func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }
 
-// builtinNamespace returns the contents of the metadata namespace
+// builtinMetadataNamespace returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
-// hasBuiltinNamespace.
+// hasBuiltinMetadataNamespace.
 func (r *Record) builtinMetadataNamespace(namespace string) *structpb.Struct {
 	if namespace == FailureNamespace {
 		return failureMetadataStruct(r.Failure)

@@ -158,8 +158,8 @@ func (r *Record) StateText(key string) (string, bool) {
 	return "", false
 }
 
-// stateAddress returns the address stored in filter state under key. It returns
-// false if key is not an address key or holds no valid address.
+// filterStateAddress returns the address stored in filter state under key. It
+// returns false if key is not an address key or holds no valid address.
 func (r *Record) filterStateAddress(key string) (netip.AddrPort, bool) {
 	if !StateIsAddress(key) {
 		return netip.AddrPort{}, false

@@ -325,8 +325,8 @@ type Peer struct {
 	Region, Zone string
 }
 
-// peerFields lists the fields of a Peer under their filter state names, in the
-// order in which [Peer.AppendText] prints them.
+// peerFieldGetters lists the fields of a Peer under their filter state names,
+// in the order in which [Peer.AppendText] prints them.
 var peerFieldGetters = []struct {
 	name string
 	get  func(*Peer) string

@@ -94,8 +94,8 @@ func (f Flag) Long() string {
 	return flagNames[f].long
 }
 
-// appendWords appends the flag's long name to dst as lowercase words, for
-// example "no healthy upstream".
+// appendReadableName appends the flag's long name to dst as lowercase words,
+// for example "no healthy upstream".
 func (f Flag) appendReadableName(dst []byte) []byte {
 	for i, c := range []byte(f.Long()) {
 		if 'A' <= c && c <= 'Z' {

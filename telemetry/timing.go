@@ -73,7 +73,7 @@ type Timing struct {
 	DownstreamFirstTx, DownstreamLastTx RelativeTime
 }
 
-// startMoment is Record.Start expressed as a RelativeTime.
+// startRelativeTime is Record.Start expressed as a RelativeTime.
 const startRelativeTime RelativeTime = 1
 
 // A Hop is one named phase of a request, such as connecting to the endpoint.
@@ -108,10 +108,10 @@ func (r *Record) Hops(yield func(Hop) bool) {
 	}
 }
 
-// namedMoments lists the request events, such as DS_RX_BEG, between which the
-// access log operator %COMMON_DURATION% can measure. Some of the names are
-// specific to gowaypoint. Envoy accepts those too, because it treats an unknown
-// name as a time point that a filter may set.
+// commonDurationTimePoints lists the request events, such as DS_RX_BEG, between
+// which the access log operator %COMMON_DURATION% can measure. Some of the
+// names are specific to gowaypoint. Envoy accepts those too, because it treats
+// an unknown name as a time point that a filter may set.
 var commonDurationTimePoints = []struct {
 	name string
 	get  func(*Timing) RelativeTime

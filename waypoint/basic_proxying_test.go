@@ -293,8 +293,9 @@ func TestServerFirstTCP(t *testing.T) {
 	}
 }
 
-// serveGreeter implements a server-first protocol on c. It sends a greeting,
-// replies to each line, and sends "bye" when the client closes its side.
+// serveServerFirstGreeting implements a server-first protocol on c. It sends a
+// greeting, replies to each line, and sends "bye" when the client closes its
+// side.
 func serveServerFirstGreeting(c net.Conn) {
 	fmt.Fprint(c, "220 who are you?\n")
 	r := bufio.NewReader(c)

@@ -38,11 +38,11 @@ type bodyBufferingCase struct {
 	// buffersResponse is true if the response body is buffered instead of the
 	// request body.
 	buffersResponse bool
-	// continuesOverBudget is true if requests continue when the memory budget
-	// is exhausted.
+	// continuesOverMemoryBudget is true if requests continue when the memory
+	// budget is exhausted.
 	continuesOverMemoryBudget bool
-	// extraPeerBytes is additional memory that the test's own servers hold. They
-	// share the heap with the proxy.
+	// extraPeerBytes is additional memory that the test's own servers hold.
+	// They share the heap with the proxy.
 	extraPeerBytes int64
 }
 
@@ -105,8 +105,8 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 			name: "ext_proc response", configureMesh: processor(`"response_body_mode": "BUFFERED"`, ""),
 			buffersResponse: true,
 		},
-		// The stalled processor holds a 64 KiB window for each of the 64 streams.
-		// After it times out, the pod receives all bodies at once.
+		// The stalled processor holds a 64 KiB window for each of the 64
+		// streams. After it times out, the pod receives all bodies at once.
 		{name: "ext_proc streamed", continuesOverMemoryBudget: true, extraPeerBytes: 8 << 20,
 			configureMesh: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
 		{name: "ext_proc observing", continuesOverMemoryBudget: true,

@@ -212,7 +212,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)
 }
 
-// checkGaugesZero returns an error if any gauge of in-flight requests,
+// checkInFlightGaugesZero returns an error if any gauge of in-flight requests,
 // connections or buffered bytes is not zero.
 func (m *testMesh) checkInFlightGaugesZero() error {
 	var b strings.Builder

@@ -58,8 +58,8 @@ func editTCPProxy(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
 	}
 }
 
-// waitForLines waits until the file at path has at least n lines, and returns
-// its lines.
+// waitForFileLines waits until the file at path has at least n lines, and
+// returns its lines.
 func waitForFileLines(t *testing.T, path string, n int) []string {
 	t.Helper()
 	var lines []string

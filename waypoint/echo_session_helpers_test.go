@@ -36,9 +36,9 @@ const (
 
 const sessionKindAwaitingResponse = "POST awaiting its response"
 
-// sessionOpeners holds, for each kind of session, a function that opens such a
-// session to a Service. The function returns a nil session unless the waypoint
-// admits it.
+// sessionOpenFuncsByKind holds, for each kind of session, a function that opens
+// such a session to a Service. The function returns a nil session unless the
+// waypoint admits it.
 var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult){
 	"TCP": func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":9000")
@@ -114,8 +114,8 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 	}
 }
 
-// classifyLocalReply returns the admission result for a response that the
-// waypoint generated itself.
+// admissionResultFromLocalReply returns the admission result for a response
+// that the waypoint generated itself.
 func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
@@ -123,7 +123,7 @@ func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
 	return sessionRejected
 }
 
-// checkAdmissionByEcho determines whether the waypoint allowed the session s by
+// probeWhetherAllowed determines whether the waypoint allowed the session s by
 // sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
 func (s *echoSession) probeWhetherAllowed() (*echoSession, sessionAdmissionResult) {

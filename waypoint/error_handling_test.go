@@ -35,7 +35,7 @@ const (
 
 // editHTTPConnManager returns a function that modifies a listener. That
 // function calls the argument edit on the HTTP connection manager of the filter
-// chain named httpChainName.
+// chain named httpFilterChainName.
 func editHTTPConnManager(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {

@@ -1,9 +1,9 @@
 package waypoint
 
-// Recheck reevaluates all open tunnels and requests against the active
-// configuration, and returns when it is done. The server normally does this in
-// the background after an xDS push. Tests call Recheck so that they do not have
-// to wait.
+// RecheckActiveStreams reevaluates all open tunnels and requests against the
+// active configuration, and returns when it is done. The server normally does
+// this in the background after an xDS push. Tests call Recheck so that they do
+// not have to wait.
 func (s *Server) RecheckActiveStreams() { s.tunnelServer.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.

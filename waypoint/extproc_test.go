@@ -78,8 +78,8 @@ func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
 		`{"grpc_service": {"envoy_grpc": {"cluster_name": "processor"}}, `+fields+`}`))
 }
 
-// checkNoGoroutinesIn returns an error if the stack of any goroutine contains
-// one of the substrings.
+// checkNoGoroutineStackContains returns an error if the stack of any goroutine
+// contains one of the substrings.
 func checkNoGoroutineStackContains(substrings ...string) error {
 	var stacks strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)

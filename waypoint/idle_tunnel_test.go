@@ -115,8 +115,8 @@ func countHTTP1Goroutines() int {
 	return strings.Count(string(buf[:runtime.Stack(buf, true)]), "exchange.(*http1Loop).run")
 }
 
-// waitUntilTunnelsParked waits until all HTTP/1.1 tunnels are idle and have
-// released their goroutines.
+// waitForIdleTunnelGoroutinesExit waits until all HTTP/1.1 tunnels are idle and
+// have released their goroutines.
 func waitForIdleTunnelGoroutinesExit(t *testing.T) {
 	t.Helper()
 	testutil.Eventually(t, "idle tunnels without goroutines", func() error {

@@ -42,7 +42,7 @@ func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*aut
 	return &authv3.CheckResponse{Status: &status.Status{}}, nil
 }
 
-// serveAuthorizer runs an authorization service behind the cluster
+// startExtAuthzServer runs an authorization service behind the cluster
 // "authorizer".
 func (m *testMesh) startExtAuthzServer(check authzCheckFunc) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -78,14 +78,14 @@ func luaScript(source string) *luav3.Lua {
 	}
 }
 
-// addUnrelatedRouteEdit returns a function that adds a route to a listener. No
-// request in these tests matches the route.
+// listenerEditAddingUnrelatedRoute returns a function that adds a route to a
+// listener. No request in these tests matches the route.
 func listenerEditAddingUnrelatedRoute() func(*listenerv3.Listener) {
 	return editHTTPConnManager(hcmEditAddingRoute("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
-// denyTCPEdit returns a function that modifies a listener so that it denies all
-// connections to the test Service's TCP port.
+// listenerEditDenyingTCP returns a function that modifies a listener so that it
+// denies all connections to the test Service's TCP port.
 func listenerEditDenyingTCP(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {

@@ -49,8 +49,8 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 	}
 }
 
-// dialInnerHTTP2 opens a low-level HTTP/2 connection inside a new tunnel to
-// authority. Tests use it to send requests that an ordinary client would not
+// dialHTTP2InsideTunnel opens a low-level HTTP/2 connection inside a new tunnel
+// to authority. Tests use it to send requests that an ordinary client would not
 // send.
 func (c *hboneClient) dialHTTP2InsideTunnel(t *testing.T, authority string) *h2.Conn {
 	t.Helper()

@@ -59,7 +59,7 @@ type testMesh struct {
 	connLifetime        compiled.ConnectionLifetime
 	drainTime           time.Duration // see Config.DrainTime
 	receiveWindowBudget int64         // see Config.WindowBudget
-	// beforeCertificateHook, if non-nil, runs concurrently with the waypoint,
+	// beforeCertIssuedHook, if non-nil, runs concurrently with the waypoint,
 	// which gets its certificate only after the function returns. If it is nil,
 	// the waypoint starts with a certificate.
 	beforeCertIssuedHook func()
@@ -206,7 +206,7 @@ func (m *testMesh) mapPodAddrToLoopback(virtual, real string) {
 	m.mu.Unlock()
 }
 
-// startPlainPod serves h at the virtual pod address addr, without HBONE.
+// startNonHBONEPod serves h at the virtual pod address addr, without HBONE.
 func (m *testMesh) startNonHBONEPod(addr string, h http.Handler) {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -217,7 +217,7 @@ func (m *testMesh) startNonHBONEPod(addr string, h http.Handler) {
 	m.mapPodAddrToLoopback(addr, l.Addr().String())
 }
 
-// bridgeTunnel connects the tunnel t to app over a TCP connection, and
+// connectTunnelToApp connects the tunnel t to app over a TCP connection, and
 // propagates half-closes.
 func connectTunnelToApp(t message.Conn, app func(net.Conn)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -342,7 +342,7 @@ func (a *fakeADS) restart() {
 	a.serve(l)
 }
 
-// loadFile publishes the resources in the JSON file at path.
+// publishResourcesFromFile publishes the resources in the JSON file at path.
 func (a *fakeADS) publishResourcesFromFile(path string) {
 	a.t.Helper()
 	b, err := os.ReadFile(path)

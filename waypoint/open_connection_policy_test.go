@@ -32,8 +32,8 @@ import (
 // Existing traffic may continue only if the new configuration would also admit
 // it.
 
-// pushAndWait calls edit, which must change the configuration, and waits until
-// a new configuration is active.
+// pushConfigAndWait calls edit, which must change the configuration, and waits
+// until a new configuration is active.
 func (m *testMesh) pushConfigAndWait(t *testing.T, edit func()) {
 	t.Helper()
 	before := m.server.CompiledConfig().Version
@@ -54,8 +54,8 @@ func denyRules(path string) *rbacv3.RBAC {
 		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
 }
 
-// denyRequestsEdit returns a function that modifies a listener so that every
-// HTTP connection manager denies requests for the given path.
+// listenerEditDenyingPath returns a function that modifies a listener so that
+// every HTTP connection manager denies requests for the given path.
 func listenerEditDenyingPath(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -75,8 +75,8 @@ func listenerEditDenyingPath(t *testing.T, path string) func(*listenerv3.Listene
 	}
 }
 
-// denyConnectionsEdit returns a function that modifies a listener so that it
-// denies all connections, including those to HTTP filter chains.
+// listenerEditDenyingConnections returns a function that modifies a listener so
+// that it denies all connections, including those to HTTP filter chains.
 func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	testutil.NoError(t, err)
@@ -89,8 +89,9 @@ func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// removeServiceEdit returns a function that removes the sample Service from a
-// listener, by replacing the Service's virtual IP with another address.
+// listenerEditRemovingService returns a function that removes the sample
+// Service from a listener, by replacing the Service's virtual IP with another
+// address.
 func listenerEditRemovingService(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)

@@ -16,9 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// waitForProblem waits until the proxy reports an operational problem with the
-// given kind and reason in three places: its list of current problems, its
-// metrics and its log.
+// waitForReportedProblem waits until the proxy reports an operational problem
+// with the given kind and reason in three places: its list of current problems,
+// its metrics and its log.
 func (m *testMesh) waitForReportedProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {

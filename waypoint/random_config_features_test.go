@@ -49,23 +49,23 @@ type configFeature struct {
 	inFlightRequestEffect inFlightRequestEffect
 }
 
-// An inFlightEffect describes how adding a configFeature affects in-flight
-// requests.
+// An inFlightRequestEffect describes how adding a configFeature affects
+// in-flight requests.
 type inFlightRequestEffect uint8
 
 const (
 	inFlightEffectOther inFlightRequestEffect = iota
-	// effectAccessControl marks a filter that could reject requests.
+	// inFlightEffectAccessControl marks a filter that could reject requests.
 	// filterCallCounts counts its calls.
 	inFlightEffectAccessControl
 	inFlightEffectRewrite // a filter that changes request headers
-	// effectRouteOnly marks an unsupported route, which fails closed only for
-	// the requests that match it.
+	// inFlightEffectRouteOnly marks an unsupported route, which fails closed
+	// only for the requests that match it.
 	inFlightEffectRouteOnly
 )
 
-// namesWithEffect returns the names of the features in s whose effect on
-// in-flight requests is one of the given effects.
+// namesWithInFlightEffect returns the names of the features in s whose effect
+// on in-flight requests is one of the given effects.
 func (s configFeatureList) namesWithInFlightEffect(effects ...inFlightRequestEffect) (names []string) {
 	for _, p := range s {
 		if slices.Contains(effects, p.inFlightRequestEffect) {
@@ -94,9 +94,9 @@ next:
 	return names
 }
 
-// responseBehaviorKey returns a string that identifies the features in s that
-// can affect a response. It joins their names, and omits ignored and invalid
-// features.
+// responseAffectingFeaturesKey returns a string that identifies the features in
+// s that can affect a response. It joins their names, and omits ignored and
+// invalid features.
 func (s configFeatureList) responseAffectingFeaturesKey() string {
 	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
 }
@@ -228,8 +228,8 @@ var candidateServiceConfigFeatures = []configFeature{
 	}, nil, inFlightEffectOther},
 }
 
-// connectListenerFeatures lists the filters and settings that the tests may add
-// to the connect_terminate listener, which all tunnels pass through.
+// connectTerminateConfigFeatures lists the filters and settings that the tests
+// may add to the connect_terminate listener, which all tunnels pass through.
 var connectTerminateConfigFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{
@@ -341,8 +341,8 @@ func setXWhoHeaderFilter(who string) proto.Message {
 	}
 }
 
-// countingFilter returns the configuration of a Go filter that counts its calls
-// under the given name.
+// callCountingFilterConfig returns the configuration of a Go filter that counts
+// its calls under the given name.
 func callCountingFilterConfig(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: "count", Configuration: mustPackAny(wrapperspb.String(`{"Part": "` + name + `"}`)),

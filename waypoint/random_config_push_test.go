@@ -49,9 +49,9 @@ const (
 //
 // TCP sessions, WebSockets, streams and POST requests are in flight during each
 // push. Each filter must see them once, and they must continue or be reset as
-// [pushSimulation.expectedOutcome] specifies. Odd seeds have a very short drain
-// time. Even seeds have a drain time that outlasts the test, so traffic that
-// both configurations allow must not fail.
+// [configPushSimulation.expectedSessionOutcome] specifies. Odd seeds have a
+// very short drain time. Even seeds have a drain time that outlasts the test,
+// so traffic that both configurations allow must not fail.
 //
 // Set GOWAYPOINT_PAIRS=10000 for a long run, and GOWAYPOINT_PAIRS_FROM=1000 to
 // start at a seed other than 0. To rerun a failed seed, use -run
@@ -84,8 +84,8 @@ func TestPushMatchesFreshProxy(t *testing.T) {
 	}
 }
 
-// A pushSimulation holds the state of one waypoint that receives a sequence of
-// random configurations.
+// A configPushSimulation holds the state of one waypoint that receives a
+// sequence of random configurations.
 type configPushSimulation struct {
 	t                 *testing.T
 	rng               *rand.Rand
@@ -93,9 +93,9 @@ type configPushSimulation struct {
 	services          []*simulatedService
 	hasShortDrainTime bool
 	filterCalls       *filterCallCounts
-	// connectConfig is the current configuration of the connect_terminate
-	// listener, which all tunnels pass through. prevConnectConfig is its
-	// configuration before the last push.
+	// connectTerminateFeatures is the current configuration of the
+	// connect_terminate listener, which all tunnels pass through.
+	// prevConnectTerminateFeatures is its configuration before the last push.
 	connectTerminateFeatures, prevConnectTerminateFeatures configFeatureList
 }
 
@@ -103,9 +103,10 @@ type configPushSimulation struct {
 // with its clients.
 type simulatedService struct {
 	configFeatures, prevConfigFeatures configFeatureList
-	httpClients                        map[string]*http.Client // by protocol; connections are reused
-	lastProbeResponses                 map[string]string       // by probe request
-	echoSessionsByKind                 map[string]*echoSession // by kind; nil if not admitted
+	// By protocol; connections are reused.
+	httpClients        map[string]*http.Client
+	lastProbeResponses map[string]string       // by probe request
+	echoSessionsByKind map[string]*echoSession // by kind; nil if not admitted
 }
 
 func (x *configPushSimulation) run() {
@@ -257,8 +258,8 @@ func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
 	return &l
 }
 
-// newEchoMesh returns a test mesh with the sample clusters, whose endpoints
-// echo requests and data.
+// newMeshWithEchoBackends returns a test mesh with the sample clusters, whose
+// endpoints echo requests and data.
 func (x *configPushSimulation) newMeshWithEchoBackends() *testMesh {
 	m := newSampleMesh(x.t)
 	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
@@ -340,8 +341,8 @@ func (x *configPushSimulation) buildMainListener(m *testMesh, skipInvalid bool) 
 	return l
 }
 
-// mutateFeatures returns a random configuration to push after the configuration
-// s. The result often differs only slightly from s.
+// mutateConfigFeatures returns a random configuration to push after the
+// configuration s. The result often differs only slightly from s.
 func (x *configPushSimulation) mutateConfigFeatures(s configFeatureList) configFeatureList {
 	s = slices.Clone(s)
 	at := x.rng.IntN(len(s) + 1)
@@ -378,7 +379,7 @@ func (x *configPushSimulation) randomServiceConfigFeatures() (s configFeatureLis
 	return s
 }
 
-// randomConnectFeatures returns a random configuration for the
+// randomConnectTerminateFeatures returns a random configuration for the
 // connect_terminate listener.
 func (x *configPushSimulation) randomConnectTerminateFeatures() (s configFeatureList) {
 	for i := range connectTerminateConfigFeatures {

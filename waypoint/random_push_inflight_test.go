@@ -50,10 +50,10 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 	return c
 }
 
-// checkGuardCalls verifies that access control filters ran exactly once for the
-// session s. It returns an error if a filter of the configuration under which s
-// started saw s more or less than once, or if any other access control filter
-// saw s.
+// checkAccessFiltersRanOnce verifies that access control filters ran exactly
+// once for the session s. It returns an error if a filter of the configuration
+// under which s started saw s more or less than once, or if any other access
+// control filter saw s.
 func (c *filterCallCounts) checkAccessFiltersRanOnce(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.configFeaturesWhenOpened {
@@ -79,9 +79,9 @@ const (
 	sessionMayDrain  sessionOutcome = "may drain" // The rules allow both.
 )
 
-// expectedOutcome returns the required effect of the last configuration push on
-// the open session of the given kind to the Service s. freshResult is the
-// result of the same request on a waypoint that started with the new
+// expectedSessionOutcome returns the required effect of the last configuration
+// push on the open session of the given kind to the Service s. freshResult is
+// the result of the same request on a waypoint that started with the new
 // configuration.
 func (x *configPushSimulation) expectedSessionOutcome(
 	kind string, s *simulatedService, freshResult sessionAdmissionResult,
@@ -122,10 +122,10 @@ func (x *configPushSimulation) expectedSessionOutcome(
 	return sessionContinues
 }
 
-// checkSessions verifies the outcome of the Service's sessions that were open
-// during the push, and then opens the missing sessions. c is a client of a
-// freshly started waypoint. existingClients holds the clients of the waypoint
-// that received the push, by session kind.
+// checkSessionsAfterPush verifies the outcome of the Service's sessions that
+// were open during the push, and then opens the missing sessions. c is a client
+// of a freshly started waypoint. existingClients holds the clients of the
+// waypoint that received the push, by session kind.
 func (x *configPushSimulation) checkSessionsAfterPush(
 	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
 ) {

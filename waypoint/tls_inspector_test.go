@@ -36,9 +36,9 @@ func addTLSInspector(l *listenerv3.Listener) {
 	})
 }
 
-// denySNIEdit returns a function that modifies a listener by adding a DENY
-// policy to each TCP filter chain. The policy matches connections whose SNI is
-// name.
+// listenerEditDenyingSNI returns a function that modifies a listener by adding
+// a DENY policy to each TCP filter chain. The policy matches connections whose
+// SNI is name.
 func listenerEditDenyingSNI(t *testing.T, name string) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
 		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
@@ -79,8 +79,8 @@ func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
 func (h *recordingConn) Close() error                     { return nil }
 
 // clientHelloFor returns the bytes of a TLS ClientHello whose SNI is name. It
-// appends a newline, because the test backend (serveGreeter) replies only to
-// complete lines.
+// appends a newline, because the test backend (serveServerFirstGreeting)
+// replies only to complete lines.
 func clientHelloFor(name string) string {
 	h := &recordingConn{}
 	// Fails, since there is no server.
@@ -91,9 +91,10 @@ func clientHelloFor(name string) string {
 const protocolSniffingTCPCluster, explicitTCPPortCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",
 	"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
-// readGreeting opens a tunnel to targetAddr, where the backend sends a greeting
-// line first, and reads that line. It returns the connection, a reader for the
-// connection and the line. The line is empty if no greeting arrives.
+// dialAndReadServerGreeting opens a tunnel to targetAddr, where the backend
+// sends a greeting line first, and reads that line. It returns the connection,
+// a reader for the connection and the line. The line is empty if no greeting
+// arrives.
 func dialAndReadServerGreeting(t *testing.T, c *hboneClient, targetAddr string) (net.Conn, *bufio.Reader, string) {
 	t.Helper()
 	conn, err := c.openTunnel(targetAddr)

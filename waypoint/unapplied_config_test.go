@@ -29,8 +29,8 @@ func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilt
 	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}}
 }
 
-// metricLine returns the first line of the server's metrics that starts with
-// prefix, or "" if there is none.
+// findMetricLine returns the first line of the server's metrics that starts
+// with prefix, or "" if there is none.
 func (m *testMesh) findMetricLine(prefix string) string {
 	m.t.Helper()
 	var b strings.Builder

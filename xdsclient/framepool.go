@@ -33,7 +33,7 @@ type framePool struct {
 
 const (
 	heapBlockSize = 64 << 10
-	// fullFrameSize is the size of all frames of a long message except the
+	// fullDataFrameSize is the size of all frames of a long message except the
 	// last. It is HTTP/2's default maximum frame size.
 	fullDataFrameSize = 16 << 10
 	// largeBlockSize is only reserved address space. Pages that are never
@@ -156,8 +156,8 @@ func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free f
 	return b, last, message.Free
 }
 
-// allocateAfter allocates the n bytes that directly follow b in the current
-// block. It returns nil if those bytes are not available.
+// allocateAdjacentTo allocates the n bytes that directly follow b in the
+// current block. It returns nil if those bytes are not available.
 func (f *framePool) allocateAdjacentTo(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()

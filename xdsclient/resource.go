@@ -20,9 +20,9 @@ const (
 	TypeWorkload        = "type.googleapis.com/istio.workload.Workload"
 )
 
-// pushOrder lists the resource types in the order in which istiod pushes them.
-// The client requests them in the same order, so that a listener never precedes
-// its clusters, and requests unlisted types last.
+// typesInPushOrder lists the resource types in the order in which istiod pushes
+// them. The client requests them in the same order, so that a listener never
+// precedes its clusters, and requests unlisted types last.
 //
 // noun is the type's name in a NACK message; "cluster" and "listener" are
 // Envoy's words, which tools and operators search for. separator is placed
@@ -48,8 +48,8 @@ func ShortType(typeURL string) string {
 	return typeURL[strings.LastIndexAny(typeURL, "./")+1:]
 }
 
-// pushOrderIndex returns the position of typeURL in pushOrder, or
-// len(pushOrder) if it is not listed.
+// pushOrderIndex returns the position of typeURL in typesInPushOrder, or
+// len(typesInPushOrder) if it is not listed.
 func pushOrderIndex(typeURL string) int {
 	for i, t := range typesInPushOrder {
 		if t.url == typeURL {

@@ -12,11 +12,11 @@ import (
 // push, so unchanged fields stay in place and are shared between versions.
 
 const (
-	// largeValueBytes is the size at or above which a message is stored as
-	// separate fields in Resource.Fields.
+	// largeResourceThresholdBytes is the size at or above which a message is
+	// stored as separate fields in Resource.Fields.
 	largeResourceThresholdBytes = 1 << 20
-	// fieldMatchLookahead is the number of the previous version's fields that
-	// reuseUnchangedFields searches for a match. If that many consecutive
+	// unchangedFieldSearchWindow is the number of the previous version's fields
+	// that reuseUnchangedFields searches for a match. If that many consecutive
 	// fields were removed, the fields after them are treated as new.
 	unchangedFieldSearchWindow = 8
 )
@@ -73,9 +73,9 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	}
 }
 
-// A backingBlock describes the single allocation that holds the copy of a large
-// serialized xDS resource. The entire allocation stays in memory as long as any
-// protobuf field in it is in use.
+// A fieldsAllocation describes the single allocation that holds the copy of a
+// large serialized xDS resource. The entire allocation stays in memory as long
+// as any protobuf field in it is in use.
 type fieldsAllocation struct {
 	size                 int
 	containsFieldByIndex []bool // whether Fields[i] is in the allocation

@@ -12,10 +12,10 @@ import (
 // client wants, the names that the server knows about, and the resources
 // received.
 //
-// Each wanted name is in knownToServer, in toSubscribe, or in both. It is in
-// both if it was unsubscribed and subscribed again before the server was
+// Each wanted name is in namesKnownToServer, in toSubscribe, or in both. It is
+// in both if it was unsubscribed and subscribed again before the server was
 // notified. toUnsubscribe holds the names whose removal has not been sent yet,
-// and is a subset of knownToServer.
+// and is a subset of namesKnownToServer.
 type subscription struct {
 	typeURL          string
 	wildcard         bool
@@ -26,7 +26,7 @@ type subscription struct {
 	// The following fields describe the current stream.
 	initialRequestSent bool // the initial request has been sent
 	gotResponse        bool // a response has been received
-	// versionsOmitted is true if the initial request omitted the cached
+	// initialVersionsOmitted is true if the initial request omitted the cached
 	// versions; see maxInitialVersionsBytes.
 	initialVersionsOmitted     bool
 	namesKnownToServer         map[string]bool

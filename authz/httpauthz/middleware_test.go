@@ -93,8 +93,8 @@ func startServer(
 	return s, log
 }
 
-// sendRequestAs sends a request with a client certificate for the given URIs,
-// and returns the response status and body.
+// sendRequestWithClientCert sends a request with a client certificate for the
+// given URIs, and returns the response status and body.
 func sendRequestWithClientCert(
 	t testing.TB, ca *testpki.Certificate, method, target string, uris ...string,
 ) (int, string) {

@@ -32,8 +32,8 @@ func badRequestf(format string, args ...any) *requestError {
 // policy evaluation.
 type parsedRequest struct {
 	authzRequest *authz.Request // input to the policies
-	// otherTargets lists additional request targets that policies must allow.
-	// See pathInterpretations.
+	// alternateRequestTargets lists additional request targets that policies
+	// must allow. See pathInterpretations.
 	alternateRequestTargets []string
 	nextHandlerRequest      *http.Request // passed to the next handler
 }

@@ -21,9 +21,9 @@ type pathInterpretations struct {
 	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
 	// them as well. They are in the mesh's normalized form.
 	resolvedPaths []string
-	// pathSpellings lists every interpretation in every spelling that a policy
-	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
-	// denied.
+	// encodingVariants lists every interpretation in every spelling that a
+	// policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them
+	// may be denied.
 	encodingVariants []string
 }
 
@@ -32,10 +32,11 @@ type pathInterpretations struct {
 // Apache accept request lines of up to 8 KiB.
 const maxAmbiguousPathLength = 8 << 10
 
-// interpretPath returns the paths that an HTTP handler might derive from
-// normalizedPath, for example by decoding or cleaning it. The mesh's path
-// normalization must already have been applied. interpretPath returns false if
-// the path is ambiguous and too long, or if a derived path is invalid.
+// derivePathInterpretations returns the paths that an HTTP handler might derive
+// from normalizedPath, for example by decoding or cleaning it. The mesh's path
+// normalization must already have been applied. derivePathInterpretations
+// returns false if the path is ambiguous and too long, or if a derived path is
+// invalid.
 func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool) {
 	var r pathInterpretations
 	if isUnambiguousPath(normalizedPath) {
@@ -85,11 +86,11 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addSpellings adds to r.spellings the ways in which a policy might write the
-// decoded path text: as is, and in the percent-encoded forms that applications
-// produce. Code that escapes whole URLs leaves reserved characters unescaped,
-// and code that escapes single segments escapes them too. A form that equals
-// normalizedPath is skipped.
+// addEncodingVariants adds to r.spellings the ways in which a policy might
+// write the decoded path text: as is, and in the percent-encoded forms that
+// applications produce. Code that escapes whole URLs leaves reserved characters
+// unescaped, and code that escapes single segments escapes them too. A form
+// that equals normalizedPath is skipped.
 func (r *pathInterpretations) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
 		if s != normalizedPath && !slices.Contains(r.encodingVariants, s) {

@@ -201,8 +201,9 @@ func (t Target) withDefaults() Target {
 	return t
 }
 
-// attachmentErrors returns the errors that make it impossible to determine
-// whether p applies to the target, such as invalid UTF-8 or invalid targetRefs.
+// policyAttachmentErrors returns the errors that make it impossible to
+// determine whether p applies to the target, such as invalid UTF-8 or invalid
+// targetRefs.
 func (t *Target) policyAttachmentErrors(p *Policy) []error {
 	if _, err := proto.Marshal(p.Spec); err != nil || !utf8.ValidString(p.Namespace+p.Name) {
 		return []error{p.wrapError(errors.New("contains invalid UTF-8"))}
@@ -260,7 +261,7 @@ func (r *Rules) isDryRun(p *Policy) bool {
 	return dry
 }
 
-// ensureRuleSet returns the shadow rules of p if dryRun is set, and the
+// getOrCreateRBAC returns the shadow rules of p if dryRun is set, and the
 // enforced rules otherwise. It creates them with the given action if they are
 // nil.
 func (p *Pair) getOrCreateRBAC(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
@@ -276,7 +277,7 @@ func (p *Pair) getOrCreateRBAC(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.R
 
 // translatePolicy translates each rule of p to an Envoy RBAC policy and adds it
 // to ruleSet. The name of each RBAC policy is the given prefix followed by
-// istiod's name for the rule; see Policy.ruleKey.
+// istiod's name for the rule; see Policy.rbacPolicyNameForRule.
 func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, prefix string) error {
 	if len(p.Spec.GetRules()) == 0 {
 		ruleSet.Policies[prefix+p.rbacPolicyNameForRule(0)] = neverMatchingPolicy()
@@ -312,8 +313,8 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 	return nil
 }
 
-// ruleKey returns the name of the given rule of p in Envoy's configuration,
-// logs and response code details.
+// rbacPolicyNameForRule returns the name of the given rule of p in Envoy's
+// configuration, logs and response code details.
 func (p *Policy) rbacPolicyNameForRule(rule int) string {
 	return fmt.Sprintf("ns[%s]-policy[%s]-rule[%d]", p.Namespace, p.Name, rule)
 }

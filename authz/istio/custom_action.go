@@ -51,8 +51,8 @@ type Custom struct {
 	Network *networkextauthzv3.ExtAuthz
 }
 
-// addCustom translates policies, the CUSTOM policies that apply to t, and
-// appends the result to r.Custom.
+// addCustomActionPolicies translates policies, the CUSTOM policies that apply
+// to t, and appends the result to r.Custom.
 func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 	groups := map[string]*customPolicyGroup{}
 	for _, p := range policies {

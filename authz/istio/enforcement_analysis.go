@@ -124,8 +124,8 @@ func (g *Gateway) Takes(traffic string) bool {
 	return g.For == traffic
 }
 
-// identity returns the namespace and service account of the gateway's SPIFFE
-// identity.
+// namespaceAndServiceAccount returns the namespace and service account of the
+// gateway's SPIFFE identity.
 func (g *Gateway) namespaceAndServiceAccount() (namespace, account string) {
 	if g.ServiceAccount == "" {
 		return g.Namespace, g.Name

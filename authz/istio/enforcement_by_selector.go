@@ -87,7 +87,8 @@ func (e *enforcementQuery) addGatewayEnforcers() {
 	}
 }
 
-// isInScope reports whether the policy can apply to workloads in namespace.
+// appliesToNamespace reports whether the policy can apply to workloads in
+// namespace.
 func (e *enforcementQuery) appliesToNamespace(namespace string) bool {
 	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
 }
@@ -97,8 +98,8 @@ func (e *enforcementQuery) selectsWorkload(w *Workload) bool {
 	return e.appliesToNamespace(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
 }
 
-// gatewayOf returns the Gateway that the workload w belongs to, or nil if w is
-// not the pod of a Gateway.
+// gatewayOfWorkload returns the Gateway that the workload w belongs to, or nil
+// if w is not the pod of a Gateway.
 func (e *enforcementQuery) gatewayOfWorkload(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
@@ -215,9 +216,9 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 	}
 }
 
-// checkWaypointAsClient reports pitfalls in policy rules that test the client,
-// for workloads behind the waypoint g. The ztunnels that enforce the policy for
-// these workloads see g as the client, not the original caller.
+// checkSourceRulesBehindWaypoint reports pitfalls in policy rules that test the
+// client, for workloads behind the waypoint g. The ztunnels that enforce the
+// policy for these workloads see g as the client, not the original caller.
 func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads []*Workload) {
 	if e.isAllowPolicy() {
 		if !e.allWorkloadsAllowGateway(g, workloads) {
@@ -239,7 +240,8 @@ func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads 
 	}
 }
 
-// allowsGateway reports whether a rule of the policy may allow g as a client.
+// allowsGatewayAsSource reports whether a rule of the policy may allow g as a
+// client.
 func (e *enforcementQuery) allowsGatewayAsSource(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
@@ -292,8 +294,8 @@ func (e *enforcementQuery) withPolicy(p *Policy) *enforcementQuery {
 	return &enforcementQuery{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }
 
-// isEnforcedAllowFor reports whether e.policy is an ALLOW policy that the
-// ztunnel or sidecar of the workload w enforces. The policy must not have
+// isAllowEnforcedOnWorkload reports whether e.policy is an ALLOW policy that
+// the ztunnel or sidecar of the workload w enforces. The policy must not have
 // targetRefs.
 func (e *enforcementQuery) isAllowEnforcedOnWorkload(w *Workload) bool {
 	return e.isAllowPolicy() && !e.isDryRun() && e.selectsWorkload(w)

@@ -219,8 +219,9 @@ func (e *enforcementQuery) allowsWaypointBypass(s *Service) bool {
 	})
 }
 
-// bypassableServices returns up to maxListedNames services behind the waypoint
-// g whose workloads any client may connect to directly. The result is cached.
+// servicesAllowingWaypointBypass returns up to maxNamesPerMessage services
+// behind the waypoint g whose workloads any client may connect to directly. The
+// result is cached.
 func (e *enforcementQuery) servicesAllowingWaypointBypass(g *Gateway) []*Service {
 	some, known := e.mesh.bypassableServicesByWaypoint[g]
 	if known {
@@ -237,8 +238,8 @@ func (e *enforcementQuery) servicesAllowingWaypointBypass(g *Gateway) []*Service
 	return some
 }
 
-// restrictsClients reports whether ALLOW policies restrict which clients may
-// connect to the workload w. The result is cached.
+// workloadRestrictsClients reports whether ALLOW policies restrict which
+// clients may connect to the workload w. The result is cached.
 func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
 	closed, known := e.mesh.restrictsClientsByWorkload[w]
 	if known {

@@ -27,9 +27,9 @@ type meshIndex struct {
 	gatewayAllowedAsSourceCache  map[gatewayAndNamespaceKey]bool
 }
 
-// A gatewayAllowedKey is the key of meshIndex.gatewayAllowedCache. That cache
-// records whether the namespace-wide ALLOW policies of a namespace allow
-// connections from a gateway.
+// A gatewayAndNamespaceKey is the key of meshIndex.gatewayAllowedAsSourceCache.
+// That cache records whether the namespace-wide ALLOW policies of a namespace
+// allow connections from a gateway.
 type gatewayAndNamespaceKey struct {
 	gateway   *Gateway
 	namespace string
@@ -110,8 +110,8 @@ func (m *Mesh) buildIndex() *meshIndex {
 
 func (x *meshIndex) gateway(namespace, name string) *Gateway { return x.gateways[namespace+"/"+name] }
 
-// waypointOf returns the waypoint that handles the traffic to s, or nil if
-// there is none.
+// waypointOfService returns the waypoint that handles the traffic to s, or nil
+// if there is none.
 func (x *meshIndex) waypointOfService(s *Service) *Gateway {
 	if s.Waypoint == nil {
 		return nil
@@ -123,7 +123,7 @@ func (x *meshIndex) waypointOfService(s *Service) *Gateway {
 	return g
 }
 
-// workloadsOf returns the workloads that the selector of s matches.
+// workloadsOfService returns the workloads that the selector of s matches.
 func (x *meshIndex) workloadsOfService(s *Service) []*Workload {
 	if len(s.Selector) == 0 {
 		return nil

@@ -54,8 +54,8 @@ type rbacFilter struct {
 	extAuthz               proto.Message // nil if no provider is called
 }
 
-// nonCustomFilters returns the filters for the AUDIT, DENY and ALLOW actions,
-// in evaluation order.
+// auditDenyAllowFilters returns the filters for the AUDIT, DENY and ALLOW
+// actions, in evaluation order.
 func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
@@ -65,7 +65,8 @@ func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 	return out
 }
 
-// customFilters returns the filters for the CUSTOM action, in evaluation order.
+// customActionFilters returns the filters for the CUSTOM action, in evaluation
+// order.
 func (r *Rules) customActionFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]

@@ -197,7 +197,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 	return errs
 }
 
-// legacyHeadersInCheck returns includeHeadersInCheck, the deprecated
+// deprecatedIncludeHeadersInCheck returns includeHeadersInCheck, the deprecated
 // predecessor of includeRequestHeadersInCheck. It is used only if the newer
 // field is empty.
 func deprecatedIncludeHeadersInCheck(c *httpProvider) []string {

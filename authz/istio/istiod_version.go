@@ -94,10 +94,10 @@ func (v Version) orNewest() Version {
 	return v
 }
 
-// includesChangeSince reports whether v includes a change that first appeared
-// in the given releases. For a backported fix, pass the first fixed release of
-// each minor version, oldest first. All minor versions after the last one
-// listed include the change.
+// includesChangeFromReleases reports whether v includes a change that first
+// appeared in the given releases. For a backported fix, pass the first fixed
+// release of each minor version, oldest first. All minor versions after the
+// last one listed include the change.
 func (v Version) includesChangeFromReleases(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
@@ -136,9 +136,10 @@ func (v Version) hasStrictPathTemplates() bool {
 	return v.includesChangeFromReleases(newVersion(25, 0))
 }
 
-// escapesServiceAccounts reports whether release v escapes service account
-// names when it inserts them into a regular expression (CVE-2026-39350).
-// Namespaces and principals were fixed later; see escapesAllNames.
+// escapesServiceAccountsInRegex reports whether release v escapes service
+// account names when it inserts them into a regular expression
+// (CVE-2026-39350). Namespaces and principals were fixed later; see
+// escapesAllNamesInRegex.
 func (v Version) escapesServiceAccountsInRegex() bool {
 	return v.includesChangeFromReleases(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
@@ -154,8 +155,9 @@ func (v Version) escapesAllNamesInRegex() bool {
 	return v.includesChangeFromReleases(newVersion(28, 7), newVersion(29, 3))
 }
 
-// groupsCustomByProvider reports whether release v groups CUSTOM policies by
-// extension provider and includes the provider's name in their keys.
+// groupsCustomPoliciesByProvider reports whether release v groups CUSTOM
+// policies by extension provider and includes the provider's name in their
+// keys.
 func (v Version) groupsCustomPoliciesByProvider() bool {
 	return v.includesChangeFromReleases(newVersion(30, 0))
 }
@@ -193,14 +195,14 @@ func (v Version) ignoresHostCase() bool {
 	return v.includesChangeFromReleases(newVersion(30, 8), newVersion(31, 4))
 }
 
-// matchesTunnelPeerIP reports whether release v matches ipBlocks and source.ip
-// against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier releases,
-// an Envoy waypoint compared them with one of its internal addresses.
+// matchesIPBlocksOnTunnelPeer reports whether release v matches ipBlocks and
+// source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
+// releases, an Envoy waypoint compared them with one of its internal addresses.
 func (v Version) matchesIPBlocksOnTunnelPeer() bool {
 	return v.includesChangeFromReleases(newVersion(30, 8), newVersion(31, 4))
 }
 
-// withholdsZtunnelDryRuns reports whether release v checks the dry-run
+// checksDryRunForZtunnel reports whether release v checks the dry-run
 // annotation before it sends a policy to ztunnel. Earlier releases send dry-run
 // policies, and ztunnel enforces them.
 func (v Version) checksDryRunForZtunnel() bool {

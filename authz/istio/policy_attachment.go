@@ -39,7 +39,7 @@ func targetRefs(p attachablePolicy) []*typev1beta1.PolicyTargetReference {
 	return refs
 }
 
-// isSupportedTarget reports whether ref has a kind that policies may target,
+// isSupportedTargetRef reports whether ref has a kind that policies may target,
 // and the correct API group for that kind.
 func isSupportedTargetRef(ref *typev1beta1.PolicyTargetReference) bool {
 	group, ok := targetGroupByKind[ref.GetKind()]
@@ -53,8 +53,9 @@ func canonicalGroup(group string) string {
 	return group
 }
 
-// exclusionReason returns the reason why p, a policy of the given kind and
-// namespace, does not apply to the target. It returns "" if the policy applies.
+// policyNotApplicableReason returns the reason why p, a policy of the given
+// kind and namespace, does not apply to the target. It returns "" if the policy
+// applies.
 func (t *Target) policyNotApplicableReason(kind, namespace string, p attachablePolicy) string {
 	refs := targetRefs(p)
 	if t.Workload != nil && (len(refs) == 0 || t.Gateway.Name == "") {
@@ -98,9 +99,9 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 	return namespace == t.Gateway.Namespace || !t.Version.hasNamespacedGatewayRefs()
 }
 
-// searchesNamespace reports whether istiod looks in the given namespace when it
-// collects the policies of the given resource kind for t. Since 1.25, istiod
-// looks in every namespace that can contain a matching policy.
+// usesPoliciesFromNamespace reports whether istiod looks in the given namespace
+// when it collects the policies of the given resource kind for t. Since 1.25,
+// istiod looks in every namespace that can contain a matching policy.
 func (t *Target) usesPoliciesFromNamespace(kind, namespace string) bool {
 	if t.Version.hasNamespacedGatewayRefs() {
 		return true

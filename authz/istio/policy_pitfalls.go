@@ -289,7 +289,7 @@ func (e *enforcementQuery) addPitfall(kind pitfallKind, field string, args ...an
 	}
 }
 
-// maxListedNames is the maximum number of names that one message lists.
+// maxNamesPerMessage is the maximum number of names that one message lists.
 const maxNamesPerMessage = 4
 
 func joinNames(names []string) string {

@@ -81,9 +81,9 @@ func (c *policyValidator) addError(path string, err error) {
 	}
 }
 
-// checkValues validates the values of the policy field at the given path and
-// records any errors. It calls validate, which may be nil, for each value. An
-// empty string is always an error.
+// checkFieldValues validates the values of the policy field at the given path
+// and records any errors. It calls validate, which may be nil, for each value.
+// An empty string is always an error.
 func (c *policyValidator) checkFieldValues(path string, values []string, validate func(string) error) {
 	for _, v := range values {
 		if v == "" {
@@ -94,8 +94,8 @@ func (c *policyValidator) checkFieldValues(path string, values []string, validat
 	}
 }
 
-// checkAttachment validates the selector, targetRef and targetRefs of an
-// AuthorizationPolicy or RequestAuthentication.
+// checkSelectorAndTargetRefs validates the selector, targetRef and targetRefs
+// of an AuthorizationPolicy or RequestAuthentication.
 func (c *policyValidator) checkSelectorAndTargetRefs(p attachablePolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {

@@ -97,7 +97,7 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	return f, true
 }
 
-// headerPrincipalFunc returns a function that builds an Envoy RBAC principal
+// headerPrincipalBuilder returns a function that builds an Envoy RBAC principal
 // matching one value of a request header. The argument is the header name in
 // square brackets, as in request.headers[name].
 func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (*rbacv3.Principal, error) {
@@ -121,7 +121,7 @@ func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (
 	}
 }
 
-// claimPrincipalFunc returns a function that builds a principal for the JWT
+// claimPrincipalBuilder returns a function that builds a principal for the JWT
 // claim at the given path. The claim may be a string or a list of strings.
 func claimPrincipalBuilder(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
 	return func(values []string) (*rbacv3.Principal, error) {
@@ -167,11 +167,11 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 	}}}, nil
 }
 
-// regexLiteral prepares the policy value v for insertion into a regular
+// policyValueAsRegex prepares the policy value v for insertion into a regular
 // expression. It escapes v if escapesValues is true, which means that the
 // emulated istiod release does so. Older releases do not, so "." and "|" act as
-// operators (CVE-2026-39350). For those, regexLiteral returns v unchanged and
-// adds a note that recommends fixedReleases.
+// operators (CVE-2026-39350). For those, policyValueAsRegex returns v unchanged
+// and adds a note that recommends fixedReleases.
 func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedReleases string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || escapesValues {

@@ -51,7 +51,7 @@ func unsupportedFieldErrorf(format string, args ...any) error {
 }
 
 // errRuleDropped indicates that istiod drops the whole rule. The reason has
-// already been recorded in ruleTranslator.dropReasons.
+// already been recorded in ruleTranslator.droppedPartReasons.
 var errRuleDropped = errors.New("rule left out")
 
 // translateRule translates r into an RBAC policy. It returns nil and no error
@@ -110,9 +110,9 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 	return out, nil
 }
 
-// splitConditions translates the conditions of a rule and splits them into
-// permission fields, which test the operation, and principal fields, which test
-// the client.
+// translateWhenConditions translates the conditions of a rule and splits them
+// into permission fields, which test the operation, and principal fields, which
+// test the client.
 func (t *ruleTranslator) translateWhenConditions(
 	when []*securityv1beta1.Condition,
 ) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
@@ -208,9 +208,10 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 	return []M{or(list)}, nil
 }
 
-// dropValue records that istiod omits the policy value at the given field path
-// because of err. It returns nil if the rest of the rule can still be
-// translated, and otherwise the error that aborts the translation of the rule.
+// recordDroppedValue records that istiod omits the policy value at the given
+// field path because of err. It returns nil if the rest of the rule can still
+// be translated, and otherwise the error that aborts the translation of the
+// rule.
 func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if errors.As(err, new(unsupportedFieldError)) {
 		return fmt.Errorf("%s: %w", path, err)

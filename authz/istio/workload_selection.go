@@ -69,9 +69,9 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 	return ""
 }
 
-// reduceRuleForZtunnel returns the part of r that ztunnel enforces, or nil if
-// the rule matches nothing there. If ztunnel cannot evaluate some attributes of
-// r, reason names them.
+// rulePartEnforcedByZtunnel returns the part of r that ztunnel enforces, or nil
+// if the rule matches nothing there. If ztunnel cannot evaluate some attributes
+// of r, reason names them.
 func rulePartEnforcedByZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := analyzeRuleForZtunnel(r, allow)
 	if lost := slices.Concat(e.httpOnlyFields, e.silentlyDroppedFields); len(lost) > 0 {

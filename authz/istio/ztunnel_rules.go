@@ -16,13 +16,14 @@ import (
 // alternative of every clause to match, and an alternative that has become
 // empty matches nothing.
 
-// A ztunnelRuleEffect describes how a rule changes when istiod converts it for
-// ztunnel.
+// A ztunnelRuleConversion describes how a rule changes when istiod converts it
+// for ztunnel.
 type ztunnelRuleConversion struct {
-	// httpFields lists the fields that require HTTP. istiod drops an ALLOW rule
-	// that has any.
+	// httpOnlyFields lists the fields that require HTTP. istiod drops an ALLOW
+	// rule that has any.
 	httpOnlyFields []string
-	// droppedFields lists the fields that istiod drops without a warning.
+	// silentlyDroppedFields lists the fields that istiod drops without a
+	// warning.
 	silentlyDroppedFields []string
 	// neverMatches reports whether the remainder of the rule matches no
 	// connection.
@@ -130,8 +131,8 @@ func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// clientFieldPaths returns the paths of the fields of r that identify the
-// client of a connection.
+// clientIdentityFieldPaths returns the paths of the fields of r that identify
+// the client of a connection.
 func clientIdentityFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceFields(from.GetSource()))...)

@@ -118,8 +118,8 @@ func Suspicious(target string) bool {
 	return false
 }
 
-// dropDotParameters removes the parameters from literal dot segments, so that
-// "/..;x/" becomes "/../". It ignores escaped dots and "\", which are
+// stripDotSegmentParameters removes the parameters from literal dot segments,
+// so that "/..;x/" becomes "/../". It ignores escaped dots and "\", which are
 // interpreted only in a later step.
 func stripDotSegmentParameters(path string) string {
 	var b strings.Builder

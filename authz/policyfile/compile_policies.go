@@ -73,9 +73,9 @@ func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 	}
 }
 
-// serviceTarget returns the Kubernetes Service that the application implements,
-// as a manifest.Target. It determines which of the policies in set apply to the
-// application.
+// targetForService returns the Kubernetes Service that the application
+// implements, as a manifest.Target. It determines which of the policies in set
+// apply to the application.
 func (o *Options) targetForService(set *manifest.Set) (manifest.Target, error) {
 	choice := manifest.TargetOptions{TargetName: o.For}
 	if choice.TargetName == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
@@ -150,7 +150,7 @@ func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (isti
 	return t, nil
 }
 
-// stripErrorTypes returns an error with the same message as err but without its
+// toOpaqueError returns an error with the same message as err but without its
 // concrete types, which are not part of the stable API. A joined error stays a
 // joined error.
 func toOpaqueError(err error) error {

@@ -23,7 +23,8 @@ const (
 	maxDirDepth         = 32 // levels of nested directories
 )
 
-// A fileSnapshot holds the contents of the policy files at one point in time.
+// A policyFilesSnapshot holds the contents of the policy files at one point in
+// time.
 type policyFilesSnapshot struct {
 	sources []manifest.SourceFile
 	digest  [sha256.Size]byte // hash of the names, contents and err

@@ -49,7 +49,7 @@ const (
 	networkLayer
 )
 
-// validateMessage returns an error if m violates the API's validation
+// validateProtoMessage returns an error if m violates the API's validation
 // constraints, as Envoy does, or if it contains fields that are unknown to this
 // build.
 func validateProtoMessage(m interface {

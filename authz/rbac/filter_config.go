@@ -63,9 +63,9 @@ type Filter struct {
 	// causes an error instead of a note.
 	Notes []string
 
-	// logHintAlways and logHintOnMatch specify whether every decision of
-	// Enforced, or only one that matched a policy, sets the access log hint.
-	// See LogHint.
+	// alwaysSetsAccessLogHint and setsAccessLogHintOnMatch specify whether
+	// every decision of Enforced, or only one that matched a policy, sets the
+	// access log hint. See LogHint.
 	alwaysSetsAccessLogHint, setsAccessLogHintOnMatch bool
 }
 
@@ -180,8 +180,8 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	return f, nil
 }
 
-// ruleSources holds the fields of an RBAC filter configuration from which its
-// policy sets are compiled.
+// rbacRulesAndMatchers holds the fields of an RBAC filter configuration from
+// which its policy sets are compiled.
 type rbacRulesAndMatchers struct {
 	rules, shadowRules     *rbacv3.RBAC
 	matcher, shadowMatcher *xdsmatcherv3.Matcher
@@ -223,9 +223,9 @@ func (f *Filter) compilePolicySets(s rbacRulesAndMatchers, l filterLayer) error 
 	return nil
 }
 
-// translateRulesOrTree translates either rules or tree, and returns nil if both
-// are nil. As in Envoy, a matcher tree takes precedence over rules. The prefix
-// is prepended to the field names in errors and notes.
+// translateRulesOrMatcherTree translates either rules or tree, and returns nil
+// if both are nil. As in Envoy, a matcher tree takes precedence over rules. The
+// prefix is prepended to the field names in errors and notes.
 func (f *Filter) translateRulesOrMatcherTree(
 	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
 ) (*translatedRules, error) {

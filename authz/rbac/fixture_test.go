@@ -36,7 +36,8 @@ func TestFixtures(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/*.txt", regenerateFixtureOutput)
 }
 
-// runFixture returns the fixture text with regenerated "=>" blocks.
+// regenerateFixtureOutput returns the fixture text with regenerated "=>"
+// blocks.
 func regenerateFixtureOutput(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder

@@ -132,8 +132,8 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	return errors.New("tree_type: missing or unsupported type")
 }
 
-// addOnMatch appends the rules for a branch, which is a nested matcher or an
-// action.
+// flattenOnMatch appends the rules for a branch, which is a nested matcher or
+// an action.
 func (t *matcherTreeFlattener) flattenOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
@@ -147,8 +147,8 @@ func (t *matcherTreeFlattener) flattenOnMatch(m *matcherv3.Matcher_OnMatch, path
 	return errors.New("on_match: missing or unsupported type")
 }
 
-// addAction appends the rule for the action in ext, which applies under the
-// conditions in path.
+// appendRuleForAction appends the rule for the action in ext, which applies
+// under the conditions in path.
 func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
 	var config rbacv3.Action
 	if !ext.GetTypedConfig().MessageIs(&config) {
@@ -184,9 +184,9 @@ func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []
 		}})
 }
 
-// extendConditionPath returns a new slice with the conditions in path followed
-// by the additional conditions more. It copies path, because each branch of a
-// matcher tree extends it differently.
+// concatClauses returns a new slice with the conditions in path followed by the
+// additional conditions more. It copies path, because each branch of a matcher
+// tree extends it differently.
 func concatClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

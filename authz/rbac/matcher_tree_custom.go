@@ -35,8 +35,8 @@ func (t *matcherTreeFlattener) addCustomMatcher(
 	return unknownExtensionError(config)
 }
 
-// An addressRange is one range of an IPMatcher, together with the index of the
-// range matcher that contains it.
+// An ipMatcherRange is one range of an IPMatcher, together with the index of
+// the range matcher that contains it.
 type ipMatcherRange struct {
 	prefix              netip.Prefix
 	configuredPrefixLen uint32 // as configured; may exceed the address size

@@ -19,20 +19,21 @@ import (
 // A matcherInput is a request attribute that a matcher tree tests. Its
 // functions build clauses on that attribute.
 type matcherInput struct {
-	// patternClause returns a clause that matches if the attribute is present
-	// and matches the pattern. It is nil if the attribute is not a string.
+	// buildPatternClause returns a clause that matches if the attribute is
+	// present and matches the pattern. It is nil if the attribute is not a
+	// string.
 	buildPatternClause func(authz.Pattern) authz.Clause
-	// exactValueClause returns a clause that matches if the attribute is
+	// buildExactValueClause returns a clause that matches if the attribute is
 	// present and equals the string.
 	buildExactValueClause func(string) authz.Clause
-	// ipRangesClause returns a clause that matches if the attribute is present
-	// and is an IP address in one of the ranges.
+	// buildIPRangesClause returns a clause that matches if the attribute is
+	// present and is an IP address in one of the ranges.
 	buildIPRangesClause func(...netip.Prefix) authz.Clause
-	// metadataClause returns the clause for a metadata input matcher. It is nil
-	// for all inputs except dynamic metadata.
+	// buildMetadataClause returns the clause for a metadata input matcher. It
+	// is nil for all inputs except dynamic metadata.
 	buildMetadataClause func(*metadatav3.Metadata) (authz.Clause, error)
-	// unavailableClause matches the requests for which Envoy has no data for
-	// this input and aborts the search. It is nil if that never happens.
+	// inputUnavailableClause matches the requests for which Envoy has no data
+	// for this input and aborts the search. It is nil if that never happens.
 	inputUnavailableClause authz.Clause
 }
 
@@ -95,8 +96,8 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 	return nil, unknownExtensionError(config)
 }
 
-// stringInput returns an input for a plain string attribute. The function text
-// builds the clause that tests the attribute against a pattern.
+// newStringMatcherInput returns an input for a plain string attribute. The
+// function text builds the clause that tests the attribute against a pattern.
 func newStringMatcherInput(text func(authz.Pattern) authz.Clause) *matcherInput {
 	return &matcherInput{
 		buildPatternClause:    text,
@@ -105,8 +106,8 @@ func newStringMatcherInput(text func(authz.Pattern) authz.Clause) *matcherInput 
 	}
 }
 
-// addressInput returns an input for an IP address, which Envoy compares in its
-// canonical string form.
+// newIPAddressMatcherInput returns an input for an IP address, which Envoy
+// compares in its canonical string form.
 func newIPAddressMatcherInput(of authz.Address) *matcherInput {
 	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
 	is := in.buildExactValueClause

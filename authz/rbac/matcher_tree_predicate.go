@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A treePredicate is a translated condition of a matcher tree. In Envoy, a
-// condition has three possible results: it matches, it does not match, or its
+// A matcherTreePredicate is a translated condition of a matcher tree. In Envoy,
+// a condition has three possible results: it matches, it does not match, or its
 // data is unavailable, which ends the whole search.
 type matcherTreePredicate struct {
 	matchClause            authz.Clause

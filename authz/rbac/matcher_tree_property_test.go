@@ -228,8 +228,8 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
 }
 
-// A concreteRequest is a request in which every attribute has a single value. A
-// nil field is absent.
+// A singleValuedRequest is a request in which every attribute has a single
+// value. A nil field is absent.
 type singleValuedRequest struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string
 	usesTLS                                  bool
@@ -305,9 +305,9 @@ func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 	return r
 }
 
-// interpretations returns every unambiguous request that u may represent, with
-// a single value for each header and for the address. An unknown address may be
-// any address or, as Envoy treats it, absent.
+// singleValuedInterpretations returns every unambiguous request that u may
+// represent, with a single value for each header and for the address. An
+// unknown address may be any address or, as Envoy treats it, absent.
 func (u ambiguousRequest) singleValuedInterpretations() []singleValuedRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
@@ -375,10 +375,10 @@ func (p singleValuedRequest) evalMatcher(
 	return "", 0, resultNoMatch
 }
 
-// candidateBranches returns the branches of the matcher m that Envoy would try
-// for the request p, in order, with on_no_match last. It returns nil if p has
-// no data for the attribute that m tests. A nil element marks a list predicate
-// for which p has no data.
+// onMatchBranchesInOrder returns the branches of the matcher m that Envoy would
+// try for the request p, in order, with on_no_match last. It returns nil if p
+// has no data for the attribute that m tests. A nil element marks a list
+// predicate for which p has no data.
 func (p singleValuedRequest) onMatchBranchesInOrder(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {

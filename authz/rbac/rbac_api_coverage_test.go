@@ -36,8 +36,8 @@ var extensionMessages = []proto.Message{
 	&sslv3.UriSanInput{}, &sslv3.DnsSanInput{}, &sslv3.SubjectInput{},
 }
 
-// noEffectFields lists the RBAC protobuf fields that the translation ignores,
-// each with the reason why ignoring it cannot allow a request.
+// ignoredRBACProtoFields lists the RBAC protobuf fields that the translation
+// ignores, each with the reason why ignoring it cannot allow a request.
 var ignoredRBACProtoFields = map[string]string{
 	"envoy.config.core.v3.TypedExtensionConfig.name":                              "a label; the type says which extension it is",
 	"xds.core.v3.TypedExtensionConfig.name":                                       "a label; the type says which extension it is",
@@ -50,8 +50,8 @@ var ignoredRBACProtoFields = map[string]string{
 	"envoy.extensions.transport_sockets.tls.v3.SubjectAltNameMatcher.oid":         "of an OTHER_NAME, which is refused",
 }
 
-// sometimesNoEffectFields lists the RBAC protobuf fields whose removal changes
-// the translated policy in some fixtures but not in others.
+// conditionallyIgnoredProtoFields lists the RBAC protobuf fields whose removal
+// changes the translated policy in some fixtures but not in others.
 var conditionallyIgnoredProtoFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
@@ -59,11 +59,12 @@ var conditionallyIgnoredProtoFields = map[string]string{
 }
 
 // TestEveryFieldIsTranslatedOrRejected walks all messages of the RBAC API. It
-// fails for any field that is not in noEffectFields and that no fixture shows
-// to be translated or rejected. A field counts as translated if clearing it
-// changes the translation of a fixture. It counts as rejected if an error names
-// it and clearing it changes that error. The test therefore catches fields from
-// new API releases, forgotten fields, and fields that are read but not used.
+// fails for any field that is not in ignoredRBACProtoFields and that no fixture
+// shows to be translated or rejected. A field counts as translated if clearing
+// it changes the translation of a fixture. It counts as rejected if an error
+// names it and clearing it changes that error. The test therefore catches
+// fields from new API releases, forgotten fields, and fields that are read but
+// not used.
 func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
@@ -151,8 +152,8 @@ func fixtureMessages(t *testing.T) []proto.Message {
 	return all
 }
 
-// translationOf returns the complete translation of m in a comparable form,
-// before package authz compiles it into policy sets.
+// comparableTranslation returns the complete translation of m in a comparable
+// form, before package authz compiles it into policy sets.
 func comparableTranslation(m proto.Message) (any, error) {
 	f, err := compileRBACMessage(m)
 	if err != nil {
@@ -180,15 +181,16 @@ func comparableTranslation(m proto.Message) (any, error) {
 	return []any{f, enforced, shadow}, err
 }
 
-// A messageVariant is a copy of a message in which one field has been cleared.
+// A messageWithClearedField is a copy of a message in which one field has been
+// cleared.
 type messageWithClearedField struct {
 	clearedField      string
 	message           proto.Message
 	clearedEnumValues []string // enum values that the field had
 }
 
-// clearEachField returns one variant of m for every field that is set in it, at
-// any depth.
+// variantsWithOneFieldCleared returns one variant of m for every field that is
+// set in it, at any depth.
 func variantsWithOneFieldCleared(m protoreflect.Message) []messageWithClearedField {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()

@@ -20,7 +20,7 @@ func unknownExtensionError(config *anypb.Any) error {
 }
 
 // unpackExtension unmarshals the extension configuration config into m and
-// checks it with validateMessage.
+// checks it with validateProtoMessage.
 func unpackExtension(config *anypb.Any, m interface {
 	proto.Message
 	Validate() error

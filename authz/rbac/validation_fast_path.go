@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// fastCheckKnownFields reports whether rules certainly has no unknown fields.
-// It traverses the messages that istiod generates without using reflection,
-// which would take most of the compile time for 100,000 policies. It returns
-// false for any other message. A false result is inconclusive, and
+// hasOnlyKnownFieldsFastPath reports whether rules certainly has no unknown
+// fields. It traverses the messages that istiod generates without using
+// reflection, which would take most of the compile time for 100,000 policies.
+// It returns false for any other message. A false result is inconclusive, and
 // rejectUnknownFields then performs the full check.
 //
 // Each function below must cover every message-typed field of its message.
@@ -33,7 +33,7 @@ func hasOnlyKnownFieldsFastPath(rules *rbacv3.RBAC) bool {
 
 // passesFastValidation reports whether rules certainly satisfies the protobuf
 // validation constraints and has no unknown fields. A false result is
-// inconclusive, and the caller must then run validateMessage. The function
+// inconclusive, and the caller must then run validateProtoMessage. The function
 // performs both checks in a single pass over each policy, and checks many
 // policies in parallel. Each pass is expensive because 100,000 policies do not
 // fit in the CPU caches.

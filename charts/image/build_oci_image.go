@@ -176,9 +176,9 @@ func blobPath(digest string) string { return "blobs/" + strings.Replace(digest, 
 var imageRefPattern = regexp.MustCompile(
 	`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
 
-// splitTag splits an image reference into its repository and version. It
-// rejects a name without a slash, because istiod ignores such a name in the
-// annotation sidecar.istio.io/proxyImage and silently runs Envoy.
+// splitImageReference splits an image reference into its repository and
+// version. It rejects a name without a slash, because istiod ignores such a
+// name in the annotation sidecar.istio.io/proxyImage and silently runs Envoy.
 func splitImageReference(tag string) (repository, version string, err error) {
 	if !imageRefPattern.MatchString(tag) {
 		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as "+
@@ -202,7 +202,7 @@ func qualifyRepository(repository string) string {
 	return "docker.io/" + repository
 }
 
-// platformByMachine maps ELF machine types to the supported platforms.
+// platformByELFMachine maps ELF machine types to the supported platforms.
 var platformByELFMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
 
 // checkStaticBinary verifies that binary can run in the image, which has no

@@ -91,8 +91,8 @@ func (a apiSchema) addGatewayAPIType(t reflect.Type) string {
 	return name
 }
 
-// collectSetFields adds to the map found every API field that is set in value.
-// The value is the decoded YAML of the named protobuf message.
+// collectPopulatedFields adds to the map found every API field that is set in
+// value. The value is the decoded YAML of the named protobuf message.
 func (a apiSchema) collectPopulatedFields(message string, value any, found map[string]bool) {
 	switch v := value.(type) {
 	case []any:

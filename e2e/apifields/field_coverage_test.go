@@ -12,7 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A fieldRow is one line of testdata/fields.txt.
+// A fieldCoverageRow is one line of testdata/fields.txt.
 type fieldCoverageRow struct {
 	lineNumber          int
 	coverageClass, text string

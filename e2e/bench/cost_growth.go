@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// CostGrowth records the cost of an operation at 1%, 10% and 100% of a size
+// CostScaling records the cost of an operation at 1%, 10% and 100% of a size
 // that is ten times that of a typical cluster. The costs are measured by Go
 // benchmarks in the affected packages, as CPU time if the benchmark reports it
 // and as wall-clock time otherwise. The lowest result of several runs is used.
@@ -22,7 +22,7 @@ type CostScaling struct {
 	CostBySize  [3]float64 `json:"cost"`
 }
 
-// A costGrowthBenchmark identifies a Go benchmark that shows how the cost of
+// A costScalingBenchmark identifies a Go benchmark that shows how the cost of
 // one operation grows with its input size. The names of its sub-benchmarks end
 // in the input size.
 type costScalingBenchmark struct {
@@ -57,9 +57,10 @@ func costScalingBenchmarks() []costScalingBenchmark {
 	}
 }
 
-// maxGrowthFactor is the highest acceptable value of [CostGrowth.GrowthFactor].
-// Data that no longer fits in the CPU caches costs two to three times as much
-// for that reason alone, whereas quadratic growth has a factor of 10.
+// maxGrowthFactor is the highest acceptable value of
+// [CostScaling.GrowthFactor]. Data that no longer fits in the CPU caches costs
+// two to three times as much for that reason alone, whereas quadratic growth
+// has a factor of 10.
 const maxGrowthFactor = 3
 
 // GrowthFactor returns the increase in cost between the two largest sizes,
@@ -69,7 +70,7 @@ func (g *CostScaling) GrowthFactor() float64 {
 	return ratio(g.CostBySize[2], g.CostBySize[1]) / (float64(g.InputSizes[2]) / float64(g.InputSizes[1]))
 }
 
-// MeasureCostGrowth runs the growth benchmarks of the module in the directory
+// MeasureCostScaling runs the growth benchmarks of the module in the directory
 // root and returns their results.
 func MeasureCostScaling(ctx context.Context, root string) ([]CostScaling, error) {
 	var out []CostScaling
@@ -139,7 +140,7 @@ func (l costScalingBenchmark) parseOutput(text []byte) (CostScaling, error) {
 	return g, nil
 }
 
-// checkCostGrowth returns a failure message for each measured operation whose
+// checkCostScaling returns a failure message for each measured operation whose
 // cost grows too fast with its input size, that is, whose GrowthFactor exceeds
 // maxGrowthFactor.
 func (r *Report) checkCostScaling() []string {
@@ -178,7 +179,7 @@ func (g *CostScaling) formatCost(i int) string {
 	return fmt.Sprintf("%.3g ms", v/1e6)
 }
 
-// writeCostGrowthTable prints, with the printf-style function p, a Markdown
+// writeCostScalingTable prints, with the printf-style function p, a Markdown
 // table of how each operation's cost grows with its input size.
 func (r *Report) writeCostScalingTable(p func(string, ...any)) {
 	if len(r.CostScaling) == 0 {

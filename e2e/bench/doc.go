@@ -15,7 +15,7 @@
 //	proxyproc  the proxy processes and their resource usage
 //
 // Costs that grow with the size of a cluster are measured without a proxy, by
-// the Go benchmarks of the affected packages; see [MeasureCostGrowth].
+// the Go benchmarks of the affected packages; see [MeasureCostScaling].
 //
 // This package defines the scenarios, which are the rows of the result table
 // ([Scenarios]), takes measurements ([Lab.Measure]) and generates the report.

@@ -23,8 +23,8 @@ type Machine struct {
 	LoadAverage string `json:"load_average"`
 }
 
-// ThisMachine describes the current machine. Fields that cannot be determined
-// are left empty.
+// DescribeCurrentMachine describes the current machine. Fields that cannot be
+// determined are left empty.
 func DescribeCurrentMachine() Machine {
 	m := Machine{StartTime: time.Now().UTC(), CPUs: runtime.NumCPU(), GoVersion: runtime.Version()}
 	read := func(path string) string {

@@ -23,7 +23,7 @@ import (
 // timing and CPU settings, and the mTLS identities and loopback addresses that
 // belong to this process.
 type Lab struct {
-	// Warmup is how long the load runs before a measurement, and
+	// WarmupDuration is how long the load runs before a measurement, and
 	// MeasureDuration is the duration of the measurement.
 	WarmupDuration, MeasureDuration time.Duration
 	// ProxyCPUs lists the CPUs that the proxy is pinned to. If it is empty, the
@@ -37,8 +37,9 @@ type Lab struct {
 
 	ca                                            *testmesh.CA
 	clientIdentity, podIdentity, waypointIdentity *testmesh.Identity
-	deniedClientIdentity                          *testmesh.Identity // denied when MatchPrincipal is set
-	loopbackAddr                                  func(host byte) netip.Addr
+	// Denied when MatchPrincipal is set.
+	deniedClientIdentity *testmesh.Identity
+	loopbackAddr         func(host byte) netip.Addr
 }
 
 // NewLab returns a benchmark environment with a new certificate authority. By
@@ -82,7 +83,7 @@ type Sample struct {
 	P50Micros       float64 `json:"p50_us,omitempty"`
 	P99Micros       float64 `json:"p99_us,omitempty"`
 	P999Micros      float64 `json:"p999_us,omitempty"`
-	// GeneratorDelayP99Micros is the part of the open-loop latency that the
+	// LoadGeneratorDelayP99Micros is the part of the open-loop latency that the
 	// load generator causes, in microseconds.
 	LoadGeneratorDelayP99Micros float64 `json:"generator_late_p99_us,omitempty"`
 
@@ -94,9 +95,9 @@ type Sample struct {
 	// on one.
 	TwoCoreSpeedup float64 `json:"scaling,omitempty"`
 
-	// TransferSeconds is the time to transfer a body through the proxy over a
-	// high-latency link. DirectTransferSeconds is the time for the same
-	// transfer without a proxy between the client and the pod.
+	// HighLatencyTransferSeconds is the time to transfer a body through the
+	// proxy over a high-latency link. TransferWithoutProxySeconds is the time
+	// for the same transfer without a proxy between the client and the pod.
 	HighLatencyTransferSeconds  float64 `json:"far_s,omitempty"`
 	TransferWithoutProxySeconds float64 `json:"far_direct_s,omitempty"`
 
@@ -109,11 +110,11 @@ type Sample struct {
 	NewServiceLatencyMillis float64 `json:"service_added_ms,omitempty"`
 
 	ProxyCPUPercent float64 `json:"proxy_percent,omitempty"` // proxy usage, in percent of one CPU
-	// LoadCPUPercent is the usage of the load generator and the backend, in
-	// percent of one CPU.
+	// LoadGeneratorCPUPercent is the usage of the load generator and the
+	// backend, in percent of one CPU.
 	LoadGeneratorCPUPercent float64 `json:"load_percent,omitempty"`
-	// OtherCPUPercent is the usage of the proxy's CPUs by unrelated processes.
-	// It indicates how noisy the machine is.
+	// UnrelatedProcessCPUPercent is the usage of the proxy's CPUs by unrelated
+	// processes. It indicates how noisy the machine is.
 	UnrelatedProcessCPUPercent float64 `json:"other_percent,omitempty"`
 
 	Memory proxyproc.MemoryUsage `json:"memory"`
@@ -123,7 +124,7 @@ type Sample struct {
 	UpstreamTunnels int64 `json:"upstream_tunnels"`
 }
 
-// A measurement holds the state of one benchmark scenario that is being run
+// A scenarioRun holds the state of one benchmark scenario that is being run
 // against one proxy process.
 type scenarioRun struct {
 	lab                         *Lab

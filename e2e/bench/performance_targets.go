@@ -20,13 +20,13 @@ type PerformanceTarget struct {
 	// that depend on the machine. Absolute targets, in megabytes or
 	// microseconds, are valid on any machine that is not overloaded.
 	IsRatio bool
-	// Noisy targets are not enforced in a run with slack. For example, Envoy is
-	// close to saturation at 5,000 requests per second, and its P99 latency
-	// varies between 1 ms and 160 ms from round to round.
+	// NotEnforcedWithSlack targets are not enforced in a run with slack. For
+	// example, Envoy is close to saturation at 5,000 requests per second, and
+	// its P99 latency varies between 1 ms and 160 ms from round to round.
 	NotEnforcedWithSlack bool
 
 	computeWaypointValue func(f summaryLookup) (float64, bool)
-	// referenceValue returns Envoy's value, for comparison. It is nil if the
+	// computeEnvoyValue returns Envoy's value, for comparison. It is nil if the
 	// target is already a ratio to Envoy or if there is no such value.
 	computeEnvoyValue func(f summaryLookup) (float64, bool)
 }
@@ -41,9 +41,9 @@ const (
 	UnitPerReq    = "per request"
 )
 
-// TargetSlackFraction is the fraction by which a benchmark result may miss its
-// performance target when the check is lenient. Short runs use this tolerance
-// because they may take place on any machine.
+// TargetToleranceFraction is the fraction by which a benchmark result may miss
+// its performance target when the check is lenient. Short runs use this
+// tolerance because they may take place on any machine.
 const TargetToleranceFraction = 1.0 / 3
 
 // PerformanceTargets returns all targets in the order in which the report lists
@@ -263,8 +263,9 @@ type TargetOutcome struct {
 	HasMeasurement      bool
 	WaypointMeasurement float64
 	EnvoyMeasurement    float64 // Envoy's value, or 0 if there is none
-	// Met reports whether the target was reached. WithinSlack reports whether
-	// it was reached or missed by at most TargetSlackFraction.
+	// TargetMet reports whether the target was reached. MetWithinTolerance
+	// reports whether it was reached or missed by at most
+	// TargetToleranceFraction.
 	TargetMet, MetWithinTolerance bool
 }
 
@@ -320,7 +321,7 @@ func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 	return bad
 }
 
-// ScenariosMissingTargets returns those of the given benchmark scenarios whose
+// ScenariosFailingTargets returns those of the given benchmark scenarios whose
 // results miss a performance target. If allowSlack is true, values may miss
 // their target by a third, and targets marked Noisy are ignored.
 func (r *Report) ScenariosFailingTargets(scenarios []Scenario, allowSlack bool) []Scenario {

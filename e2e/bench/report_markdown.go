@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Write writes the report to w as Markdown, in the form of BENCHMARKS.md. The
-// report names command as the command that generated it.
+// WriteMarkdown writes the report to w as Markdown, in the form of
+// BENCHMARKS.md. The report names command as the command that generated it.
 func (r *Report) WriteMarkdown(w io.Writer, rows []Scenario, command string) error {
 	var b strings.Builder
 	p := func(format string, args ...any) { fmt.Fprintf(&b, format, args...) }

@@ -15,8 +15,8 @@ type Report struct {
 	Samples        []*Sample     `json:"samples"`
 	Summary        []Summary     `json:"summary"`
 	CostScaling    []CostScaling `json:"growth,omitempty"`
-	// Skipped lists the requested rows that could not be measured, each with
-	// its reason.
+	// SkippedScenarios lists the requested rows that could not be measured,
+	// each with its reason.
 	SkippedScenarios []*SkipError `json:"left_out,omitempty"`
 }
 
@@ -26,11 +26,12 @@ type Report struct {
 // the same round, so a machine whose speed changes from minute to minute
 // affects both alike.
 type Summary struct {
-	Scenario            string  `json:"row"`
-	ProxyName           string  `json:"subject"`
-	RoundCount          int     `json:"rounds"`
-	MedianSample        Sample  `json:"median"`
-	CPURatioToReference float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
+	Scenario     string `json:"row"`
+	ProxyName    string `json:"subject"`
+	RoundCount   int    `json:"rounds"`
+	MedianSample Sample `json:"median"`
+	// Below 1 is cheaper than the reference.
+	CPURatioToReference float64 `json:"cpu_ratio,omitempty"`
 	RequestRateRatio    float64 `json:"rate_ratio,omitempty"`
 	P99LatencyRatio     float64 `json:"p99_ratio,omitempty"`
 	// Resident memory, or peak for downloads.
@@ -108,9 +109,10 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
-// reportedMemory returns the proxy's memory usage to report for the sample s,
-// in bytes. For a scenario that transfers bodies it is the peak usage, because
-// usage during the transfer matters there. Otherwise it is the resident memory.
+// reportedMemoryBytes returns the proxy's memory usage to report for the sample
+// s, in bytes. For a scenario that transfers bodies it is the peak usage,
+// because usage during the transfer matters there. Otherwise it is the resident
+// memory.
 func reportedMemoryBytes(s *Sample) int64 {
 	if s.GigabitsPerSecond > 0 {
 		return s.Memory.PeakResidentBytes

@@ -6,7 +6,7 @@ import (
 	"text/tabwriter"
 )
 
-// Print writes the results to w as a plain-text table.
+// WriteTextTable writes the results to w as a plain-text table.
 func (r *Report) WriteTextTable(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	// Flush reports errors.

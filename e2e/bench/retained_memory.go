@@ -12,7 +12,7 @@ import (
 const (
 	// memoryReleaseTimeout is how long the proxy may take to release memory.
 	memoryReleaseTimeout = time.Minute
-	// memoryNoiseMB is the variation in resident memory, in MB, that is
+	// memoryToleranceMB is the variation in resident memory, in MB, that is
 	// attributed to unrelated causes.
 	memoryToleranceMB = 3
 )
@@ -66,7 +66,7 @@ func (s *scenarioRun) openAndCloseTunnels(ctx context.Context, tunnels int) erro
 
 // waitForMemoryRelease waits up to memoryReleaseTimeout for the proxy's
 // resident memory to return to the given baseline. It returns the remaining
-// excess in MB, but never less than memoryNoiseMB.
+// excess in MB, but never less than memoryToleranceMB.
 func (s *scenarioRun) waitForMemoryRelease(ctx context.Context, baseline proxyproc.MemoryUsage) (float64, error) {
 	for end := time.Now().Add(memoryReleaseTimeout); ; time.Sleep(time.Second) {
 		m, err := proxyproc.MemoryOf(s.proxy.PID())

@@ -30,20 +30,20 @@ type Scenario struct {
 	// UseJWT gives the service a RequestAuthentication and adds a token to each
 	// request.
 	UseJWT bool
-	// addFilter, if non-nil, adds an HTTP filter before the router.
+	// addHTTPFilter, if non-nil, adds an HTTP filter before the router.
 	addHTTPFilter func(context.Context, *filterSetup) error
-	// FullSetOnly marks a row that no target depends on. Such a row runs only
-	// in the full set or when it is selected by name.
+	// OnlyInFullSuite marks a row that no target depends on. Such a row runs
+	// only in the full set or when it is selected by name.
 	OnlyInFullSuite bool
-	// InShortSet marks a row that also runs in CI, because its results are
+	// InShortSuite marks a row that also runs in CI, because its results are
 	// ratios that remain valid on a noisy machine.
 	InShortSuite bool
 
 	// warmUp sends sequential requests in a tunnel, plus a request that the
-	// policy must deny. If it is nil, warmHTTP1 is used.
+	// policy must deny. If it is nil, warmUpHTTP1 is used.
 	warmUp  func(*scenarioRun, *load.Tunnel) error
 	runLoad func(context.Context, *scenarioRun) error
-	// customMeasure, if non-nil, takes over the whole measurement. It is for
+	// measureOverride, if non-nil, takes over the whole measurement. It is for
 	// rows that need a different mesh or more than one proxy process.
 	measureOverride func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// costlyPolicyCount is the number of path template policies for which
+// cpuBoundPolicyCount is the number of path template policies for which
 // gowaypoint needs about 100 µs per decision. The proxy then dominates the CPU
 // usage, even if it shares a CPU with the load generator and the backend.
 const cpuBoundPolicyCount = 1500
@@ -61,10 +61,10 @@ func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, s
 	return both, nil
 }
 
-// chooseScalingCPUs returns the CPU sets for the one-core and the two-core run.
-// The first CPU is one of the proxy's. The second is another of the proxy's or,
-// if it has no other, the machine's highest-numbered remaining CPU. ok is false
-// if there is no second CPU.
+// chooseOneAndTwoCoreCPUs returns the CPU sets for the one-core and the
+// two-core run. The first CPU is one of the proxy's. The second is another of
+// the proxy's or, if it has no other, the machine's highest-numbered remaining
+// CPU. ok is false if there is no second CPU.
 func (l *Lab) chooseOneAndTwoCoreCPUs() (one, two []int, ok bool) {
 	own := l.ProxyCPUs
 	if len(own) == 0 {

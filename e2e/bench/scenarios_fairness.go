@@ -100,11 +100,11 @@ func smallRequestsDuringDownloads(
 	}
 }
 
-// checkNotStarved verifies that small requests on the tunnel t still get
-// responses while large downloads fill all buffers and flow-control windows. It
-// sends requests for one second. If one gets no response, it returns a
-// *SkipError, because a proxy that lets the downloads use the whole window
-// cannot be measured.
+// checkSmallRequestsNotStarved verifies that small requests on the tunnel t
+// still get responses while large downloads fill all buffers and flow-control
+// windows. It sends requests for one second. If one gets no response, it
+// returns a *SkipError, because a proxy that lets the downloads use the whole
+// window cannot be measured.
 func (s *scenarioRun) checkSmallRequestsNotStarved(t *load.Tunnel) error {
 	const filling, timeout = time.Second, 3 * time.Second
 	for end := time.Now().Add(filling); time.Now().Before(end); time.Sleep(time.Millisecond) {

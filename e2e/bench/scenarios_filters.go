@@ -62,8 +62,8 @@ func filterScenarios() []Scenario {
 	}
 }
 
-// A filterSetup holds the parts of a measurement that Scenario.addFilter may
-// modify before the proxy starts.
+// A filterSetup holds the parts of a measurement that Scenario.addHTTPFilter
+// may modify before the proxy starts.
 type filterSetup struct {
 	isEnvoy       bool
 	config        *testmesh.Config
@@ -147,8 +147,8 @@ func addRateLimitFilter(_ context.Context, e *filterSetup) error {
 	return nil
 }
 
-// bufferFilterLimit is the maximum request body size of the buffer filter, in
-// bytes.
+// bufferFilterMaxBodyBytes is the maximum request body size of the buffer
+// filter, in bytes.
 const bufferFilterMaxBodyBytes = 1000
 
 func addBufferFilter(_ context.Context, e *filterSetup) error {
@@ -157,7 +157,7 @@ func addBufferFilter(_ context.Context, e *filterSetup) error {
 	return nil
 }
 
-// warmBufferFilter warms up the proxy and verifies that the policy and the
+// warmUpBufferFilter warms up the proxy and verifies that the policy and the
 // buffer filter's size limit are enforced.
 func warmUpBufferFilter(s *scenarioRun, t *load.Tunnel) error {
 	for range warmupRequestCount {

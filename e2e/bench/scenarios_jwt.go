@@ -98,7 +98,7 @@ func jwtFilter(keys string) (map[string]any, error) {
 	return filter, json.Unmarshal(text, &filter)
 }
 
-// warmJWT warms up the proxy and verifies that it rejects a token with an
+// warmUpWithJWT warms up the proxy and verifies that it rejects a token with an
 // invalid signature.
 func warmUpWithJWT(s *scenarioRun, t *load.Tunnel) error {
 	for range warmupRequestCount {

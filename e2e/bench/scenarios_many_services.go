@@ -73,8 +73,8 @@ type manyServicesMeasurement struct {
 	lab          *Lab
 	resources    *testmesh.ServiceResources
 	controlPlane *testmesh.ControlPlane
-	// pods holds the backend addresses of the services that receive requests.
-	// The pods of all other services do not exist.
+	// podAddrs holds the backend addresses of the services that receive
+	// requests. The pods of all other services do not exist.
 	podAddrs     [2]netip.Addr
 	backends     [2]*backend.Server
 	serviceCount int
@@ -242,7 +242,7 @@ func (sc *manyServicesMeasurement) waitForService(ctx context.Context, i int) er
 	}
 }
 
-// doInNewTunnel opens a tunnel on c, sends r through it and closes it.
+// sendRequestInNewTunnel opens a tunnel on c, sends r through it and closes it.
 func sendRequestInNewTunnel(c *load.Conn, r *load.Request) error {
 	t, err := c.OpenTunnel()
 	if err != nil {
@@ -251,8 +251,8 @@ func sendRequestInNewTunnel(c *load.Conn, r *load.Request) error {
 	return errors.Join(t.Do(r), t.Close())
 }
 
-// changeEndpoints repeatedly moves the last service between the two pods and
-// returns the time that each change took to apply.
+// timeEndpointUpdates repeatedly moves the last service between the two pods
+// and returns the time that each change took to apply.
 func (sc *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]time.Duration, error) {
 	last := sc.serviceCount - 1
 	t := sc.serviceTarget(last)
@@ -296,8 +296,8 @@ func (sc *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]t
 	return durations, nil
 }
 
-// addServices adds services one at a time and returns, for each, the time from
-// the push to the first response.
+// timeServiceAdditions adds services one at a time and returns, for each, the
+// time from the push to the first response.
 func (sc *manyServicesMeasurement) timeServiceAdditions(ctx context.Context) ([]time.Duration, error) {
 	var durations []time.Duration
 	for i := sc.serviceCount; i < sc.serviceCount+addedServiceCount; i++ {

@@ -51,7 +51,7 @@ func tcpEchoLoad(
 	}
 }
 
-// warmTCP warms up the proxy with echo messages and verifies that an
+// warmUpTCP warms up the proxy with echo messages and verifies that an
 // unauthorized client is denied. That client may succeed in opening a tunnel,
 // because Envoy evaluates the policy only when the first bytes arrive.
 func warmUpTCP(s *scenarioRun, t *load.Tunnel) error {

@@ -12,7 +12,7 @@ import (
 // initialization.
 const warmupRequestCount = 200
 
-// warmUp opens a single tunnel and runs warmTunnel on it, or warmHTTP1 if
+// warmUp opens a single tunnel and runs warmTunnel on it, or warmUpHTTP1 if
 // warmTunnel is nil. Warming up also verifies that the policy is enforced,
 // because a proxy that allows everything would have an unfair advantage.
 func (s *scenarioRun) warmUp(ctx context.Context, warmTunnel func(*scenarioRun, *load.Tunnel) error) error {
@@ -40,8 +40,8 @@ func warmUpHTTP1(s *scenarioRun, t *load.Tunnel) error {
 	return errors.Join(t.Do(s.target.NewDeniedPostRequest("/")), t.Close())
 }
 
-// warmUpload warms up the proxy with small uploads and verifies that the policy
-// denies a GET.
+// warmUpWithUploads warms up the proxy with small uploads and verifies that the
+// policy denies a GET.
 func warmUpWithUploads(s *scenarioRun, t *load.Tunnel) error {
 	small := s.target.NewUploadRequest(1)
 	for range warmupRequestCount {

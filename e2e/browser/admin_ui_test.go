@@ -103,7 +103,8 @@ func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chro
 	}
 }
 
-// readText returns the text content of the element that matches selector.
+// readElementText returns the text content of the element that matches
+// selector.
 func readElementText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 	t.Helper()
 	text, err := chromedp.Run(ctx, chromedp.TextContent(selector))

@@ -57,7 +57,8 @@ func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// sendRepeatedly sends requests to the given Services until the test ends.
+// sendRequestsUntilTestEnds sends requests to the given Services until the test
+// ends.
 func sendRequestsUntilTestEnds(t *testing.T, d demoURLs, services ...string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// istioDir returns the directory of the pinned Istio source in the module
+// istioSourceDir returns the directory of the pinned Istio source in the module
 // cache, and downloads the source if necessary.
 func istioSourceDir(t *testing.T) string {
 	t.Helper()

@@ -41,8 +41,9 @@ const (
 	behaviorResourceExhausted = "has no room"             // RESOURCE_EXHAUSTED
 	behaviorUnresponsive      = "reads and never answers" //
 	collectorReadyLine        = "ready"                   // the first line of output
-	// rejectionLine is printed once for each rejected batch. All other lines
-	// after readyLine hold the trace ID and span ID of an accepted span.
+	// batchRejectedLine is printed once for each rejected batch. All other
+	// lines after collectorReadyLine hold the trace ID and span ID of an
+	// accepted span.
 	batchRejectedLine = "refused"
 )
 

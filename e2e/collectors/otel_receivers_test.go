@@ -113,7 +113,7 @@ func startReceiver(
 	return parts, nil
 }
 
-// forwardingImage returns a simulated pod application that relays each
+// tcpForwarderPodImage returns a simulated pod application that relays each
 // connection to targetAddr. It lets a server that opens its own listener appear
 // as a pod in the fake mesh.
 func tcpForwarderPodImage(targetAddr string) fake.Image {

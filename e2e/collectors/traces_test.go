@@ -52,8 +52,8 @@ spec:
 status: {podIP: POD}
 `
 
-// An instrumentedApp instruments a client and a backend with the libraries of
-// one tracing system.
+// A tracingInstrumentation instruments a client and a backend with the
+// libraries of one tracing system.
 type tracingInstrumentation struct {
 	wrapTransport func(http.RoundTripper) http.RoundTripper
 	wrapHandler   func(http.Handler) http.Handler

@@ -39,11 +39,12 @@ type failureCase struct {
 	// applicationStatus is the status of a response that the application sent,
 	// for rows that are neither failures nor denials.
 	applicationStatus string
-	// service, if set, is the Service that the client called, as
+	// calledService, if set, is the Service that the client called, as
 	// NAME.NAMESPACE. The log, /top and /tap must all show the request under
 	// it.
 	calledService string
-	// backend and rewrittenPath are what /tap must show next to the request.
+	// wantTapBackend and wantTapRewrittenPath are what /tap must show next to
+	// the request.
 	wantTapBackend, wantTapRewrittenPath string
 }
 

@@ -85,7 +85,8 @@ func TestFailureReportsAgree(t *testing.T) {
 	}
 }
 
-// An observedMesh is a mesh together with its waypoint's log and admin server.
+// A meshWithDiagnostics is a mesh together with its waypoint's log and admin
+// server.
 type meshWithDiagnostics struct {
 	mesh  *fake.Mesh
 	log   *logRecorder

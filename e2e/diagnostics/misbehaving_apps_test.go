@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 )
 
-// misbehavingImages holds applications that misbehave or that use a different
+// misbehavingPodApps holds applications that misbehave or that use a different
 // protocol than their port's name declares.
 var misbehavingPodApps = map[string]fake.Image{
 	"http1": func(_ *fake.Pod, l net.Listener) {
@@ -49,7 +49,7 @@ func tlsServerImage(c tls.Certificate) fake.Image {
 	}
 }
 
-// fixedReplyImage returns an application that reads a request, writes text and
+// fixedReplyPodApp returns an application that reads a request, writes text and
 // closes the connection.
 func fixedReplyPodApp(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
@@ -74,7 +74,7 @@ func closeOnSecondRequest(_ *fake.Pod, l net.Listener) {
 	})
 }
 
-// replyAndStayOpenImage returns an application that sends text after a request
+// replyAndStayOpenPodApp returns an application that sends text after a request
 // and then keeps the connection open.
 func replyAndStayOpenPodApp(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {

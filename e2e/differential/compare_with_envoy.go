@@ -38,10 +38,10 @@ type Report struct {
 	// DeniedCount is the number of requests that Envoy denied.
 	// MatchedPolicyCount is the number for which it named a matching policy.
 	DeniedCount, MatchedPolicyCount int
-	// MalformedByReason counts the requests that Envoy rejected before they
-	// reached its filters, by Envoy's reason.
+	// MalformedRequestCountByReason counts the requests that Envoy rejected
+	// before they reached its filters, by Envoy's reason.
 	MalformedRequestCountByReason map[string]int
-	// DeliberateDifferences counts the pairs whose difference is explained, by
+	// CountsByKnownDeviation counts the pairs whose difference is explained, by
 	// exception.
 	CountsByKnownDeviation map[oracle.EnvoyDeviation]int
 	// Failures holds the first few failures. FailureCount is the total number.
@@ -57,12 +57,12 @@ func newReport() *Report {
 	}
 }
 
-// maxFailures is the number of failures that a report keeps.
+// maxReportedFailures is the number of failures that a report keeps.
 const maxReportedFailures = 8
 
 // CompareHTTP compares the decisions of package authz with those of the Envoy e
 // on at least the given number of policy set and HTTP request pairs, generated
-// from seed. It stops early after maxFailures failures.
+// from seed. It stops early after maxReportedFailures failures.
 func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxReportedFailures; load++ {
@@ -82,8 +82,8 @@ func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int
 }
 
 // CompareTCP compares authz with Envoy's network filters on at least the given
-// number of TCP sessions, generated from seed. It stops early after maxFailures
-// failures.
+// number of TCP sessions, generated from seed. It stops early after
+// maxReportedFailures failures.
 func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxReportedFailures; load++ {
@@ -171,8 +171,8 @@ func (r *Report) runBatch(
 	return group.Wait()
 }
 
-// checkReply compares Envoy's reply to one HTTP request with authz's outcome,
-// and records the result in r.
+// compareEnvoyReply compares Envoy's reply to one HTTP request with authz's
+// outcome, and records the result in r.
 func (r *Report) compareEnvoyReply(
 	c *pair.ConnSpec, port uint16, s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request,
 	reply *reference.Reply,

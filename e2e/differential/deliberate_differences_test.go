@@ -123,8 +123,8 @@ func TestDeliberateDifferences(t *testing.T) {
 	}
 }
 
-// plainConnTo returns a connection to the named listener, without a PROXY
-// header or a client certificate.
+// plainConnSpecForListener returns a connection to the named listener, without
+// a PROXY header or a client certificate.
 func plainConnSpecForListener(listener string) *pair.ConnSpec {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == listener })

@@ -134,8 +134,8 @@ func ipRanges(t *testing.T, l *listenerv3.Listener) []*matcherv3.IPMatcher_IPRan
 	return unmarshalAny(t, packed, &matcherv3.IPMatcher{}).GetRangeMatchers()
 }
 
-// stripNodeSpecifics removes the settings that depend on this mesh and its node
-// from the HTTP filter chain c, and returns c.
+// stripNodeSpecificSettings removes the settings that depend on this mesh and
+// its node from the HTTP filter chain c, and returns c.
 func stripNodeSpecificSettings(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	for _, f := range c.GetFilters() {

@@ -29,14 +29,14 @@ type fixtureRunner struct {
 	tcpSessions     map[string]*tcpSession
 	webSockets      map[string]*websocket.Conn
 	accessLogChecks []accessLogCheck
-	// unloggedRequestIDs lists the request IDs that must be absent from the
+	// wantUnloggedRequestIDs lists the request IDs that must be absent from the
 	// access log once the expected lines have appeared.
 	wantUnloggedRequestIDs []string
 	// unsupportedConfigSeen records the lines of the fixture's census section
 	// that have been observed.
 	unsupportedConfigSeen map[string]bool
 	// backgroundRequests tracks the background lines, which run until
-	// stopBackground is closed.
+	// stopBackgroundCh is closed.
 	backgroundRequests sync.WaitGroup
 	stopBackgroundCh   chan struct{}
 }
@@ -139,7 +139,8 @@ func (m *Mesh) ReplayRequests(path string) {
 	x.checkAccessLog()
 }
 
-// Do runs one request line in the fixture syntax and checks its outcome.
+// RunFixtureLine runs one request line in the fixture syntax and checks its
+// outcome.
 func (m *Mesh) RunFixtureLine(t testing.TB, line string) {
 	t.Helper()
 	r, err := parseRequest(line)

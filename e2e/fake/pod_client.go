@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Client returns the named pod, prepared to send requests through the waypoint.
+// ClientPod returns the named pod, prepared to send requests through the
+// waypoint.
 func (m *Mesh) ClientPod(name string) *Pod {
 	m.T.Helper()
 	p := m.Pods[name]

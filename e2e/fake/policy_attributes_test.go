@@ -20,8 +20,8 @@ type policyAttribute struct {
 	matchingValue, nonMatchingValue string // YAML lists; VIP is the service address
 	httpOnly                        bool   // applies only to HTTP requests
 	tlsOnly                         bool   // applies only to TLS connections
-	// remoteAddrKind specifies which address matchingValue covers when a
-	// gateway forwards a client's request: "peer" for the pod's address, or
+	// forwardedRemoteAddrKind specifies which address matchingValue covers when
+	// a gateway forwards a client's request: "peer" for the pod's address, or
 	// "client" for the address in x-forwarded-for.
 	forwardedRemoteAddrKind string
 }
@@ -108,8 +108,8 @@ var trafficKinds = []struct {
 // A serviceWithPolicy is a Service with a single policy on one attribute.
 type serviceWithPolicy struct {
 	policyAttribute
-	// deny selects the action DENY. negated selects the not-form of the field.
-	// usesMatchingValue selects matchingValue over nonMatchingValue.
+	// isDenyPolicy selects the action DENY. negated selects the not-form of the
+	// field. usesMatchingValue selects matchingValue over nonMatchingValue.
 	isDenyPolicy, usesNegatedField, usesMatchingValue bool
 	ip                                                string
 }

@@ -55,8 +55,9 @@ func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service strin
 	return errors.New("when all is well again, a client of " + service + " gets " + o.result)
 }
 
-// worstOutcome sends requests to service for the given duration. It returns the
-// first outcome that is not a 200, or otherwise the slowest outcome.
+// worstClientOutcomeOverDuration sends requests to service for the given
+// duration. It returns the first outcome that is not a 200, or otherwise the
+// slowest outcome.
 func worstClientOutcomeOverDuration(
 	clients *ztun.Pool, service string, duration time.Duration,
 ) (slowest clientOutcome) {

@@ -25,8 +25,8 @@ func (c faultCase) String() string {
 	return c.faultyPeerName + ", " + c.scenarioStage + ", " + c.faultKind
 }
 
-// maxImmediateDelay is the longest delay that counts as immediate. It is
-// shorter than any of the waypoint's timeouts.
+// maxDelayCountedAsImmediate is the longest delay that counts as immediate. It
+// is shorter than any of the waypoint's timeouts.
 const maxDelayCountedAsImmediate = 1500 * time.Millisecond
 
 // readFaultMatrix parses cells.md and returns the rows to test. It fails the

@@ -57,9 +57,9 @@ func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 	}
 }
 
-// startNeighborTraffic sends requests to an unaffected service, on the same
-// connection as the clients that see faults, until the returned function is
-// called. That function fails the test if any request failed or was slow.
+// startUnaffectedServiceTraffic sends requests to an unaffected service, on the
+// same connection as the clients that see faults, until the returned function
+// is called. That function fails the test if any request failed or was slow.
 func (s *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 	quit := make(chan struct{})
 	var wg sync.WaitGroup

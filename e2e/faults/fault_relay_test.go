@@ -34,11 +34,11 @@ const (
 	// Existing connections are closed.
 	faultOnConnect  faultTiming = iota
 	faultOnNextData             // with the next bytes for the waypoint
-	faultMidBody                // after midBodyOffset bytes
+	faultMidBody                // after midBodyFaultOffsetBytes bytes
 )
 
-// midBodyOffset is the number of bytes that are relayed before a faultMidBody
-// fault occurs.
+// midBodyFaultOffsetBytes is the number of bytes that are relayed before a
+// faultMidBody fault occurs.
 const midBodyFaultOffsetBytes = 8 << 10
 
 // A faultRelay is a TCP relay between the waypoint and one of its peers. It is

@@ -20,8 +20,8 @@ type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutc
 type faultyPeer struct {
 	meshOptions
 	scenariosByStage map[string]faultScenario
-	// sequential is true if the scenarios cannot run in parallel, because a
-	// fault in one would disturb the others.
+	// runScenariosSequentially is true if the scenarios cannot run in parallel,
+	// because a fault in one would disturb the others.
 	runScenariosSequentially bool
 }
 

@@ -22,8 +22,8 @@ type resourceUsage struct {
 	goroutinesByStack           map[string]int // goroutine count by stack trace
 }
 
-// maxMemoryGrowth is the number of bytes by which a waypoint's memory may grow
-// during a test. It allows for pooled buffers and for the metrics of new
+// maxMemoryGrowthBytes is the number of bytes by which a waypoint's memory may
+// grow during a test. It allows for pooled buffers and for the metrics of new
 // response codes.
 const maxMemoryGrowthBytes = 1 << 20
 

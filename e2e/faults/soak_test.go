@@ -137,8 +137,8 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 	return requests
 }
 
-// resourcesForPush returns the xDS resources for configuration push number n.
-// The push resends every listener and cluster with changed timeouts, and
+// xdsResourcesForPush returns the xDS resources for configuration push number
+// n. The push resends every listener and cluster with changed timeouts, and
 // alternately removes and restores the endpoint of one service.
 func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()

@@ -223,7 +223,7 @@ var pathValueVariants = slices.Concat(stringValueVariants("/reviews/1", "/rating
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
 
-// ruleFields lists the fields of from.source and to.operation. Each has a
+// policyRuleFields lists the fields of from.source and to.operation. Each has a
 // separate corpus file.
 var policyRuleFields = []struct {
 	file, about, side, field string
@@ -259,9 +259,9 @@ var policyRuleFields = []struct {
 	},
 }
 
-// ruleConditions lists the AuthorizationPolicy "when" condition keys for which
-// test policies are generated. Keys that share an output file are tested with
-// the same values.
+// policyRuleConditions lists the AuthorizationPolicy "when" condition keys for
+// which test policies are generated. Keys that share an output file are tested
+// with the same values.
 var policyRuleConditions = []struct {
 	file, about string
 	keys        []string

@@ -49,7 +49,7 @@ func newService(namespace, name string) *builder.Service {
 
 var defaultWaypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
-// waypointChains lists the waypoint filter chains under test. Most of the
+// waypointFilterChains lists the waypoint filter chains under test. Most of the
 // corpus is attached to the first.
 var waypointFilterChains = []*WaypointChain{
 	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},

@@ -73,7 +73,7 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 	return out
 }
 
-// singleObjectCases returns test cases with one policy object each. An object
+// singlePolicyCases returns test cases with one policy object each. An object
 // that depends on mesh settings is tested with every mesh configuration. An
 // object for which attachment matters is tested on every waypoint filter chain.
 func singlePolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
@@ -105,7 +105,7 @@ func isRejectedByAllReleases(e *CorpusEntry) bool {
 	return strings.HasSuffix(e.FileBaseName, "invalid")
 }
 
-// invalidObjectCases returns test cases for the objects that at least one
+// invalidPolicyCases returns test cases for the objects that at least one
 // release rejects.
 func invalidPolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	m := testMeshes(t)[0]
@@ -118,7 +118,7 @@ func invalidPolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	return out
 }
 
-// multiObjectCases returns n test cases, each with a few random objects that
+// multiPolicyCases returns n test cases, each with a few random objects that
 // authz/istio accepts for release.
 func multiPolicyCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
 	all := testMeshes(t)
@@ -177,9 +177,9 @@ func multiPolicyCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 	return out
 }
 
-// checkRejections verifies that istiod rejects exactly those test policies that
-// are expected to be invalid. If package authz/istio accepts a policy that
-// istiod rejects, the policy is added to differences.
+// checkIstiodRejections verifies that istiod rejects exactly those test
+// policies that are expected to be invalid. If package authz/istio accepts a
+// policy that istiod rejects, the policy is added to differences.
 func checkIstiodRejections(
 	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
 ) {
@@ -211,9 +211,9 @@ func checkIstiodRejections(
 	}
 }
 
-// newFeatureMarkers lists substrings that identify objects that older releases
-// reject: newer fields and conditions, a GatewayClass target, or a JWT rule
-// without an issuer.
+// recentIstioFeatureSubstrings lists substrings that identify objects that
+// older releases reject: newer fields and conditions, a GatewayClass target, or
+// a JWT rule without an issuer.
 var recentIstioFeatureSubstrings = []string{
 	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
 }
@@ -224,7 +224,7 @@ func usesRecentIstioFeature(e *CorpusEntry) bool {
 	})
 }
 
-// compareChains fails the test if istiod and package authz/istio generate
+// compareFilterChains fails the test if istiod and package authz/istio generate
 // different filter chains. It skips the test cases whose policies istiod
 // rejects. An error from authz/istio is added to differences, or fails the test
 // if differences is nil.

@@ -69,8 +69,8 @@ type WaypointChain struct {
 // A TestCase is a set of policies, mesh settings and a waypoint filter chain.
 // Both istiod and package authz/istio translate it to Envoy filters.
 type TestCase struct {
-	// CorpusIndexes holds the corpus indexes of the objects in the cluster,
-	// oldest first.
+	// PolicyCorpusIndexes holds the corpus indexes of the objects in the
+	// cluster, oldest first.
 	PolicyCorpusIndexes []int
 	Mesh                *MeshSettings
 	Chain               *WaypointChain
@@ -79,7 +79,8 @@ type TestCase struct {
 	MultipleAuthzProviders bool
 }
 
-// A caseBatch is a list of test cases that are sent to istiod in one request.
+// A testCaseBatch is a list of test cases that are sent to istiod in one
+// request.
 type testCaseBatch struct {
 	policyCorpus   []*CorpusEntry
 	cases          []TestCase
@@ -195,7 +196,7 @@ func marshalFilter(name string, config *anypb.Any) builder.Filter {
 	return builder.Filter{Name: name, Config: raw}
 }
 
-// objectNames returns the names of the objects in the test case c.
+// policyNames returns the names of the objects in the test case c.
 func (q *testCaseBatch) policyNames(c *TestCase) []string {
 	var out []string
 	for _, i := range c.PolicyCorpusIndexes {

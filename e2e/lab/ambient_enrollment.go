@@ -187,8 +187,8 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 	return ca.FetchIdentity(ctx, SPIFFE(namespace, serviceAccount), token, certificateTTL)
 }
 
-// createToken returns a service account token with the audience that istiod
-// accepts.
+// createServiceAccountToken returns a service account token with the audience
+// that istiod accepts.
 func (l *Lab) createServiceAccountToken(ctx context.Context, namespace, serviceAccount string) (string, error) {
 	token, err := l.KubeClient.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, serviceAccount,
 		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{tokenAudience}}},
@@ -207,7 +207,7 @@ func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint st
 		l.firstEndpointResolver(namespace, waypoint))
 }
 
-// RoutedClient returns a client that connects from a running pod with that
+// MeshRoutedClient returns a client that connects from a running pod with that
 // pod's identity. Like ztunnel, it routes each connection according to istiod's
 // current configuration, either through a waypoint or directly.
 func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
@@ -232,7 +232,7 @@ func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (Mes
 		nil
 }
 
-// A routedClient is a [MeshClient] that routes connections according to
+// A meshRoutedClient is a [MeshClient] that routes connections according to
 // istiod's configuration.
 type meshRoutedClient struct{ *ztun.Outbound }
 
@@ -339,7 +339,7 @@ func (l *Lab) newTunnelPool(
 	}, nil
 }
 
-// Endpoints returns the IP addresses of a service's ready pods.
+// ReadyPodIPs returns the IP addresses of a service's ready pods.
 func (l *Lab) ReadyPodIPs(ctx context.Context, namespace, service string) ([]string, error) {
 	slices, err := l.KubeClient.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: serviceNameLabel + "=" + service,

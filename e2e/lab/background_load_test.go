@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// lightLoadRate is the number of background requests per second in test steps
-// that need most of the machine's CPU for other work.
+// lightLoadRequestsPerSecond is the number of background requests per second in
+// test steps that need most of the machine's CPU for other work.
 const lightLoadRequestsPerSecond = 300
 
 // A backgroundLoad sends GET requests at a steady rate while a test step
@@ -33,7 +33,7 @@ type backgroundLoad struct {
 	failures            []string
 }
 
-// loadWorkers is the number of goroutines that send background requests. It
+// loadWorkerCount is the number of goroutines that send background requests. It
 // keeps the in-flight requests below the stream limit of one HBONE connection.
 const loadWorkerCount = 48
 

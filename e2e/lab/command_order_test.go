@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// ordersYAML defines a Service, a client, and two policies that together allow
-// only GET requests.
+// ordersNamespaceYAML defines a Service, a client, and two policies that
+// together allow only GET requests.
 const ordersNamespaceYAML = `
 apiVersion: v1
 kind: Namespace

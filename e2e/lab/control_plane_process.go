@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// A process is a running control plane component whose output goes to a log
-// file.
+// A controlPlaneProcess is a running control plane component whose output goes
+// to a log file.
 type controlPlaneProcess struct {
 	name    string
 	logFile string

@@ -66,8 +66,8 @@ func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Cl
 	}
 }
 
-// setPodInService adds pod to the helloworld Service or removes it, by changing
-// a label. The pod keeps running.
+// setPodServiceMembership adds pod to the helloworld Service or removes it, by
+// changing a label. The pod keeps running.
 func (s *meshTest) setPodServiceMembership(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,

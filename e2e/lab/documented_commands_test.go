@@ -46,9 +46,9 @@ var skippedDocCommands = map[string]string{
 		"no pod here",
 }
 
-// allowedExitErrors maps a documented command to the exit error that the test
-// tolerates. These commands use a nonzero exit status to report a result, such
-// as a denied request, rather than a failure.
+// allowedExitErrorByCommand maps a documented command to the exit error that
+// the test tolerates. These commands use a nonzero exit status to report a
+// result, such as a denied request, rather than a failure.
 var allowedExitErrorByCommand = map[string]string{
 	"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1",
 }
@@ -95,10 +95,10 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	}
 }
 
-// runOtherDocCommands runs the cluster commands of all other documents against
-// the waypoint from docs/getting-started/kubernetes.md. It skips the commands
-// in guideCommands, which that guide already runs, and returns the number of
-// commands run.
+// runRemainingDocsCommands runs the cluster commands of all other documents
+// against the waypoint from docs/getting-started/kubernetes.md. It skips the
+// commands in guideCommands, which that guide already runs, and returns the
+// number of commands run.
 func (s *meshTest) runRemainingDocsCommands(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {

@@ -243,8 +243,8 @@ func linesWithPrefix(text, prefix string) string {
 	}), "\n")
 }
 
-// hasSeries reports whether the scrape in text has a series of the named metric
-// with all of labels.
+// hasMetricSeries reports whether the scrape in text has a series of the named
+// metric with all of labels.
 func hasMetricSeries(text, name string, labels []string) bool {
 	for _, line := range strings.Split(text, "\n") {
 		if strings.HasPrefix(line, name+"{") &&

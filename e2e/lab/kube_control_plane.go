@@ -31,9 +31,9 @@ const (
 	clusterID = "Kubernetes"
 )
 
-// tokenFileContents lists the API server's users by token. All clients except
-// istiod use the admin token. istiod has only the permissions of its service
-// account, so that the RBAC rules in Istio's manifests are tested too.
+// apiServerTokenFileContents lists the API server's users by token. All clients
+// except istiod use the admin token. istiod has only the permissions of its
+// service account, so that the RBAC rules in Istio's manifests are tested too.
 const apiServerTokenFileContents = `admin-token,admin,admin,system:masters
 istiod-token,system:serviceaccount:istio-system:istiod,istiod,"system:serviceaccounts,system:serviceaccounts:istio-system,system:authenticated"
 `

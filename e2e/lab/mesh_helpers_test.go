@@ -18,8 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// testedMethods lists the methods that are sent against the GET-only policy:
-// first GET, then methods that the policy denies.
+// testedHTTPMethods lists the methods that are sent against the GET-only
+// policy: first GET, then methods that the policy denies.
 var testedHTTPMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
 
 // A meshTest holds the state that the steps of TestWaypoint share.
@@ -91,8 +91,8 @@ func (s *meshTest) applyManifests(ctx context.Context, t *testing.T, yaml string
 	}
 }
 
-// applyForStep applies yaml and deletes its objects when the step ends, if they
-// still exist.
+// applyManifestsWithCleanup applies yaml and deletes its objects when the step
+// ends, if they still exist.
 func (s *meshTest) applyManifestsWithCleanup(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
 	t.Cleanup(func() { s.deleteManifests(ctx, t, yaml) })
@@ -136,8 +136,8 @@ func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T,
 	})
 }
 
-// connectClient creates s.waypointClient and waits until a request through the
-// waypoint succeeds.
+// connectWaypointClient creates s.waypointClient and waits until a request
+// through the waypoint succeeds.
 func (s *meshTest) connectWaypointClient(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var err error
@@ -166,8 +166,8 @@ func objectRef(kind, name string) *unstructured.Unstructured {
 	}}
 }
 
-// checkCondition returns an error unless the given status condition of the
-// object is True.
+// checkStatusCondition returns an error unless the given status condition of
+// the object is True.
 func (s *meshTest) checkStatusCondition(ctx context.Context, kind, name, condition string) error {
 	resource, err := s.manifests.resourceClientFor(ctx, objectRef(kind, name))
 	if err != nil {

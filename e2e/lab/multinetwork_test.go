@@ -145,8 +145,8 @@ func (s *meshTest) startEastWestGateway(
 	return server
 }
 
-// setGlobalLabel sets the istio.io/global label of the helloworld Service,
-// which exports it to all networks, to the JSON value given.
+// setServiceGlobalLabel sets the istio.io/global label of the helloworld
+// Service, which exports it to all networks, to the JSON value given.
 func (s *meshTest) setServiceGlobalLabel(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
@@ -156,8 +156,8 @@ func (s *meshTest) setServiceGlobalLabel(ctx context.Context, t *testing.T, valu
 	}
 }
 
-// blockWaypointRoute makes ip unreachable from the waypoint's network
-// namespace.
+// makeIPUnreachableFromWaypoint makes ip unreachable from the waypoint's
+// network namespace.
 func (s *meshTest) makeIPUnreachableFromWaypoint(ctx context.Context, t *testing.T, ip string) {
 	t.Helper()
 	sandbox, err := s.PodRunner.Sandbox(testNamespace, s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name)

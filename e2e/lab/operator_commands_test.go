@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
 )
 
-// viewerYAML defines a user that may list pods but not forward their ports.
+// viewerRBACYAML defines a user that may list pods but not forward their ports.
 const viewerRBACYAML = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -116,9 +116,9 @@ func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 		"existing Gateways: waypoint")
 }
 
-// startBackground starts a waypoint subcommand that runs until it is stopped.
-// It returns a function that waits for a pattern in the output, and a function
-// that stops the command.
+// startBackgroundCommand starts a waypoint subcommand that runs until it is
+// stopped. It returns a function that waits for a pattern in the output, and a
+// function that stops the command.
 func (o *commandRunner) startBackgroundCommand(
 	ctx context.Context, t *testing.T, name, args string,
 ) (func(string) []string, func()) {
@@ -226,8 +226,8 @@ func httpGet(t *testing.T, url string) string {
 	return string(body)
 }
 
-// countDenied returns the total of denied requests in a sequence of JSON
-// objects from "waypoint top" or /top.
+// countDeniedRequests returns the total of denied requests in a sequence of
+// JSON objects from "waypoint top" or /top.
 func countDeniedRequests(text string) (denied int) {
 	for decoder := json.NewDecoder(strings.NewReader(text)); ; {
 		var window struct{ Routes []struct{ Denied int } }

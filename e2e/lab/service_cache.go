@@ -50,8 +50,8 @@ func watchServices(ctx context.Context, client clientset.Interface) (*serviceCac
 	}, nil
 }
 
-// translateAddress maps a service address to a random ready endpoint, like
-// kube-proxy. It returns any other address unchanged.
+// pickEndpointForServiceAddr maps a service address to a random ready endpoint,
+// like kube-proxy. It returns any other address unchanged.
 func (s *serviceCache) pickEndpointForServiceAddr(to netip.AddrPort) (netip.AddrPort, error) {
 	all, err := s.services.List(labels.Everything())
 	if err != nil {

@@ -34,7 +34,7 @@ const (
 // Options configures the test cluster that [StartWith] starts. The tests in
 // this package use the zero value.
 type Options struct {
-	// Images holds the images that pods can use in addition to the lab's
+	// ExtraImages holds the images that pods can use in addition to the lab's
 	// default images.
 	ExtraImages map[string]runner.Image
 	// CaptureTraffic lets pods run programs that are unaware of the mesh.
@@ -43,8 +43,8 @@ type Options struct {
 	// iptables. With a real ztunnel, connections from ambient pods are always
 	// redirected.
 	CaptureTraffic bool
-	// InstallValues holds installation settings in the format of istioctl's
-	// --set flag.
+	// IstioInstallValues holds installation settings in the format of
+	// istioctl's --set flag.
 	IstioInstallValues []string
 	// IstiodEnv holds additional environment variables for istiod, as
 	// NAME=value.

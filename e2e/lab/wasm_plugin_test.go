@@ -160,8 +160,8 @@ func (s *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, servi
 	})
 }
 
-// publishPlugin builds the plugin, pushes it to a new registry, and returns the
-// image name.
+// publishWasmPlugin builds the plugin, pushes it to a new registry, and returns
+// the image name.
 func (s *meshTest) publishWasmPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")

@@ -35,8 +35,8 @@ func requestSeriesName(client, service, pod string, status int) string {
 		service, status, pod)
 }
 
-// connectionSeries returns a series name with the labels that ztunnel uses for
-// an inbound connection.
+// connectionSeriesName returns a series name with the labels that ztunnel uses
+// for an inbound connection.
 func connectionSeriesName(event, principal, service, workload, flags string) string {
 	return fmt.Sprintf(
 		`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+

@@ -58,8 +58,8 @@ func (w *workspace) readFile(name string) string {
 	return string(text)
 }
 
-// run runs a shell command in which "waypoint" is the binary under test, and
-// localhost:9090 is the test's server.
+// runCommand runs a shell command in which "waypoint" is the binary under test,
+// and localhost:9090 is the test's server.
 func (w *workspace) runCommand(command string) (output string, code int) {
 	w.t.Helper()
 	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
@@ -125,8 +125,8 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 	})
 }
 
-// guideCommands returns the observe, suggest and ready command lines as they
-// appear in the least-privilege guide.
+// leastPrivilegeGuideCommands returns the observe, suggest and ready command
+// lines as they appear in the least-privilege guide.
 func leastPrivilegeGuideCommands(t *testing.T) (observe, suggest, ready string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/guides/least-privilege.md")

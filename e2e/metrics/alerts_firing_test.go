@@ -186,8 +186,8 @@ func newExtraWaypoint(
 	return s
 }
 
-// withLowFileLimit calls f while the file descriptor limit is too low for the
-// process to open any more files.
+// withLowFileDescriptorLimit calls f while the file descriptor limit is too low
+// for the process to open any more files.
 func withLowFileDescriptorLimit(t *testing.T, f func()) {
 	t.Helper()
 	var limit syscall.Rlimit
@@ -214,7 +214,7 @@ func scrapeMetricsText(t *testing.T, s *waypoint.Server) string {
 	return b.String()
 }
 
-// scrapeAll returns the samples of all series of the given pods, with the
+// scrapeAllPods returns the samples of all series of the given pods, with the
 // target labels that Prometheus would add.
 func scrapeAllPods(t *testing.T, pods map[string]*waypoint.Server) map[string]scrapedSample {
 	t.Helper()

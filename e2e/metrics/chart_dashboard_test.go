@@ -122,9 +122,9 @@ func vectorSelectors(t *testing.T, expr string) (out []*parser.VectorSelector) {
 	return out
 }
 
-// checkSelector verifies that the metric of v has series with each label that v
-// matches on. A matcher on a missing label matches either everything or
-// nothing, so the panel would look fine although it is wrong.
+// checkMetricSelectorLabels verifies that the metric of v has series with each
+// label that v matches on. A matcher on a missing label matches either
+// everything or nothing, so the panel would look fine although it is wrong.
 func checkMetricSelectorLabels(t *testing.T, p *promServer, panel string, v *parser.VectorSelector) {
 	t.Helper()
 	got := p.queryLabelSets(v.Name)

@@ -85,7 +85,7 @@ func fillDashboardVariables(expr string) string {
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
 }
 
-// queryInapplicableReason returns the reason why expr cannot return data for a
+// queryNoDataReason returns the reason why expr cannot return data for a
 // waypoint, or "" if it should return data. A single inapplicable selector is
 // enough, except in `a or b`, where both operands must be inapplicable.
 func queryNoDataReason(expr string) (string, error) {

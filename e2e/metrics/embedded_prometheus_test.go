@@ -242,8 +242,8 @@ func (s *promServer) queryRange(text string) promql.Matrix {
 	return m
 }
 
-// labelSets evaluates the range query text and returns the label sets of the
-// series that have at least one value other than NaN.
+// queryLabelSets evaluates the range query text and returns the label sets of
+// the series that have at least one value other than NaN.
 func (s *promServer) queryLabelSets(text string) (out []map[string]string) {
 	s.t.Helper()
 	for _, series := range s.queryRange(text) {

@@ -46,8 +46,8 @@ var istioStandardMetrics = []struct {
 	{"istio_tcp_sent_bytes_total", "counter", istioTCPLabels},
 }
 
-// otherConsumedMetrics lists the metrics other than Istio's standard ones that
-// have known consumers: Istio's dashboards, Kiali, istioctl, the readiness
+// nonStandardMetricsInUse lists the metrics other than Istio's standard ones
+// that have known consumers: Istio's dashboards, Kiali, istioctl, the readiness
 // probe (under the names in Envoy's text format), and hosted Grafana's
 // allowlist.
 var nonStandardMetricsInUse = []string{

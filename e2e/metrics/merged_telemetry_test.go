@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// mergedTelemetry has Telemetry resources for the mesh, the namespace and the
-// gateway, in increasing order of precedence. istiod merges them.
+// layeredTelemetryYAML has Telemetry resources for the mesh, the namespace and
+// the gateway, in increasing order of precedence. istiod merges them.
 const layeredTelemetryYAML = `
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry

@@ -15,9 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// runTraffic starts a mesh and runs testdata/traffic.txt. It then sends a
-// request from a pod that has been removed from workload discovery, and waits
-// until everything is counted.
+// startMeshAndSendTraffic starts a mesh and runs testdata/traffic.txt. It then
+// sends a request from a pod that has been removed from workload discovery, and
+// waits until everything is counted.
 func startMeshAndSendTraffic(t *testing.T) *fake.Mesh {
 	t.Helper()
 	m := fake.RunFixture(t, "testdata/traffic.txt")
@@ -175,10 +175,10 @@ func formatLabels(m *dto.Metric) string {
 	return out
 }
 
-// writeOtherMetrics lists the remaining metric families that Istio's proxy also
-// has. It omits the Go runtime and process metrics, which depend on the Go
-// version, and the waypoint_* metrics, which are checked against the chart's
-// dashboard instead.
+// writeNonStandardMetricNames lists the remaining metric families that Istio's
+// proxy also has. It omits the Go runtime and process metrics, which depend on
+// the Go version, and the waypoint_* metrics, which are checked against the
+// chart's dashboard instead.
 func writeNonStandardMetricNames(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]

@@ -62,8 +62,8 @@ func httpGet(t *testing.T, url string) string {
 	return string(b)
 }
 
-// scrapeMerged returns the merged proxy and agent metrics from the status port,
-// which Prometheus finds through the pod's annotations.
+// scrapeMergedMetrics returns the merged proxy and agent metrics from the
+// status port, which Prometheus finds through the pod's annotations.
 func scrapeMergedMetrics(t *testing.T, a *admin.Server) string {
 	t.Helper()
 	return httpGet(t, "http://"+a.StatusAddr().String()+"/stats/prometheus")
@@ -79,8 +79,8 @@ func parseMetrics(t *testing.T, text string) map[string]*dto.MetricFamily {
 	return families
 }
 
-// istioFamilies returns the sorted names of Istio's standard metrics in
-// families.
+// istioMetricFamilyNames returns the sorted names of Istio's standard metrics
+// in families.
 func istioMetricFamilyNames(families map[string]*dto.MetricFamily) (names []string) {
 	for name := range families {
 		if strings.HasPrefix(name, "istio_") && !strings.HasPrefix(name, "istio_agent_") {

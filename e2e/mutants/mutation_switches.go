@@ -16,8 +16,8 @@ import (
 // behind a run-time switch. The environment variable MUTANT selects the active
 // switch.
 
-// switchRuntimeSource is the Go source of a file that is added to the package
-// under test. Its helpers enable one mutation at run time, so that all
+// mutationSwitchHelperSource is the Go source of a file that is added to the
+// package under test. Its helpers enable one mutation at run time, so that all
 // mutations can share one test binary.
 const mutationSwitchHelperSource = `
 import (
@@ -70,13 +70,14 @@ var helperNameByOperator = map[token.Token]string{
 type nodeWrapper struct {
 	node                  ast.Node
 	codeBefore, codeAfter string
-	// operator, if not empty, replaces the operator of a binary expression.
+	// replacementOperator, if not empty, replaces the operator of a binary
+	// expression.
 	replacementOperator string
 }
 
-// switchWrapper returns the code to insert around the mutated syntax node so
-// that the mutation takes effect only when mutation number n is enabled at run
-// time.
+// runtimeToggleWrapper returns the code to insert around the mutated syntax
+// node so that the mutation takes effect only when mutation number n is enabled
+// at run time.
 func (f mutation) runtimeToggleWrapper(n int) nodeWrapper {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {

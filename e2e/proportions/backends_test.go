@@ -40,8 +40,8 @@ const (
 // fractionByOutcome maps each outcome of a request to its expected fraction.
 type fractionByOutcome map[string]float64
 
-// checkFractions fails the test if the observed counts do not fit the expected
-// fractions.
+// checkOutcomeFractions fails the test if the observed counts do not fit the
+// expected fractions.
 func checkOutcomeFractions(t *testing.T, proxy string, counts map[string]int, want fractionByOutcome) {
 	t.Helper()
 	n := 0
@@ -196,8 +196,8 @@ func sendAndDrain(t *testing.T, client *http.Client, path string, headers ...str
 	return response
 }
 
-// backendOf returns the name of the backend that sent r, or the status code if
-// r is a local reply.
+// respondingBackendName returns the name of the backend that sent r, or the
+// status code if r is a local reply.
 func respondingBackendName(r *http.Response) string {
 	if name := r.Header.Get("Backend"); name != "" {
 		return name

@@ -4,22 +4,23 @@ package proportions
 
 import "net/http"
 
-// A testCase describes a route, its cluster, and the expected distribution of
-// requests over outcomes. The route and the cluster are named after the case.
+// A distributionCase describes a route, its cluster, and the expected
+// distribution of requests over outcomes. The route and the cluster are named
+// after the case.
 type distributionCase struct {
 	name                 string
 	clusterSettings      jsonObject // settings of the cluster
 	endpoints            []string   // see backends.localities; the default is backend a
 	routeOverrides       jsonObject // replaces fields of the route
 	routeActionOverrides jsonObject // replaces fields of the route's action
-	// activeRequests is the number of requests that stay open on each backend
-	// during the measurement.
+	// activeRequestsByBackend is the number of requests that stay open on each
+	// backend during the measurement.
 	activeRequestsByBackend map[string]int
 	// headers holds header names and values to add to each request; see
 	// sendRequest.
 	headers []string
 	// classifyResponse returns the outcome of a response. The default is
-	// backendOf.
+	// respondingBackendName.
 	classifyResponse func(*http.Response) string
 	want             fractionByOutcome
 }

@@ -208,7 +208,7 @@ func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
 	}
 }
 
-// checkPercentage verifies that n is the given percentage of one case's
+// checkRequestPercentage verifies that n is the given percentage of one case's
 // requests, within the tolerance.
 func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage float64, n int) {
 	t.Helper()
@@ -216,8 +216,8 @@ func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage fl
 		fractionByOutcome{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
-// checkPercentageEventually is like checkPercentage but waits for events that
-// can occur after the response.
+// checkPercentageEventually is like checkRequestPercentage but waits for events
+// that can occur after the response.
 func checkPercentageEventually(t *testing.T, s *sidebyside.ProxySide, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase

@@ -30,9 +30,9 @@ type floodAttack struct {
 	// counting from 0.
 	setup         func(f *floodConn) error
 	sendIteration func(f *floodConn, i uint32) error
-	// maxStreams is the number of streams that the proxy may have seen when it
-	// closes the connection, according to its GOAWAY. maxRequests is the number
-	// of those streams that may have reached the pod.
+	// maxStreamsBeforeClose is the number of streams that the proxy may have
+	// seen when it closes the connection, according to its GOAWAY. maxRequests
+	// is the number of those streams that may have reached the pod.
 	//
 	// Streams beyond the limit of 100 concurrent streams immediately get
 	// REFUSED_STREAM. A well-behaved client may open such streams, so they
@@ -54,7 +54,7 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 	return writeRequestHeaders(f.Framer, id, path+"?"+f.floodID)
 }
 
-// maxFloodSteps is the number of repetitions by which the proxy must have
+// maxFloodIterations is the number of repetitions by which the proxy must have
 // closed a flooding connection. The proxy's limits are 1,000 control frames and
 // 500 resets. The remainder allows for the frames, of at least nine bytes each,
 // that fill the socket buffers before the client notices the close.
@@ -264,15 +264,16 @@ func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, rece
 	return sent, received, goAway
 }
 
-// requestCountingApp returns a [requestObservingApp] that increments the
-// counter onRequest for each request that it observes.
+// requestCountingBackend returns a [backendWithRequestCallback] that increments
+// the counter onRequest for each request that it observes.
 func requestCountingBackend(onRequest *atomic.Int64) func(net.Conn) {
 	return backendWithRequestCallback(func(*http.Request) { onRequest.Add(1) })
 }
 
-// requestObservingApp returns a pod application that responds immediately to
-// /bystander, sends an endless body for /endless, and never responds to other
-// paths. It calls onRequest for every request except those for /bystander.
+// backendWithRequestCallback returns a pod application that responds
+// immediately to /bystander, sends an endless body for /endless, and never
+// responds to other paths. It calls onRequest for every request except those
+// for /bystander.
 func backendWithRequestCallback(onRequest func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}

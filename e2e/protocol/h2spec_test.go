@@ -29,8 +29,8 @@ type h2specException struct {
 	reason          string // the text of RFC 9113 that allows it
 }
 
-// hboneExceptions and tunnelExceptions list all h2spec exceptions for the HBONE
-// port and for HTTP/2 inside a tunnel.
+// hboneH2specExceptions and tunnelH2specExceptions list all h2spec exceptions
+// for the HBONE port and for HTTP/2 inside a tunnel.
 var (
 	hboneH2specExceptions  = []h2specException{}
 	tunnelH2specExceptions = []h2specException{{
@@ -155,7 +155,7 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 	}
 }
 
-// helloApp is a pod application that responds to every request with a short
+// serveHello is a pod application that responds to every request with a short
 // body.
 func serveHello(c net.Conn) {
 	l := &singleConnListener{conns: make(chan net.Conn, 1)}

@@ -19,8 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// translationCases holds HTTP/2 requests for a pod that uses HTTP/1.1. An input
-// line "> name: value" is a header and ">> " is data. Both may contain Go
+// http2ToHTTP1Cases holds HTTP/2 requests for a pod that uses HTTP/1.1. An
+// input line "> name: value" is a header and ">> " is data. Both may contain Go
 // escapes. Headers after data are trailers.
 //
 // The pseudo-headers ":method" GET, ":scheme" http, ":authority" a and ":path"

@@ -26,9 +26,9 @@ import (
 // TestMixedLoadStaysWithinMemoryLimit.
 const (
 	smallMemoryLimit = "64MiB" // GOMEMLIMIT
-	// maxAnonymousMemory is the maximum anonymous memory, in bytes, that the
-	// proxy may use at any time. It is smallMemoryLimit plus 16 MiB for memory
-	// that Go does not count (the binary's variables, threads) or cannot
+	// maxAnonymousMemoryBytes is the maximum anonymous memory, in bytes, that
+	// the proxy may use at any time. It is smallMemoryLimit plus 16 MiB for
+	// memory that Go does not count (the binary's variables, threads) or cannot
 	// reclaim immediately. It excludes the read-only pages of the binary, which
 	// are file-backed and which the kernel can evict.
 	maxAnonymousMemoryBytes = 80 << 20
@@ -334,7 +334,8 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 	}
 }
 
-// smallRoundTrip sends a request for /small on c and checks the response.
+// roundTripSmallRequest sends a request for /small on c and checks the
+// response.
 func roundTripSmallRequest(c message.Conn) error {
 	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
 		return err
@@ -436,8 +437,8 @@ func verifyLargePatternBody(r io.Reader) error {
 // typicalResponseBytes is the size in bytes of a typical response body.
 const typicalResponseBytes = 50_000
 
-// transferApp returns a pod application that serves small responses and large
-// or slow transfers.
+// newTransferBackend returns a pod application that serves small responses and
+// large or slow transfers.
 func newTransferBackend(t *testing.T) func(net.Conn) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/small", func(w http.ResponseWriter, r *http.Request) {
@@ -487,7 +488,7 @@ func newTransferBackend(t *testing.T) func(net.Conn) {
 	return backendFromHandler(t, mux)
 }
 
-// appFromHandler returns a pod application that serves h on each connection
+// backendFromHandler returns a pod application that serves h on each connection
 // passed to it.
 func backendFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
 	l := &chanListener{conns: make(chan net.Conn), closed: make(chan struct{})}

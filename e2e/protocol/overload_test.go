@@ -24,8 +24,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// overloadMaxMemory is the maximum anonymous memory, in bytes, that the proxy
-// may use with GOMEMLIMIT=64MiB under any load. It is 90% of the limit.
+// overloadMaxMemoryBytes is the maximum anonymous memory, in bytes, that the
+// proxy may use with GOMEMLIMIT=64MiB under any load. It is 90% of the limit.
 const overloadMaxMemoryBytes = 64 << 20 * 9 / 10
 
 // TestOverloadStaysWithinMemoryLimit overloads a proxy that has 64 MiB. One
@@ -81,10 +81,11 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// startOtherClient starts a client with a separate address and identity that
-// continuously sends small requests. Each request uses a new tunnel, and every
-// tenth request uses a new connection. The returned function stops the client
-// and returns its request count, its errors and its highest latency.
+// startSeparateIdentityClient starts a client with a separate address and
+// identity that continuously sends small requests. Each request uses a new
+// tunnel, and every tenth request uses a new connection. The returned function
+// stops the client and returns its request count, its errors and its highest
+// latency.
 func (n *proxyTestEnv) startSeparateIdentityClient(
 	t *testing.T,
 ) (stop func() (requests int, failed []error, worst time.Duration)) {
@@ -239,9 +240,9 @@ func sendUnansweredRequest(c message.Conn) {
 	_ = c.(interface{ Await() error }).Await()
 }
 
-// lowMemoryPod returns a function that starts a pod. To save memory, the pod
-// serves requests directly on its tunnels, without an HTTP server or a socket
-// per tunnel.
+// lowMemoryPodStarter returns a function that starts a pod. To save memory, the
+// pod serves requests directly on its tunnels, without an HTTP server or a
+// socket per tunnel.
 func lowMemoryPodStarter(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
@@ -313,7 +314,7 @@ func (n *proxyTestEnv) openStalledHandshakes(count int) error {
 	})
 }
 
-// openSilentConns opens count connections that complete the TLS handshake and
+// openIdleTLSConns opens count connections that complete the TLS handshake and
 // then send nothing.
 func (n *proxyTestEnv) openIdleTLSConns(count int) error {
 	return n.openHBONEPortConns(count, func(c net.Conn) error {

@@ -29,10 +29,10 @@ type proxyTestEnv struct {
 	proxy          proxyproc.Proxy
 }
 
-// startEnv starts a pod and a proxy. The argument network is the first three
-// octets of their IPv4 addresses: the pod gets .2 and the proxy gets .3. The
-// app function serves the connections to the pod's port. The RBAC filters are
-// removed, because the behavior under test precedes authorization.
+// startProxyAndPod starts a pod and a proxy. The argument network is the first
+// three octets of their IPv4 addresses: the pod gets .2 and the proxy gets .3.
+// The app function serves the connections to the pod's port. The RBAC filters
+// are removed, because the behavior under test precedes authorization.
 func startProxyAndPod(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
 	t.Helper()
 	return startEnvWithConfigEdit(t, s, network, app, removeRBACFilters)
@@ -48,8 +48,9 @@ func startEnvWithConfigEdit(
 	}, edit, env...)
 }
 
-// startEnvWithPod starts a proxy and a custom backend pod. The function pod
-// must start listening on the given address with the given TLS configuration.
+// startEnvWithCustomPod starts a proxy and a custom backend pod. The function
+// pod must start listening on the given address with the given TLS
+// configuration.
 func startEnvWithCustomPod(
 	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
@@ -58,9 +59,9 @@ func startEnvWithCustomPod(
 	return startEnvWithPortProtocol(t, s, network, testmesh.HTTP, pod, edit, env...)
 }
 
-// startEnvWithPort starts a proxy and a custom backend pod, like
-// startEnvWithPod. The argument port is the declared protocol of the service
-// port.
+// startEnvWithPortProtocol starts a proxy and a custom backend pod, like
+// startEnvWithCustomPod. The argument port is the declared protocol of the
+// service port.
 func startEnvWithPortProtocol(
 	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,

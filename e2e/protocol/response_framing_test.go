@@ -18,11 +18,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// responseCases is the file of test cases for upstream response framing. Each
-// case holds the raw response that a pod sends to a GET request, or to another
-// method if the case has a line "< METHOD". The pod keeps its connection open
-// unless the case has a line ">.". After each case, another client sends a
-// different request and must receive its own response.
+// responseFramingCases is the file of test cases for upstream response framing.
+// Each case holds the raw response that a pod sends to a GET request, or to
+// another method if the case has a line "< METHOD". The pod keeps its
+// connection open unless the case has a line ">.". After each case, another
+// client sends a different request and must receive its own response.
 var responseFramingCases = caseFile{path: "testdata/answers.txt", minCaseCount: 40,
 	encodeInput: func(t *testing.T, prose, path string) []byte {
 		return encodeHTTP1Case(t, strings.ReplaceAll(prose, podClosesConnMarker, ""), path)

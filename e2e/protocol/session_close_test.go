@@ -78,7 +78,8 @@ func serveTCPEcho(c net.Conn) {
 	_ = c.Close()
 }
 
-// upgradeEchoApp accepts a WebSocket upgrade and then echoes all bytes.
+// serveWebSocketUpgradeEcho accepts a WebSocket upgrade and then echoes all
+// bytes.
 func serveWebSocketUpgradeEcho(c net.Conn) {
 	r := bufio.NewReader(c)
 	if _, err := http.ReadRequest(r); err != nil {

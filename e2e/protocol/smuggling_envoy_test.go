@@ -55,14 +55,14 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	}
 }
 
-// mayBeLostSuffix marks an expected Envoy response that does not always arrive.
-// When Envoy closes the connection after a response, the close of the tunnel
-// can overtake the response.
+// optionalResponseSuffix marks an expected Envoy response that does not always
+// arrive. When Envoy closes the connection after a response, the close of the
+// tunnel can overtake the response.
 const optionalResponseSuffix = " (may be lost)"
 
 // matchesExpectedLines reports whether got, the lines that describe the outcome
 // of a test case, match the expected lines want. Expected lines that end in
-// mayBeLostSuffix are optional.
+// optionalResponseSuffix are optional.
 func matchesExpectedLines(got, want []string) bool {
 	for _, want := range want {
 		response, lost := strings.CutSuffix(want, optionalResponseSuffix)
@@ -75,9 +75,9 @@ func matchesExpectedLines(got, want []string) bool {
 	return len(got) == 0
 }
 
-// istioEnvoy returns stock Envoy with the one relevant runtime flag from
-// Istio's bootstrap (pkg/bootstrap/config.go). With that flag, Envoy strips a
-// fragment from the path instead of rejecting the request.
+// envoyWithIstioRuntimeFlag returns stock Envoy with the one relevant runtime
+// flag from Istio's bootstrap (pkg/bootstrap/config.go). With that flag, Envoy
+// strips a fragment from the path instead of rejecting the request.
 func envoyWithIstioRuntimeFlag() proxyproc.ProxyKind {
 	return proxyproc.ProxyKind{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {

@@ -22,14 +22,15 @@ import (
 var update = flag.Bool("update", false,
 	"rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
 
-// A wireCase is a test case that consists of raw bytes to send and the outcome
-// that is expected from gowaypoint and from Envoy.
+// A rawHTTPCase is a test case that consists of raw bytes to send and the
+// outcome that is expected from gowaypoint and from Envoy.
 type rawHTTPCase struct {
 	title       string
 	sourceText  string // the verbatim lines before "----"
 	bytesToSend []byte
-	// wantWaypoint and wantEnvoy are the expected results for each proxy, one
-	// per line: first the requests that the pod received, then the responses.
+	// wantWaypointResults and wantEnvoyResults are the expected results for
+	// each proxy, one per line: first the requests that the pod received, then
+	// the responses.
 	wantWaypointResults, wantEnvoyResults []string
 }
 
@@ -230,7 +231,7 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 	}
 }
 
-// A recordingApp is a pod application that records the exact bytes of each
+// A recordingBackend is a pod application that records the exact bytes of each
 // request and responds with 200.
 type recordingBackend struct {
 	mu       sync.Mutex
@@ -241,9 +242,9 @@ type receivedRequest struct {
 	wireBytes []byte // headers and body as sent on the wire
 	summary   string // the result line for the case file
 	path      string
-	// truncated is true if the connection closed within the body, so that the
-	// pod does not treat the message as a request. Whether a proxy has already
-	// forwarded the headers when it finds an invalid body is a race, so
+	// bodyTruncated is true if the connection closed within the body, so that
+	// the pod does not treat the message as a request. Whether a proxy has
+	// already forwarded the headers when it finds an invalid body is a race, so
 	// truncated requests are omitted from the case file.
 	bodyTruncated bool
 }
@@ -293,8 +294,8 @@ func (r *recordingBackend) recordRequest(x receivedRequest) {
 
 var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)
 
-// summariesFor returns a one-line summary of each complete request that the pod
-// received with a URL path that contains the given string.
+// requestSummariesForPath returns a one-line summary of each complete request
+// that the pod received with a URL path that contains the given string.
 func (r *recordingBackend) requestSummariesForPath(path string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -356,8 +357,8 @@ var (
 	chunkSizePattern   = regexp.MustCompile(`^[0-9a-fA-F]{1,8}$`)
 )
 
-// findAmbiguity describes how the raw request violates the strictest reading of
-// RFC 9112. It returns "" if there is no violation.
+// findRequestFramingAmbiguity describes how the raw request violates the
+// strictest reading of RFC 9112. It returns "" if there is no violation.
 func findRequestFramingAmbiguity(raw []byte) string {
 	head, body, ok := strings.Cut(string(raw), "\r\n\r\n")
 	if !ok {
@@ -400,10 +401,10 @@ func findRequestFramingAmbiguity(raw []byte) string {
 	return ""
 }
 
-// findChunkAmbiguity describes how the chunked body violates the strictest
-// reading of RFC 9112, or returns "" if it does not. It allows a truncated
-// body, because the connection was closed in that case and a server must not
-// treat the body as complete.
+// findChunkedFramingAmbiguity describes how the chunked body violates the
+// strictest reading of RFC 9112, or returns "" if it does not. It allows a
+// truncated body, because the connection was closed in that case and a server
+// must not treat the body as complete.
 func findChunkedFramingAmbiguity(body string) string {
 	for body != "" {
 		line, rest, ok := strings.Cut(body, "\r\n")

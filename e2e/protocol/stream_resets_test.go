@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// maxPendingAcceptResets is the number of streams that may be reset before a
+// maxResetsBeforeAccept is the number of streams that may be reset before a
 // server built on Rust's h2, such as ztunnel, has accepted them. One more reset
 // makes the server close the connection, and with it the tunnels of all
 // clients.
@@ -65,7 +65,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }
 
-// countPendingAcceptResets serves CONNECT requests on c like Rust's h2, which
+// countResetsBeforeAccept serves CONNECT requests on c like Rust's h2, which
 // reads all buffered frames before it accepts new streams. It adds the number
 // of streams to tunnelCount, and stores in maxPendingResets the highest number
 // of streams that were reset before being accepted.

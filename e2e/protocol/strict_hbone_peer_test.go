@@ -22,8 +22,8 @@ import (
 // which is as strict as ztunnel. Tests that need thousands of tunnels use the
 // leaner helpers in overload_test.go.
 
-// startStrictPod starts a pod on addr that accepts every CONNECT and relays
-// each tunnel to app over a TCP connection. It counts the accepted HBONE
+// startStrictHBONEPod starts a pod on addr that accepts every CONNECT and
+// relays each tunnel to app over a TCP connection. It counts the accepted HBONE
 // connections in connections.
 func startStrictHBONEPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
 	t.Helper()
@@ -67,8 +67,8 @@ func serveHBONE(
 	t.Cleanup(func() { _ = l.Close(); <-done })
 }
 
-// bridgeToApp passes one end of a new TCP connection to app and relays the
-// other end to the tunnel s.
+// relayTunnelToBackend passes one end of a new TCP connection to app and relays
+// the other end to the tunnel s.
 func relayTunnelToBackend(s *hbonepeer.Stream, app func(net.Conn)) {
 	near, far, err := socketPair()
 	if err != nil {

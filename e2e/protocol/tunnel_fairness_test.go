@@ -187,7 +187,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	}
 }
 
-// repeatUntilStalled calls sendRequests repeatedly until the background
+// repeatUntilTransfersStall calls sendRequests repeatedly until the background
 // transfers, whose progress is counted in bytesMoved, have made no progress for
 // 100 consecutive calls.
 func repeatUntilTransfersStall(bytesMoved *atomic.Int64, sendRequests func()) {

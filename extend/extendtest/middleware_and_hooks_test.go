@@ -161,8 +161,8 @@ func (p compressingWriter) WriteHeader(status int) {
 }
 func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Write(b) }
 
-// A rejectingBody is a request body that writes an error response when it is
-// read.
+// An errorRespondingBody is a request body that writes an error response when
+// it is read.
 type errorRespondingBody struct {
 	io.ReadCloser
 	w http.ResponseWriter

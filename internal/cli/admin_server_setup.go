@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// adminSources returns the data sources and callbacks through which the admin
-// endpoints inspect and control s.
+// adminEndpointSources returns the data sources and callbacks through which the
+// admin endpoints inspect and control s.
 func adminEndpointSources(
 	s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 ) admin.Sources {

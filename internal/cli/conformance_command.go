@@ -195,7 +195,7 @@ func printJSON(cmd *cobra.Command, v any) error {
 	return e.Encode(v)
 }
 
-// buildPlan reads the configuration from the manifest files or from the
+// buildRequestPlan reads the configuration from the manifest files or from the
 // cluster, and generates the test requests for it.
 func (f *conformanceFlags) buildRequestPlan(
 	ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster,

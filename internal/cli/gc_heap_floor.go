@@ -7,7 +7,7 @@ import (
 	"runtime/metrics"
 )
 
-// heapFloorBytes is the size that the heap may grow to before garbage is
+// minHeapBytesBeforeGC is the size that the heap may grow to before garbage is
 // collected.
 //
 // By default, Go collects when the heap has doubled. A waypoint's live heap is
@@ -17,10 +17,10 @@ import (
 // while it is busy. For larger heaps, Go's default is appropriate.
 const minHeapBytesBeforeGC = 32 << 20
 
-// enableHeapFloor keeps the garbage collector from running while the heap is
-// smaller than heapFloorBytes. The Go runtime has no such setting, so the GC
-// percentage (GOGC) is recomputed after each garbage collection instead. If
-// GOGC is set in the environment, enableHeapFloor does nothing.
+// enableMinHeapBeforeGC keeps the garbage collector from running while the heap
+// is smaller than minHeapBytesBeforeGC. The Go runtime has no such setting, so
+// the GC percentage (GOGC) is recomputed after each garbage collection instead.
+// If GOGC is set in the environment, enableMinHeapBeforeGC does nothing.
 //
 // The runtime's memory limit still applies. Near that limit, the runtime
 // collects garbage earlier than the percentage requires.
@@ -77,7 +77,7 @@ func (f *gcTuner) adjustGCPercent() {
 	}
 }
 
-// gcPercentForFloor returns the GOGC percentage that delays the next garbage
+// gcPercentForMinHeap returns the GOGC percentage that delays the next garbage
 // collection until the heap has grown to floor bytes. The result is clamped
 // between defaultGCPercent and maxGCPercent. liveBytes is the size of the live
 // heap, and rootBytes is the size of the GC roots. Since Go 1.18, the heap may

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// gcLimitFraction is the fraction of the container's memory limit that becomes
-// the garbage collector's limit, as in pilot-agent. The rest is left for the
-// kernel, whose socket buffers count against the same container limit.
+// gcMemoryLimitFraction is the fraction of the container's memory limit that
+// becomes the garbage collector's limit, as in pilot-agent. The rest is left
+// for the kernel, whose socket buffers count against the same container limit.
 const gcMemoryLimitFraction = 0.9
 
 // memoryPollInterval is how often the container's memory limit is read again,
@@ -23,8 +23,8 @@ type containerMemory struct {
 	readLimit func() (bytes uint64, err error)
 	log       *slog.Logger
 
-	// lastLimit is the container's most recent memory limit in bytes, or 0 if
-	// it has had no limit.
+	// lastLimitBytes is the container's most recent memory limit in bytes, or 0
+	// if it has had no limit.
 	lastLimitBytes uint64
 	// envGoMemLimit is the GOMEMLIMIT from the environment if that was below
 	// the container's limit, and 0 otherwise. It caps the garbage collector's

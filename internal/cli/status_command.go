@@ -76,9 +76,9 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	return f.register(c)
 }
 
-// awaitStatus calls fetchReport once a second until the waypoint is healthy and
-// no pods are starting or terminating, or until timeout has elapsed. It returns
-// the last report.
+// awaitHealthyStatus calls fetchReport once a second until the waypoint is
+// healthy and no pods are starting or terminating, or until timeout has
+// elapsed. It returns the last report.
 func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Writer,
 	fetchReport func() (*rollout.StatusReport, error),
 ) (*rollout.StatusReport, error) {

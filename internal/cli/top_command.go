@@ -136,8 +136,8 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// adminSampler returns a trafficSampler that reads the statistics from the
-// admin port whose URL is base.
+// adminPortTrafficSampler returns a trafficSampler that reads the statistics
+// from the admin port whose URL is base.
 func adminPortTrafficSampler(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopSnapshot, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")

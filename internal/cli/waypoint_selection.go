@@ -60,9 +60,9 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 	return base, nil
 }
 
-// withReplicas connects to the replicas of the selected waypoint, passes them
-// to the callback use, and then disconnects. An interrupt or a closed output
-// pipe is not an error.
+// withConnectedReplicas connects to the replicas of the selected waypoint,
+// passes them to the callback use, and then disconnects. An interrupt or a
+// closed output pipe is not an error.
 func (f *waypointSelectionFlags) withConnectedReplicas(
 	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
 ) error {

@@ -41,13 +41,13 @@ func (s *environment) activateMesh(ctx context.Context, mesh *manifests.Mesh) er
 	return s.waitUntilConfigActive(ctx)
 }
 
-// compileTimeout is the longest time to wait for the waypoint to activate
-// resources that it has received. Compiling the demo's configuration takes only
-// milliseconds.
+// configActivationTimeout is the longest time to wait for the waypoint to
+// activate resources that it has received. Compiling the demo's configuration
+// takes only milliseconds.
 const configActivationTimeout = 300 * time.Millisecond
 
-// waitUntilActive waits until the waypoint has received all of the control
-// plane's resources, and then until it has compiled them.
+// waitUntilConfigActive waits until the waypoint has received all of the
+// control plane's resources, and then until it has compiled them.
 func (s *environment) waitUntilConfigActive(ctx context.Context) error {
 	for {
 		missing, err := s.unackedXDSResource()
@@ -97,9 +97,10 @@ func (s *environment) warnAboutPlugins() {
 	}
 }
 
-// pendingResource describes an xDS resource whose current version the waypoint
-// has not yet acknowledged. It returns "" if the waypoint is up to date, and an
-// error if the waypoint has rejected a resource since the last update.
+// unackedXDSResource describes an xDS resource whose current version the
+// waypoint has not yet acknowledged. It returns "" if the waypoint is up to
+// date, and an error if the waypoint has rejected a resource since the last
+// update.
 func (s *environment) unackedXDSResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.waypointServer.XDS().Snapshot(t)

@@ -111,8 +111,8 @@ func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || hasJWTRules)
 }
 
-// routedPath returns a request path that one of the Service's routes matches.
-// It returns "/hello" if the Service has no suitable route.
+// pathMatchingRoute returns a request path that one of the Service's routes
+// matches. It returns "/hello" if the Service has no suitable route.
 func (a *exampleRequestFinder) pathMatchingRoute() string {
 	for _, r := range a.mesh.Routes {
 		for _, p := range r.Parents {

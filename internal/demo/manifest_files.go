@@ -134,8 +134,9 @@ func embeddedFiles(dir string) ([]manifests.File, error) {
 	return out, nil
 }
 
-// Init writes the embedded default manifests to dir as a starting point for the
-// user. It returns an error instead of overwriting an existing file.
+// WriteDefaultManifests writes the embedded default manifests to dir as a
+// starting point for the user. It returns an error instead of overwriting an
+// existing file.
 func WriteDefaultManifests(dir string) error {
 	files, err := embeddedFiles("default")
 	if err != nil {

@@ -225,8 +225,8 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	return manifests.NewClient(a), nil
 }
 
-// meshHost returns host if it could name a Service. It returns "" for localhost
-// and IP addresses, which refer to the demo's own listener.
+// hostIfServiceName returns host if it could name a Service. It returns "" for
+// localhost and IP addresses, which refer to the demo's own listener.
 func hostIfServiceName(host string) string {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {

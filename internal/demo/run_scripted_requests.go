@@ -18,8 +18,8 @@ import (
 // differs from the expected one.
 var ErrUnexpectedResponse = errors.New("some responses were not as expected")
 
-// A probeResult holds the response to one scripted request of "waypoint demo
-// --once", and how it differs from the expected response.
+// A scriptedRequestResult holds the response to one scripted request of
+// "waypoint demo --once", and how it differs from the expected response.
 type scriptedRequestResult struct {
 	stepTitle string
 	scriptedRequest
@@ -120,13 +120,13 @@ func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, 
 	return out, nil
 }
 
-// probeTimeout is the time limit for one probe. It is generous, because all
-// traffic is local.
+// scriptedRequestTimeout is the time limit for one probe. It is generous,
+// because all traffic is local.
 const scriptedRequestTimeout = 10 * time.Second
 
-// sendProbe sends the probe's request to the demo's listener, as curl would,
-// and stores the response in r. If the probe expects a particular backend, it
-// repeats the request until that backend responds.
+// sendScriptedRequest sends the probe's request to the demo's listener, as curl
+// would, and stores the response in r. If the probe expects a particular
+// backend, it repeats the request until that backend responds.
 func (s *environment) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, scriptedRequestTimeout)
 	defer cancel()
@@ -167,8 +167,8 @@ func (s *environment) sendScriptedRequest(ctx context.Context, r *scriptedReques
 	}
 }
 
-// collectLogDetails waits for the access log entry of each scripted request,
-// and stores its response code details in the matching result in byID.
+// collectResponseCodeDetails waits for the access log entry of each scripted
+// request, and stores its response code details in the matching result in byID.
 func collectResponseCodeDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*scriptedRequestResult) {
 	timeout := time.After(3 * time.Second) // the log is flushed every second
 	missing := len(byID)

@@ -2,7 +2,7 @@ package demo
 
 // A scenarioStep is one step of "waypoint demo --once": a set of manifests, and
 // the requests to send while they are active. The manifests are the default
-// ones, without omittedFile and with extraFiles.
+// ones, without omittedManifestFile and with extraManifestFiles.
 type scenarioStep struct {
 	title               string
 	omittedManifestFile string
@@ -21,8 +21,8 @@ type scriptedRequest struct {
 
 	wantStatus int
 	wantBody   string
-	// loadBalanced is true if wantBody is only one of several responses that
-	// load balancing can produce.
+	// bodyVariesByBackend is true if wantBody is only one of several responses
+	// that load balancing can produce.
 	bodyVariesByBackend     bool
 	wantResponseCodeDetails string
 }

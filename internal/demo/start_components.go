@@ -34,26 +34,26 @@ var embeddedManifests embed.FS
 
 // Options configures [Run] and [RunScenarioOnce].
 type Options struct {
-	// Paths lists manifest files or directories. Their manifests are added to
-	// the embedded ones, unless they describe a complete mesh.
+	// ManifestPaths lists manifest files or directories. Their manifests are
+	// added to the embedded ones, unless they describe a complete mesh.
 	ManifestPaths []string
 	// GenerateTraffic replaces the embedded manifests with a small shop, and
 	// makes [Run] generate requests.
 	GenerateTraffic bool
-	// Backends maps a Service, as <name> or <name>.<namespace>, to the
-	// host:port of a user's server that replaces the demo's backend.
+	// BackendAddrByService maps a Service, as <name> or <name>.<namespace>, to
+	// the host:port of a user's server that replaces the demo's backend.
 	BackendAddrByService map[string]string
 	// ListenAddr is the address for test requests. The default is
 	// 127.0.0.1:8080, or a free port if that one is in use.
 	ListenAddr string
-	// AnyPort makes all listeners use free ports instead of the well-known
+	// UseFreePorts makes all listeners use free ports instead of the well-known
 	// ones.
 	UseFreePorts bool
 	Out          io.Writer
 	// Log receives the waypoint's process log. If nil, the log goes to a
 	// temporary file whose name is printed at startup.
 	Log *slog.Logger
-	// AccessLog is the file that the waypoint appends its access log to. If
+	// AccessLogPath is the file that the waypoint appends its access log to. If
 	// empty, the demo uses a temporary file and removes it on exit.
 	AccessLogPath string
 	// Extensions are the custom filters that are compiled into this binary.
@@ -220,7 +220,7 @@ func (s *environment) startControlPlane(ctx context.Context) error {
 
 // publishMesh sends the configuration of mesh to the demo's control plane and
 // updates the simulated pods. The waypoint applies the change asynchronously;
-// see waitUntilActive.
+// see waitUntilConfigActive.
 func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
@@ -336,8 +336,8 @@ func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *boo
 }
 
 // listen listens on userAddr if it is set. Otherwise it listens on defaultAddr,
-// or on a free loopback port if defaultAddr is in use or Options.AnyPort is
-// set.
+// or on a free loopback port if defaultAddr is in use or Options.UseFreePorts
+// is set.
 func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error) {
 	if userAddr != "" {
 		return net.Listen("tcp", userAddr)
@@ -350,8 +350,8 @@ func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error)
 	return net.Listen("tcp", "127.0.0.1:0")
 }
 
-// pickPort returns address if its port is free and Options.AnyPort is not set.
-// Otherwise it returns the same host with port 0.
+// pickPort returns address if its port is free and Options.UseFreePorts is not
+// set. Otherwise it returns the same host with port 0.
 func (s *environment) pickPort(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

@@ -21,15 +21,15 @@ const (
 	trafficTimeout = 5 * time.Second
 )
 
-// A generatedCall is a kind of request that --traffic sends.
+// A generatedRequest is a kind of request that --traffic sends.
 type generatedRequest struct {
 	client, service, method, path string
 	weight                        int
 }
 
-// trafficPlan returns the calls that --traffic generates: those between the
-// Services of the built-in example shop, and a GET to each HTTP Service in the
-// user's manifests.
+// generatedRequestMix returns the calls that --traffic generates: those between
+// the Services of the built-in example shop, and a GET to each HTTP Service in
+// the user's manifests.
 func generatedRequestMix(m *manifests.Mesh) []generatedRequest {
 	var plan []generatedRequest
 	if m.Service("shop", "storefront") != nil {
@@ -82,8 +82,8 @@ func (s *environment) startTraffic(ctx context.Context) (stop func()) {
 	}
 }
 
-// pickCall returns a random call according to the weights. It returns false if
-// plan is empty.
+// pickWeightedRequest returns a random call according to the weights. It
+// returns false if plan is empty.
 func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok bool) {
 	total := 0
 	for _, call := range plan {
@@ -94,7 +94,7 @@ func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok b
 	return picked, total > 0
 }
 
-// sendGeneratedCall sends one request and discards the result, which the
+// sendGeneratedRequest sends one request and discards the result, which the
 // waypoint's telemetry shows.
 func (s *environment) sendGeneratedRequest(ctx context.Context, mesh *manifests.Mesh, call generatedRequest) {
 	client, err := findClientPod(mesh, call.client)

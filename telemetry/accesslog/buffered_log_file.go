@@ -319,9 +319,9 @@ func (f *File) flush(spare []byte) []byte {
 	return full
 }
 
-// writeOut writes lines to the underlying file and reports whether it
-// succeeded. It blocks during the write, and also while the file is still being
-// opened.
+// writeToUnderlyingFile writes lines to the underlying file and reports whether
+// it succeeded. It blocks during the write, and also while the file is still
+// being opened.
 func (f *File) writeToUnderlyingFile(lines []byte) bool {
 	f.outMu.Lock()
 	defer f.outMu.Unlock()

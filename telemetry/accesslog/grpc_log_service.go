@@ -106,7 +106,7 @@ type alsStream struct {
 	conn   *httpservice.GRPC
 	stream alsv3.AccessLogService_StreamAccessLogsClient
 	cancel context.CancelFunc
-	// endStatus receives the gRPC status when the service closes the stream.
+	// closeStatus receives the gRPC status when the service closes the stream.
 	closeStatus <-chan *status.Status
 }
 

@@ -66,10 +66,10 @@ func (o *otlpSink) log(r *telemetry.Record) {
 	o.queue.Put(rec)
 }
 
-// decodeID decodes a hexadecimal trace or span ID to exactly size bytes. It
-// returns nil if id is empty, invalid or too long. A shorter ID, such as a
-// 64-bit Zipkin trace ID, is padded with leading zeros, because a collector
-// rejects a whole batch that contains an ID of another length.
+// decodeTraceOrSpanID decodes a hexadecimal trace or span ID to exactly size
+// bytes. It returns nil if id is empty, invalid or too long. A shorter ID, such
+// as a 64-bit Zipkin trace ID, is padded with leading zeros, because a
+// collector rejects a whole batch that contains an ID of another length.
 func decodeTraceOrSpanID(id string, size int) []byte {
 	b, err := hex.DecodeString(id)
 	if err != nil || len(b) == 0 || len(b) > size {
@@ -152,7 +152,7 @@ func (s *Services) compileOTLPSink(
 	return out, nil
 }
 
-// environmentDetector is the name of the resource detector that adds the
+// envResourceDetectorName is the name of the resource detector that adds the
 // attributes in OTEL_RESOURCE_ATTRIBUTES to the OTLP resource.
 const envResourceDetectorName = "envoy.tracers.opentelemetry.resource_detectors.environment"
 

@@ -159,7 +159,7 @@ func (m metadataMap) toStruct() *structpb.Struct {
 	return s
 }
 
-// A namespaceMap is the [mapSource] for the filter_metadata field of a
+// A metadataNamespaceMap is the [mapSource] for the filter_metadata field of a
 // Metadata, which maps each namespace to its struct.
 type metadataNamespaceMap metadataMap
 

@@ -158,9 +158,9 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 	}
 }
 
-// takePending removes and returns the spans or log entries that are waiting to
-// be sent, and reports whether the queue has been stopped. They still count
-// toward the queue's size limit until releaseBufferSpace is called.
+// takePendingItems removes and returns the spans or log entries that are
+// waiting to be sent, and reports whether the queue has been stopped. They
+// still count toward the queue's size limit until releaseBufferSpace is called.
 func (q *Queue[T]) takePendingItems() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -24,10 +24,13 @@ type LossLogger struct {
 	// Where names the collector in messages, for example "the trace collector".
 	Where string
 
-	lastRetryLogTime, lastLossLogTime, lastWarningLogTime time.Time // when each kind of message was last logged
-	deliveryFailing                                       bool      // warning logged, recovery not yet logged
-	lostItemCount                                         uint64    // items lost since the last warning
-	lastErr                                               error
+	// When each kind of message was last logged.
+	lastRetryLogTime, lastLossLogTime, lastWarningLogTime time.Time
+	// Warning logged, recovery not yet logged.
+	deliveryFailing bool
+	// Items lost since the last warning.
+	lostItemCount uint64
+	lastErr       error
 }
 
 // Waits records that sending a batch of spans or log entries failed with err

@@ -160,7 +160,8 @@ func (e Endpoint) shortName() string {
 	return e.String()
 }
 
-// maxCleanBytes is the length in bytes at which [Clean] truncates a string.
+// maxSanitizedStringBytes is the length in bytes at which [Clean] truncates a
+// string.
 const maxSanitizedStringBytes = 300
 
 // Clean sanitizes a string supplied by a client or an endpoint for use in a log

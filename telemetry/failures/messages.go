@@ -20,8 +20,8 @@ func (f *Failure) Hint() string {
 	return hint
 }
 
-// explain returns the reason and the troubleshooting hint that appear in the
-// log, in spans and in the admin UI. docs/guides/troubleshooting.md quotes
+// reasonAndHint returns the reason and the troubleshooting hint that appear in
+// the log, in spans and in the admin UI. docs/guides/troubleshooting.md quotes
 // these messages, and a test keeps the two in sync.
 func (f *Failure) reasonAndHint() (reason, hint string) {
 	if f.Phase != "" {
@@ -337,14 +337,14 @@ func (f *Failure) reachabilityHint() string {
 		"(port 15008 for pods in the mesh).", f.Endpoint.shortName())
 }
 
-// timeoutSetting returns a phrase that names the exceeded time limit and the
-// place where it is configured.
+// describeTimeoutSetting returns a phrase that names the exceeded time limit
+// and the place where it is configured.
 func (f *Failure) describeTimeoutSetting() string {
 	return f.defaultIfEmpty("the timeout", f.Setting) + f.settingLocation()
 }
 
-// protocolSetting returns a phrase that names the setting that declares the
-// application's protocol.
+// describeProtocolSetting returns a phrase that names the setting that declares
+// the application's protocol.
 func (f *Failure) describeProtocolSetting() string {
 	if f.Service.Port == 0 {
 		return "the name or appProtocol of the port in " + f.Service.nameWithoutPort()
@@ -385,9 +385,9 @@ func (f *Failure) routeResourceName() string {
 	return f.Rule.String()
 }
 
-// allRuleNames returns the names of the routing resources in f.Rule and
-// f.Others, joined by "and". It is used when none of their rules matched the
-// request.
+// allRouteResourceNames returns the names of the routing resources in f.Rule
+// and f.Others, joined by "and". It is used when none of their rules matched
+// the request.
 func (f *Failure) allRouteResourceNames() string {
 	names := []string{f.Rule.String()}
 	for _, o := range f.Others {

@@ -97,9 +97,10 @@ func upstreamLocalInternalAddr(r *record) string {
 	return r.Link.LocalText
 }
 
-// upstreamPortBuilder returns the function that compiles an access log operator
-// for the port of an upstream address. An Envoy internal address (envoy://...)
-// has no port, so the value is then absent in JSON and empty in text.
+// upstreamPortOperatorBuilder returns the function that compiles an access log
+// operator for the port of an upstream address. An Envoy internal address
+// (envoy://...) has no port, so the value is then absent in JSON and empty in
+// text.
 func upstreamPortOperatorBuilder(
 	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (compiledCommand, error) {

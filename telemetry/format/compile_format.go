@@ -72,9 +72,9 @@ func (o *Options) requireRecordDetails(d telemetry.Details) {
 // use.
 type Format struct {
 	operators []operator
-	// steps is an optimized form of ops in which each operator is paired with
-	// the literal text before it. tail is the literal text after the last
-	// operator.
+	// optimizedSteps is an optimized form of ops in which each operator is
+	// paired with the literal text before it. tail is the literal text after
+	// the last operator.
 	optimizedSteps []formatStep
 	trailingText   string
 	jsonOperator   operator // JSON form of a single-operator format

@@ -21,8 +21,8 @@ func (o *Options) newHeaderLookup(name string) headerLookup {
 	return func(h telemetry.Headers) (string, bool) { return telemetry.First(h, name) }
 }
 
-// headerCommands maps each access log operator that prints a header, such as
-// REQ, to a function that creates the getter for a given header name.
+// headerGetterBuilders maps each access log operator that prints a header, such
+// as REQ, to a function that creates the getter for a given header name.
 var headerGetterBuilders = map[string]func(name string, f headerLookup) stringGetter{
 	"REQ":              requestHeaderGetter,
 	"STREAM_INFO_REQ":  requestHeaderGetter,

@@ -204,6 +204,6 @@ func escapeJSONInPlace(dst []byte, start int) []byte {
 	return dst[:start+n]
 }
 
-// shortEscapes maps a byte to the letter of the two-character JSON escape that
-// Envoy writes for it, or to 0 if there is none.
+// jsonShortEscapes maps a byte to the letter of the two-character JSON escape
+// that Envoy writes for it, or to 0 if there is none.
 var jsonShortEscapes = [256]byte{'"': '"', '\\': '\\', '\b': 'b', '\f': 'f', '\n': 'n', '\r': 'r', '\t': 't'}

@@ -19,13 +19,13 @@ type record = telemetry.Record
 // A compiledCommand is the compiled form of one access log operator, such as
 // %RESPONSE_CODE%. It has separate implementations for text and for JSON.
 type compiledCommand struct {
-	// textOp is used in text formats, and in JSON values that also contain
-	// other text.
+	// textOperator is used in text formats, and in JSON values that also
+	// contain other text.
 	textOperator operator
-	// jsonOp is used when the command is the entire JSON value.
+	// jsonOperator is used when the command is the entire JSON value.
 	jsonOperator operator
-	// getString is a faster equivalent of textOp for a command that prints a
-	// string unchanged. It is nil for other commands.
+	// getString is a faster equivalent of textOperator for a command that
+	// prints a string unchanged. It is nil for other commands.
 	getString stringGetter
 }
 
@@ -53,10 +53,10 @@ func (v stringGetter) toCommand(maxBytes int) compiledCommand {
 	return b
 }
 
-// textAndJSONCommands holds the compile functions of the access log operators
-// whose output depends on where they are used. They print one form in text and
-// another when they are the entire value of a JSON key. These functions apply
-// the :LENGTH limit themselves.
+// textAndJSONCommandBuilders holds the compile functions of the access log
+// operators whose output depends on where they are used. They print one form in
+// text and another when they are the entire value of a JSON key. These
+// functions apply the :LENGTH limit themselves.
 var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiledCommand, error){
 	"UPSTREAM_LOCAL_PORT":  upstreamPortOperatorBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_PORT": upstreamPortOperatorBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
@@ -185,9 +185,9 @@ func stringOperator(getValue func(*record) string) operator {
 	}
 }
 
-// underscoredOperator returns an access log operator that prints the string
-// returned by getValue, with whitespace replaced by underscores. The value thus
-// remains a single field in a text log.
+// spaceToUnderscoreOperator returns an access log operator that prints the
+// string returned by getValue, with whitespace replaced by underscores. The
+// value thus remains a single field in a text log.
 func spaceToUnderscoreOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := getValue(r)
@@ -224,8 +224,8 @@ func appendUint(dst []byte, v uint64) []byte {
 	return strconv.AppendUint(dst, v, 10)
 }
 
-// recordFieldCommands holds the commands that have no argument and print a
-// string field of the record. An empty string is treated as absent.
+// stringFieldGetterByCommand holds the commands that have no argument and print
+// a string field of the record. An empty string is treated as absent.
 var stringFieldGetterByCommand = map[string]stringGetter{
 	"PROTOCOL":          func(r *record) (string, bool) { return presentIfNonEmpty(string(r.Protocol)) },
 	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return presentIfNonEmpty(string(r.UpstreamProtocol)) },
@@ -252,7 +252,7 @@ func presentIfNonEmpty(s string) (string, bool) { return s, s != "" }
 
 // noArgOperators holds the access log operators that have no argument, such as
 // %RESPONSE_CODE%. Those that only print a string field are in
-// recordFieldCommands instead.
+// stringFieldGetterByCommand instead.
 var noArgOperators = map[string]operator{
 	"RESPONSE_CODE":  numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
 	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),
@@ -386,9 +386,9 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_PEER_IP_SAN":  upstreamCertOperator(certIPSANs),
 }
 
-// closeTypeOperator returns an access log operator that prints how a connection
-// was closed. It prints "Normal" if hasValue returns true, and has no value
-// otherwise.
+// connectionCloseTypeOperator returns an access log operator that prints how a
+// connection was closed. It prints "Normal" if hasValue returns true, and has
+// no value otherwise.
 //
 // No other close type is known when the line is written. For an HTTP request,
 // the connections are still open. For a TCP session, the proxy itself closes

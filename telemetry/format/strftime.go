@@ -12,7 +12,7 @@ import (
 // A timeFormatStep appends one part of a formatted time to a byte slice.
 type timeFormatStep func([]byte, time.Time) []byte
 
-// layoutStep returns a step that formats the time with the Go layout l.
+// goTimeLayoutStep returns a step that formats the time with the Go layout l.
 func goTimeLayoutStep(l string) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
@@ -103,9 +103,9 @@ func compileTimeFormat(format string) ([]timeFormatStep, error) {
 	return steps, nil
 }
 
-// parseConversion parses the strftime conversion at the start of s, which
-// begins just after the percent sign. It returns the step and the number of
-// bytes consumed. The step is nil if those bytes are not a valid conversion.
+// parseStrftimeConversion parses the strftime conversion at the start of s,
+// which begins just after the percent sign. It returns the step and the number
+// of bytes consumed. The step is nil if those bytes are not a valid conversion.
 func parseStrftimeConversion(s string) (timeFormatStep, int) {
 	if s == "" {
 		return nil, 0
@@ -257,8 +257,8 @@ func applyStrftimeFlag(flag, conversion byte, step timeFormatStep) timeFormatSte
 	}
 }
 
-// fractionStep returns a step that prints the first n digits of the fractional
-// second.
+// fractionalSecondStep returns a step that prints the first n digits of the
+// fractional second.
 func fractionalSecondStep(n int) timeFormatStep {
 	if n == 0 {
 		return literalStep("")

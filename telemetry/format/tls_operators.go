@@ -153,8 +153,8 @@ func upstreamCertOperator(getProperty func(*x509.Certificate) string) operator {
 func certNotBefore(c *x509.Certificate) time.Time { return c.NotBefore }
 func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 
-// certValidityBuilder returns the builder for an operator that prints the start
-// or end of a peer certificate's validity, such as
+// certValidityOperatorBuilder returns the builder for an operator that prints
+// the start or end of a peer certificate's validity, such as
 // %DOWNSTREAM_PEER_CERT_V_START%. The operator accepts the same time formats as
 // %START_TIME%.
 func certValidityOperatorBuilder(

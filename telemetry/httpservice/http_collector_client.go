@@ -95,9 +95,9 @@ func New(s *corev3.HttpService, o Options) (*Client, error) {
 	return c, nil
 }
 
-// addHeader computes the value of h, a header that is configured for every
-// request to a collector. It passes the header's name and value to the callback
-// add, unless the value is absent.
+// addConfiguredHeader computes the value of h, a header that is configured for
+// every request to a collector. It passes the header's name and value to the
+// callback add, unless the value is absent.
 func addConfiguredHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) error {
 	f, err := format.Compile(h.GetValue(), o.Format)
 	if err != nil {
@@ -147,9 +147,9 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 	return c, nil
 }
 
-// splitURI splits uri into a host and a path, as Envoy does. The scheme may be
-// missing; istiod's OpenTelemetry provider omits it. If uri is only a path, the
-// host is derived from cluster.
+// splitHostAndPath splits uri into a host and a path, as Envoy does. The scheme
+// may be missing; istiod's OpenTelemetry provider omits it. If uri is only a
+// path, the host is derived from cluster.
 func splitHostAndPath(uri, cluster string) (host, path string, err error) {
 	host = cluster
 	if uri != "" && !strings.HasPrefix(uri, "/") {

@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// optionsDialing returns Options that dial addr for every cluster.
+// optionsWithFixedDialAddr returns Options that dial addr for every cluster.
 func optionsWithFixedDialAddr(addr string) Options {
 	return Options{
 		Dial: func(string) (Dialer, error) {

@@ -49,7 +49,7 @@ const (
 	// MaxDecisions limits the number of decision series. It is ten times the
 	// number of policies in a large namespace.
 	MaxDecisions = 2000
-	// decisionRetention is how long a series is kept after its policy is
+	// unusedDecisionSeriesTTL is how long a series is kept after its policy is
 	// removed. It exceeds Prometheus's lookback period of 5 minutes.
 	unusedDecisionSeriesTTL = 10 * time.Minute
 
@@ -99,7 +99,7 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 }
 
 // removeUnusedSeries removes the series that have been unused for
-// decisionRetention. The caller must hold d.mu.
+// unusedDecisionSeriesTTL. The caller must hold d.mu.
 func (d *Decisions) removeUnusedSeries() {
 	now := d.now()
 	d.lastCleanupTime = now

@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// maxCallers is the maximum number of client and Service pairs that [Routes]
-// counts separately. Further pairs are counted under the client and Service
-// name "other".
+// maxCallerServicePairs is the maximum number of client and Service pairs that
+// [Routes] counts separately. Further pairs are counted under the client and
+// Service name "other".
 const maxCallerServicePairs = 5000
 
 // A CallerKey identifies the traffic from one caller to one Service.
@@ -59,8 +59,9 @@ func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 	}
 }
 
-// addCaller returns the request counters for the client and Service in key, and
-// creates them if necessary. It returns nil if counting has stopped.
+// getOrCreateCallerCounters returns the request counters for the client and
+// Service in key, and creates them if necessary. It returns nil if counting has
+// stopped.
 func (t *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -172,8 +172,8 @@ func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration)
 	}
 }
 
-// write removes expired series and writes the remaining ones to e in the
-// Prometheus text format.
+// writePrometheus removes expired series and writes the remaining ones to e in
+// the Prometheus text format.
 func (c *customSeriesSet) writePrometheus(e *promWriter, now time.Time) {
 	c.mu.Lock()
 	c.removeIdleSeries(now, noIdleLimit)

@@ -16,9 +16,9 @@ const buildInfoMetric = "istio_build"
 // Series are sorted by their labels.
 func (m *Mesh) WritePrometheus(w io.Writer) error { return m.writeIstioMetrics(w, false) }
 
-// write removes expired series and writes Istio's metrics to w in the
-// Prometheus text format. If exemplars is true, the output includes exemplars
-// and must be converted to OpenMetrics.
+// writeIstioMetrics removes expired series and writes Istio's metrics to w in
+// the Prometheus text format. If exemplars is true, the output includes
+// exemplars and must be converted to OpenMetrics.
 func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 	m.sweepIdleSeries(m.opts.Now())
 	var families [numStandardMetrics][]*labeledMetricValue

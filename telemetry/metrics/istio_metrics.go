@@ -55,9 +55,9 @@ var defaultBucketBounds = []float64{
 	0.5, 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000, 60000, 300000, 600000, 1800000, 3600000,
 }
 
-// numShards is the number of separately locked parts of the time series cache.
-// It exceeds the number of CPU cores, so that requests rarely contend for a
-// lock.
+// numSeriesCacheShards is the number of separately locked parts of the time
+// series cache. It exceeds the number of CPU cores, so that requests rarely
+// contend for a lock.
 const numSeriesCacheShards = 64
 
 // Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
@@ -292,7 +292,8 @@ func (c *Chain) findSeries(
 	now := r.Start.Unix() + int64(d/time.Second)
 	sd := &c.meshMetrics.seriesCacheShards[k.shardIndex()]
 	if last := sd.lastHit.Load(); last != nil && last.key == k {
-		if last.markUsed(now); !last.deleted.Load() { // the order matters; see sweepLocked
+		// The order matters; see removeIdleSeriesLocked.
+		if last.markUsed(now); !last.deleted.Load() {
 			return last.series
 		}
 	}
@@ -346,7 +347,8 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	wall := m.opts.Now()
-	if wall.Sub(m.lastIdleSweepTime) >= 10*idleSeriesSweepInterval { // no scrape has triggered a sweep
+	// No scrape has triggered a sweep.
+	if wall.Sub(m.lastIdleSweepTime) >= 10*idleSeriesSweepInterval {
 		m.removeIdleSeriesLocked(wall, noIdleLimit)
 	}
 	s = m.seriesByLabels[id]
@@ -367,8 +369,8 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	return s
 }
 
-// idleSeconds returns how long the series for k is kept without being used, in
-// seconds.
+// idleTimeoutSeconds returns how long the series for k is kept without being
+// used, in seconds.
 func (k *seriesKey) idleTimeoutSeconds(m *Mesh) int64 {
 	return int64(cmp.Or(k.config.seriesIdleTimeout, m.opts.Idle) / time.Second)
 }
@@ -495,28 +497,28 @@ func (m *Mesh) forEachCacheShard(f func(*seriesCacheShard)) {
 	}
 }
 
-// cachedKeysPerSeries limits the size of the time series cache to this many
+// maxCacheKeysPerSeries limits the size of the time series cache to this many
 // keys per allowed series. With the default MaxSeries this permits 100,000
 // keys, which use 30 MB.
 const maxCacheKeysPerSeries = 10
 
-// sweepIntervalWhenFull is the minimum interval between scans for idle time
-// series while the MaxSeries limit is reached.
+// sweepIntervalAtSeriesLimit is the minimum interval between scans for idle
+// time series while the MaxSeries limit is reached.
 const sweepIntervalAtSeriesLimit = idleSeriesSweepInterval / 6
 
-// sweepInterval is the minimum interval between the scans for idle time series
-// that Prometheus scrapes trigger. It is short enough to enforce the idle
-// timeout to within a tenth.
+// idleSeriesSweepInterval is the minimum interval between the scans for idle
+// time series that Prometheus scrapes trigger. It is short enough to enforce
+// the idle timeout to within a tenth.
 const idleSeriesSweepInterval = time.Minute
 
-// shortIdleTimeout is how long an unused series is kept while there are many
-// series, which makes scrapes large. It is twice Prometheus's lookback period
-// of 5 minutes, so that queries over a recent window do not lose their last
-// samples.
+// highCardinalityIdleTimeout is how long an unused series is kept while there
+// are many series, which makes scrapes large. It is twice Prometheus's lookback
+// period of 5 minutes, so that queries over a recent window do not lose their
+// last samples.
 const highCardinalityIdleTimeout = 10 * time.Minute
 
-// noIdleLimit is passed to sweepLocked as maxIdle to remove only the time
-// series that have exceeded their configured idle timeout.
+// noIdleLimit is passed to removeIdleSeriesLocked as maxIdle to remove only the
+// time series that have exceeded their configured idle timeout.
 const noIdleLimit time.Duration = math.MaxInt64
 
 func (m *Mesh) sweepIdleSeries(now time.Time) {
@@ -531,9 +533,9 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 	}
 }
 
-// sweepLocked removes the series that have been unused for longer than maxIdle
-// or their configured idle timeout, whichever is shorter. The caller must hold
-// m.mu for writing.
+// removeIdleSeriesLocked removes the series that have been unused for longer
+// than maxIdle or their configured idle timeout, whichever is shorter. The
+// caller must hold m.mu for writing.
 //
 // No count is lost to a concurrent sweep. A request that finds a series in a
 // shard's map marks the series as used while it holds the shard's lock. Either

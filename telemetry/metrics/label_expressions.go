@@ -15,13 +15,13 @@ type statsExpression struct {
 	program          *cel.Program
 }
 
-// An expressionList holds the CEL expressions of one istio.stats configuration.
-// Each is evaluated once per request or connection, and the results help select
-// the time series to update.
+// A celExpressionList holds the CEL expressions of one istio.stats
+// configuration. Each is evaluated once per request or connection, and the
+// results help select the time series to update.
 type celExpressionList []statsExpression
 
-// conditionTrue is the string that [expressionList.evaluate] produces for a
-// match condition that is true.
+// matchConditionTrueValue is the string that [celExpressionList.evaluate]
+// produces for a match condition that is true.
 const matchConditionTrueValue = "true"
 
 // maxLabelValueBytes limits the length of an expression's value, so that a
@@ -57,8 +57,8 @@ func (e celExpressionList) sourceStrings() (out []string) {
 }
 
 // evaluate evaluates all expressions for r and returns their values joined by
-// valueSeparator. A label expression that fails has the value "unknown", as in
-// Istio.
+// celResultSeparator. A label expression that fails has the value "unknown", as
+// in Istio.
 func (e celExpressionList) evaluate(r *telemetry.Record) string {
 	var stack [256]byte
 	out := stack[:0]
@@ -87,8 +87,8 @@ func (e celExpressionList) evaluate(r *telemetry.Record) string {
 	return string(out)
 }
 
-// valueSeparator separates the values that evaluate returns. It is a byte that
-// cannot occur in a header or a path.
+// celResultSeparator separates the values that evaluate returns. It is a byte
+// that cannot occur in a header or a path.
 const celResultSeparator = 0
 
 func splitCELResults(values string) []string {

@@ -66,17 +66,18 @@ type routeCounters struct {
 }
 
 const (
-	// routeWatchTimeout is how long counting continues after a call to
+	// routeCountingIdleTimeout is how long counting continues after a call to
 	// [Routes.Snapshot].
 	routeCountingIdleTimeout = 30 * time.Second
-	// maxRoutes limits the number of routes that are counted separately.
+	// maxCountedRoutes limits the number of routes that are counted separately.
 	// Further routes are counted together as "other".
 	maxCountedRoutes = 2000
 
-	// bucketsPerOctave is the number of duration buckets per power of two. With
-	// eight, a quantile is accurate to within one eighth.
+	// latencyBucketsPerDoubling is the number of duration buckets per power of
+	// two. With eight, a quantile is accurate to within one eighth.
 	latencyBucketsPerDoubling = 8
-	numDurationBuckets        = 40 * latencyBucketsPerDoubling // covers durations of up to two weeks
+	// Covers durations of up to two weeks.
+	numDurationBuckets = 40 * latencyBucketsPerDoubling
 )
 
 // On reports whether per-route request counting is active, which it is for 30
@@ -134,9 +135,9 @@ func routeKeyFor(r *telemetry.Record) RouteKey {
 	return k
 }
 
-// durationBucket returns the bucket index for a duration of us microseconds.
-// Each duration below eight microseconds has its own bucket, and above that
-// there are eight buckets per power of two.
+// durationBucketIndex returns the bucket index for a duration of us
+// microseconds. Each duration below eight microseconds has its own bucket, and
+// above that there are eight buckets per power of two.
 func durationBucketIndex(us uint64) int {
 	if us < latencyBucketsPerDoubling {
 		return int(us)

@@ -66,7 +66,7 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	runtime.KeepAlive(peers)
 }
 
-// scrapePrefix returns the first 4 KiB of a scrape of m.
+// scrapeFirst4KiB returns the first 4 KiB of a scrape of m.
 func scrapeFirst4KiB(t *testing.T, m *Mesh) string {
 	t.Helper()
 	r, w := io.Pipe()

@@ -118,7 +118,7 @@ func securityPolicyLabel(r *telemetry.Record) string {
 	return "none"
 }
 
-// destinationService returns the values of the destination_service,
+// destinationServiceLabels returns the values of the destination_service,
 // destination_service_name and destination_service_namespace labels. They are
 // taken from the service in the cluster's metadata, or from the name of a
 // special cluster such as PassthroughCluster. If hostFallback is true, the Host

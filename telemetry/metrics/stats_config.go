@@ -60,22 +60,23 @@ type statsConfig struct {
 	// overrideRules[i] holds the overrides for standard metric i, in
 	// configuration order.
 	overrideRules [numStandardMetrics][]metricOverrideRule
-	// sameLabelsAs[i] is the first metric that has the same default labels and
-	// the same rules as metric i. Most metrics have no rules.
+	// firstMetricWithSameLabels[i] is the first metric that has the same
+	// default labels and the same rules as metric i. Most metrics have no
+	// rules.
 	firstMetricWithSameLabels [numStandardMetrics]int
 	// expressions holds the CEL expressions that are evaluated for each record.
 	expressions   celExpressionList
 	customMetrics []*customMetric
-	// hostFallback enables the use of the Host header for destination_service
-	// if the control plane names no service.
+	// useHostHeaderFallback enables the use of the Host header for
+	// destination_service if the control plane names no service.
 	useHostHeaderFallback bool
 	seriesIdleTimeout     time.Duration // 0 means MeshOptions.Idle
 }
 
-// An overrideRule is the compiled form of one MetricConfig, which drops a
+// A metricOverrideRule is the compiled form of one MetricConfig, which drops a
 // metric or changes its labels.
 type metricOverrideRule struct {
-	matchExprIndex int // expression index, or noCondition
+	matchExprIndex int // expression index, or noMatchExprIndex
 	dropsMetric    bool
 	removeLabels   []string
 	setLabels      []labelOverride // labels to replace or add
@@ -87,16 +88,16 @@ const noMatchExprIndex = -1
 // expression.
 type labelOverride struct {
 	name, value string
-	// exprIndex is the index of the expression in the expressionList. If it is
-	// noExpression, the label is set to value.
+	// exprIndex is the index of the expression in the celExpressionList. If it
+	// is noLabelExprIndex, the label is set to value.
 	exprIndex int
 }
 
 const noLabelExprIndex = -1
 
-// bucketLabel is the label that identifies a histogram's buckets. Configuration
-// must not add it, because a duplicate label makes Prometheus reject the whole
-// scrape.
+// histogramBucketLabel is the label that identifies a histogram's buckets.
+// Configuration must not add it, because a duplicate label makes Prometheus
+// reject the whole scrape.
 const histogramBucketLabel = "le"
 
 type labelPair struct{ name, value string }

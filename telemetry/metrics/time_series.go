@@ -12,8 +12,8 @@ type seriesKind uint8
 
 const (
 	seriesKindHTTP seriesKind = iota // requests_total and the three histograms
-	// kindGRPCMessages has only the peer labels, because messages are counted
-	// before the response is known.
+	// seriesKindGRPCMessages has only the peer labels, because messages are
+	// counted before the response is known.
 	seriesKindGRPCMessages
 	seriesKindTCP // the four TCP counters
 	numSeriesKinds
@@ -53,11 +53,11 @@ type seriesKey struct {
 // the labels continues the existing series.
 type seriesID struct {
 	kind            seriesKind
-	labelsPerMetric [4]string // droppedLabels for a dropped metric
+	labelsPerMetric [4]string // droppedMetricMarker for a dropped metric
 }
 
-// droppedLabels is used in place of the rendered labels of a metric that the
-// configuration drops. renderLabels never produces this string.
+// droppedMetricMarker is used in place of the rendered labels of a metric that
+// the configuration drops. renderLabels never produces this string.
 const droppedMetricMarker = "dropped"
 
 // A series holds the values of a group of metrics, such as the HTTP request
@@ -73,21 +73,21 @@ type series struct {
 	idleTimeoutSeconds  int64        // idle timeout; guarded by Mesh.mu
 }
 
-// A cellID identifies a [metricCell] as Prometheus does, by its metric and
-// labels.
+// A metricValueID identifies a [labeledMetricValue] as Prometheus does, by its
+// metric and labels.
 type metricValueID struct {
 	metricIndex    int
 	renderedLabels string // as returned by renderLabels
 }
 
-// A metricCell holds the value of one metric for one set of labels, which is
-// one time series as Prometheus sees it. Several [series] values share a
-// metricCell if they differ only in labels that this metric does not have, for
-// example after a configuration change. The metricCell is kept as long as any
-// of them, so its value never decreases.
+// A labeledMetricValue holds the value of one metric for one set of labels,
+// which is one time series as Prometheus sees it. Several [series] values share
+// a labeledMetricValue if they differ only in labels that this metric does not
+// have, for example after a configuration change. The labeledMetricValue is
+// kept as long as any of them, so its value never decreases.
 type labeledMetricValue struct {
 	histogram               // a counter uses only the sum
-	id        metricValueID // not exported if labels is droppedLabels
+	id        metricValueID // not exported if labels is droppedMetricMarker
 	refCount  int           // series using the cell; guarded by Mesh.mu
 
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar

@@ -29,8 +29,8 @@ const (
 	// watcherQueueSize is the number of requests that are buffered for a
 	// watcher that is briefly slow.
 	watcherQueueSize = 256
-	// maxStringBytes is the length in bytes to which client-controlled strings
-	// are truncated.
+	// maxSummaryFieldBytes is the length in bytes to which client-controlled
+	// strings are truncated.
 	maxSummaryFieldBytes = 512
 )
 
@@ -136,8 +136,8 @@ func (t *Tap) Observe(r *telemetry.Record) {
 	}
 }
 
-// allowRequest counts one request against the watcher's rate limit and reports
-// whether the request is within the limit for the current second.
+// allowUnderRateLimit counts one request against the watcher's rate limit and
+// reports whether the request is within the limit for the current second.
 func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,6 +148,6 @@ func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 	return w.rateWindowRequests <= PerSecond
 }
 
-// truncatedCopy returns a copy of at most maxStringBytes of s. It copies
+// truncatedCopy returns a copy of at most maxSummaryFieldBytes of s. It copies
 // because s may point into a request's buffers.
 func truncatedCopy(s string) string { return strings.Clone(s[:min(len(s), maxSummaryFieldBytes)]) }

@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// An idPool provides random ID strings of a fixed length. It generates them in
-// batches, as substrings of one string, because a separate allocation per ID
-// would be a third of a request's allocations. Retaining one ID retains its
-// whole batch.
+// A randomIDPool provides random ID strings of a fixed length. It generates
+// them in batches, as substrings of one string, because a separate allocation
+// per ID would be a third of a request's allocations. Retaining one ID retains
+// its whole batch.
 type randomIDPool struct {
 	idLength        int
 	generateIDBatch func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
@@ -35,7 +35,7 @@ func (s *randomIDPool) nextID() string {
 	return text
 }
 
-// idsPerBatch is the number of IDs that an idPool generates at a time.
+// idsPerBatch is the number of IDs that an randomIDPool generates at a time.
 const idsPerBatch = 16
 
 // The layout of a traceparent value. Most traces that start at the proxy are
@@ -51,9 +51,9 @@ const (
 	spanIDEndOffset      = 52
 )
 
-// zipkinRootIDs and otelRootIDs provide the IDs of new root spans. As in Envoy,
-// a Zipkin root span uses the lower half of the trace ID as its span ID, and an
-// OpenTelemetry root span has an independent one.
+// zipkinRootSpanIDPool and otelRootSpanIDPool provide the IDs of new root
+// spans. As in Envoy, a Zipkin root span uses the lower half of the trace ID as
+// its span ID, and an OpenTelemetry root span has an independent one.
 var (
 	zipkinRootSpanIDPool = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
 		return generateRootTraceparents(g, false)
@@ -97,9 +97,9 @@ func randomNonZeroID() uint64 {
 	return randomNonZero(g)
 }
 
-// parseRootIDs sets the numeric trace ID and span ID of a root span. It parses
-// them from c.rootTraceparent, the traceparent header value that was generated
-// for the span.
+// parseIDsFromRootTraceparent sets the numeric trace ID and span ID of a root
+// span. It parses them from c.rootTraceparent, the traceparent header value
+// that was generated for the span.
 func (c *spanContext) parseIDsFromRootTraceparent() {
 	c.traceIDHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowHalfOffset])
 	c.traceIDLow, _ = parseHex64(c.rootTraceparent[traceIDLowHalfOffset : spanIDOffset-1])
@@ -112,7 +112,7 @@ func putHex64(dst []byte, v uint64) {
 	binary.BigEndian.PutUint64(dst[8:16], packHexDigits(uint32(v))) // the lower 32 bits
 }
 
-// hexDigits32 returns the eight ASCII hexadecimal digits of v packed into a
+// packHexDigits returns the eight ASCII hexadecimal digits of v packed into a
 // uint64, with the most significant digit in the highest byte. It computes all
 // digits in parallel, because each request needs dozens of digits for its
 // request ID and trace ID.

@@ -80,7 +80,8 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	if f.spanContext.parentID != 0 {
 		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.spanContext.parentID)
 		s.Flags |= uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK)
-		state, _ := trace.ParseTraceState(f.spanContext.traceState) // an invalid tracestate is not exported
+		// An invalid tracestate is not exported.
+		state, _ := trace.ParseTraceState(f.spanContext.traceState)
 		s.TraceState = state.String()
 	}
 	for _, t := range f.tags {
@@ -111,9 +112,9 @@ func unixNanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 // protobuf rejects strings that contain them.
 func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
-// toOTLPValue converts the string value of the span tag t to an OTLP attribute
-// value of the tag's configured type. It uses Envoy's parsing rules. A value
-// that cannot be parsed as that type remains a string.
+// toOTLPAttributeValue converts the string value of the span tag t to an OTLP
+// attribute value of the tag's configured type. It uses Envoy's parsing rules.
+// A value that cannot be parsed as that type remains a string.
 func toOTLPAttributeValue(t spanTag) *commonpb.AnyValue {
 	switch t.valueType {
 	case tracingv3.CustomTag_INT:

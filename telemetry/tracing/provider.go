@@ -48,7 +48,8 @@ type Options struct {
 	Log *slog.Logger
 }
 
-// clientOptions returns the options for creating a client for a collector.
+// collectorClientOptions returns the options for creating a client for a
+// collector.
 func (o *Options) collectorClientOptions() httpservice.Options {
 	return httpservice.Options{Dial: o.Dial, Format: o.Format}
 }

@@ -14,8 +14,8 @@ type spanEvent struct {
 	duration  time.Duration // negative for a point in time
 }
 
-// verboseEvents lists the timing events that Envoy adds to a span if tracing is
-// configured as verbose.
+// verboseTimingEvents lists the timing events that Envoy adds to a span if
+// tracing is configured as verbose.
 var verboseTimingEvents = [...]struct {
 	name string
 	get  func(*telemetry.Timing) telemetry.RelativeTime
@@ -34,8 +34,8 @@ var verboseTimingEvents = [...]struct {
 
 // buildSpanEvents returns the timing events for the span of the request r: one
 // for each measured phase, such as policy evaluation or waiting for a pooled
-// connection. If verbose is true, it also adds the events in verboseEvents
-// whose times were recorded.
+// connection. If verbose is true, it also adds the events in
+// verboseTimingEvents whose times were recorded.
 func buildSpanEvents(r *telemetry.Record, verbose bool) (all []spanEvent) {
 	for h := range r.Hops {
 		all = append(all, spanEvent{h.Name, r.Start.Add(h.To.Offset()), h.Took()})

@@ -131,8 +131,9 @@ func sampleTelemetryRecord() *telemetry.Record {
 	}
 }
 
-// wantPhaseEvents lists the span events expected for sampleRecord. Each has the
-// name of a phase, its end time and its duration.
+// wantSpanTimingEvents lists the span events expected for
+// sampleTelemetryRecord. Each has the name of a phase, its end time and its
+// duration.
 const wantSpanTimingEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms " +
 	"1.98ms|first_byte 12ms " +
 	"10ms|body 14ms 2ms"

@@ -116,7 +116,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	return tags, failed
 }
 
-// updateErrorStatus reports whether an OpenTelemetry span has the error status
+// spanFailedAfterTag reports whether an OpenTelemetry span has the error status
 // once the tag t has been added to it. The argument wasFailed is true if the
 // span had the error status before.
 //

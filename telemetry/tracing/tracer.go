@@ -403,9 +403,10 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	t.exporter.Put(f)
 }
 
-// largeHeaderBytes is the size of a request or response header block above
-// which a span copies its strings instead of retaining the whole block. Smaller
-// blocks are retained, which costs about 12 MiB at most for all queued spans.
+// maxRetainedHeaderBytes is the size of a request or response header block
+// above which a span copies its strings instead of retaining the whole block.
+// Smaller blocks are retained, which costs about 12 MiB at most for all queued
+// spans.
 const maxRetainedHeaderBytes = 4 << 10
 
 // cloneStrings replaces the strings in f that may point into HTTP headers with

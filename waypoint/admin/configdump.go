@@ -76,7 +76,7 @@ func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message,
 	return kept, nil
 }
 
-// selectRepeatedElements implements the resource query parameter of
+// selectConfigDumpResources implements the resource query parameter of
 // /config_dump. It finds the first config dump section that has a repeated
 // field with the given name, and returns that field's elements. If mask is not
 // empty, each element keeps only the fields that mask lists.

@@ -187,9 +187,9 @@ func filterXDSEntries(snap xdsclient.TypeSnapshot, names resourceNameFilter) []x
 	return slices.DeleteFunc(snap.Entries, func(e xdsclient.Entry) bool { return !names(e.Name) })
 }
 
-// acceptedVersion returns the last version of the xDS resource e that the proxy
-// accepted, and that version's content with secrets redacted. It returns "",
-// nil if no version has been accepted.
+// lastAcceptedXDSVersion returns the last version of the xDS resource e that
+// the proxy accepted, and that version's content with secrets redacted. It
+// returns "", nil if no version has been accepted.
 func lastAcceptedXDSVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
 	if e.Accepted == nil {
 		return "", nil

@@ -116,7 +116,7 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 	return into
 }
 
-// writeObject writes the message m as a JSON object, with its fields in
+// writeJSONObject writes the message m as a JSON object, with its fields in
 // declaration order. The argument lists supplies the still encoded elements of
 // repeated fields that were split off from m. If typeURL is not empty, the
 // object is written as a google.protobuf.Any of that type.

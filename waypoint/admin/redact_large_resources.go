@@ -7,14 +7,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 )
 
-// maxWholeDecodeBytes is the size of the largest message that the config dump
-// decodes in one step. Decoding needs ten times the serialized size. The
+// maxSingleStepDecodeBytes is the size of the largest message that the config
+// dump decodes in one step. Decoding needs ten times the serialized size. The
 // listener for 10,000 Services is 45 MB, and a waypoint's memory limit is 1
 // GiB.
 const maxSingleStepDecodeBytes = 1 << 20
 
-// hasMultipleFields reports whether the serialized message raw has more than
-// one field, and so can be split.
+// hasMultipleProtoFields reports whether the serialized message raw has more
+// than one field, and so can be split.
 func hasMultipleProtoFields(raw []byte) bool {
 	_, _, n := protowire.ConsumeField(raw)
 	return n > 0 && n < len(raw)

@@ -13,11 +13,11 @@ import (
 // ReplicaSource provides the data of all pods of a waypoint to a [Dashboard].
 // Its methods are called concurrently.
 type ReplicaSource interface {
-	// Name returns the waypoint's name.
+	// WaypointName returns the waypoint's name.
 	WaypointName() string
-	// Top returns the merged /top response.
+	// MergedTopSnapshot returns the merged /top response.
 	MergedTopSnapshot(ctx context.Context) *TopSnapshot
-	// GetFromAll sends a GET request for path to every pod and returns the
+	// GetFromAllPods sends a GET request for path to every pod and returns the
 	// responses by pod name.
 	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
@@ -31,7 +31,8 @@ type ReplicaCoverage struct {
 	IncludedPodCount int              `json:"covered"`
 	TotalPodCount    int              `json:"total"`
 	MissingPods      []MissingReplica `json:"missing,omitempty"`
-	// Error is set if the list of pods, and so TotalCount, may be out of date.
+	// PodListError is set if the list of pods, and so TotalPodCount, may be out
+	// of date.
 	PodListError string `json:"error,omitempty"`
 }
 

@@ -27,7 +27,7 @@ func fetchReplicaJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request
 	return values, err == nil
 }
 
-// appendMissing appends to list the elements of additions that list does not
+// appendUnique appends to list the elements of additions that list does not
 // already contain, and returns the result.
 func appendUnique[T any](list, additions []T) []T {
 	seen := map[string]bool{}
@@ -42,8 +42,8 @@ func appendUnique[T any](list, additions []T) []T {
 	return list
 }
 
-// serveSupportReport serves /census, the report of unsupported configuration.
-// The response combines the reports of all replicas.
+// serveUnsupportedConfigReport serves /census, the report of unsupported
+// configuration. The response combines the reports of all replicas.
 func (d dashboard) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Request) {
 	all, ok := fetchReplicaJSON[unsupportedConfigReport](d, w, r, "/census?format=json")
 	if !ok {

@@ -32,16 +32,17 @@ type Server struct {
 	dataSources  Sources
 	log          *slog.Logger
 	loggerLevels *loggerLevels
-	// optionalStats selects the statistics that are exported only on request.
+	// optionalStatsMatcher selects the statistics that are exported only on
+	// request.
 	optionalStatsMatcher statsMatcher
 	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
-	// lastProbeMessage is the last message logged about a readiness probe.
-	// startupDuration is the time that the proxy took to become ready, or nil
-	// until then.
+	// lastReadinessLogMessage is the last message logged about a readiness
+	// probe. startupDuration is the time that the proxy took to become ready,
+	// or nil until then.
 	lastReadinessLogMessage atomic.Value
 	startupDuration         atomic.Pointer[time.Duration]
-	// firstProbeOnce runs at the kubelet's first successful probe.
+	// firstReadyProbeOnce runs at the kubelet's first successful probe.
 	firstReadyProbeOnce sync.Once
 
 	adminPort, statusPort, healthPort, prometheusPort portServer

@@ -12,10 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// serveSupportReport serves /census, the report of unsupported configuration,
-// as text or with ?format=json as JSON. The report lists unsupported xDS
-// fields, resources that fail closed or still use their last valid version,
-// informational notes, and startup settings that have no effect.
+// serveUnsupportedConfigReport serves /census, the report of unsupported
+// configuration, as text or with ?format=json as JSON. The report lists
+// unsupported xDS fields, resources that fail closed or still use their last
+// valid version, informational notes, and startup settings that have no effect.
 func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Request) {
 	c := s.buildUnsupportedConfigReport()
 	if r.URL.Query().Get("format") == "json" {
@@ -26,9 +26,9 @@ func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Req
 	c.writeText(w)
 }
 
-// A supportReport lists the configuration that the proxy does not support. It
-// is the response of the /census admin endpoint, and its JSON names are part of
-// the public interface.
+// A unsupportedConfigReport lists the configuration that the proxy does not
+// support. It is the response of the /census admin endpoint, and its JSON names
+// are part of the public interface.
 type unsupportedConfigReport struct {
 	FieldCountsByClass map[string]int            `json:"counts"` // number of fields set, by class
 	UnsupportedFields  []config.UnsupportedField `json:"fields"`
@@ -51,7 +51,8 @@ func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
 			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.Registry().Stats, s.collectOptionalStats)),
 	}
 	for class, n := range rep.FieldCountsByClass {
-		c.FieldCountsByClass[xdsfields.SupportClass(class).String()] = n // class indexes a short array
+		// class indexes a short array.
+		c.FieldCountsByClass[xdsfields.SupportClass(class).String()] = n
 	}
 	for _, p := range s.dataSources.Problems().Current() {
 		switch part := (config.FailClosedResource{Resource: p.AffectedScope, Reason: p.Reason}); p.Kind {

@@ -15,9 +15,9 @@ import (
 const tapHeartbeatInterval = 5 * time.Second
 
 // A TapLine is one JSON line of the /tap admin endpoint, which streams
-// completed requests. Request is nil for a heartbeat. MissedRequests is the
-// number of requests that were dropped since the previous line because there
-// were too many.
+// completed requests. Request is nil for a heartbeat. DroppedRequestCount is
+// the number of requests that were dropped since the previous line because
+// there were too many.
 type TapLine struct {
 	*tap.Request
 	DroppedRequestCount uint64 `json:"missed,omitempty"`

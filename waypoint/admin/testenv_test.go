@@ -212,8 +212,8 @@ func (p *fakeProxy) Ready() error {
 	return nil
 }
 
-// loadSample adds the resources of the DiscoveryResponse in the given JSON
-// file.
+// loadSampleResources adds the resources of the DiscoveryResponse in the given
+// JSON file.
 func (w *testEnv) loadSampleResources(file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -349,8 +349,8 @@ func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header
 	return testResponse{resp.StatusCode, resp.Header, string(body)}
 }
 
-// get sends a GET request to the admin port and returns the body. It fails the
-// test unless the status is 200.
+// getAdminBody sends a GET request to the admin port and returns the body. It
+// fails the test unless the status is 200.
 func (w *testEnv) getAdminBody(path string) string {
 	w.t.Helper()
 	a := w.do(http.MethodGet, w.adminServer.AdminAddr(), path)

@@ -14,7 +14,7 @@ import (
 // "waypoint top" shows the difference between two snapshots. Envoy has no such
 // endpoint.
 type TopSnapshot struct {
-	// Node is the xDS node ID, which contains the pod's name and namespace.
+	// NodeID is the xDS node ID, which contains the pod's name and namespace.
 	NodeID string `json:"node"`
 	// TakenAt is the time of the snapshot. CountingSince is when the counting
 	// of requests per route began. Policies and failures are counted from
@@ -23,16 +23,17 @@ type TopSnapshot struct {
 	CountingSince        time.Time             `json:"since"`
 	RouteCounts          []metrics.RouteCounts `json:"routes"`
 	PolicyDecisionCounts []PolicyDecisionCount `json:"policies"`
-	// Callers are the counts by caller and Service, for the same period as
+	// CallerCounts are the counts by caller and Service, for the same period as
 	// Routes.
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
-	// ApplicationResponses count the 404 and 429 responses that came from
+	// App404And429Counts count the 404 and 429 responses that came from
 	// applications. They are not failures.
 	App404And429Counts []diagnosis.FailureCount `json:"application_responses,omitempty"`
-	// Failures counts the failed requests and TCP sessions by cause and
+	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
 	FailureCounts []diagnosis.FailureCount `json:"failures"`
-	// CauseDescriptions maps each cause in Failures to a short description.
+	// FailureCauseDescriptions maps each cause in Failures to a short
+	// description.
 	FailureCauseDescriptions map[failures.Cause]string `json:"causes"`
 	// Problems lists the ongoing problems of the waypoint itself, oldest first.
 	Problems []problems.Problem `json:"problems"`
@@ -41,7 +42,7 @@ type TopSnapshot struct {
 	ServerState    string             `json:"state"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
-	// Replicas is set only in a response that merges several replicas.
+	// ReplicaCoverage is set only in a response that merges several replicas.
 	ReplicaCoverage *ReplicaCoverage `json:"replicas,omitempty"`
 }
 

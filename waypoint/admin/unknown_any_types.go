@@ -27,15 +27,15 @@ import (
 // reader that knows the type skips them.
 type fallbackTypeResolver struct {
 	*protoregistry.Types
-	// decodePrefixes lists the prefixes of the message names to decode. If it
-	// is nil, all linked types are decoded.
+	// decodableTypeNamePrefixes lists the prefixes of the message names to
+	// decode. If it is nil, all linked types are decoded.
 	decodableTypeNamePrefixes []string
 }
 
-// decodePrefixFallbacks lists the sets of protobuf type name prefixes that JSON
-// encoding tries, in order, when a nested Any fails to decode. The first set
-// allows all types, the second allows xDS resources without their extensions,
-// and the last allows only the admin API's own messages.
+// typeNamePrefixFallbacks lists the sets of protobuf type name prefixes that
+// JSON encoding tries, in order, when a nested Any fails to decode. The first
+// set allows all types, the second allows xDS resources without their
+// extensions, and the last allows only the admin API's own messages.
 var typeNamePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
@@ -49,8 +49,8 @@ func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.Message
 	return unknownAnyPlaceholderType(), nil
 }
 
-// undecodedType returns the placeholder message type. It is created on first
-// use, because most proxies never need it.
+// unknownAnyPlaceholderType returns the placeholder message type. It is created
+// on first use, because most proxies never need it.
 var unknownAnyPlaceholderType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),

@@ -77,7 +77,7 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 
-// readDynamicDNSLimits reads the settings that control which addresses a
+// readDynamicDNSAddressRules reads the settings that control which addresses a
 // client-chosen host name may resolve to. HOST_IP is the node's address, which
 // istiod adds to the pod's environment.
 func (b *Bootstrap) readDynamicDNSAddressRules(env envReader) {

@@ -50,10 +50,11 @@ type Bootstrap struct {
 	Discovery DiscoveryConfig
 	Identity  identity.SourceConfig
 	// ExtraTrustAnchors holds the PEM root certificates from
-	// ProxyConfig.caCertificatesPem, for identity.Store.SetExtraAnchors.
+	// ProxyConfig.caCertificatesPem, for identity.Store.SetExtraTrustAnchors.
 	ExtraTrustAnchors []string
-	// CertFileDebounce is the value for identity.StoreOptions.Debounce
-	// (FILE_DEBOUNCE_DURATION, default 100 ms).
+	// CertFileDebounce is the value for
+	// identity.StoreOptions.FileReloadDebounce (FILE_DEBOUNCE_DURATION, default
+	// 100 ms).
 	CertFileDebounce time.Duration
 	// CompliancePolicy is "", "fips-140-2", "fips-140-3" or "pqc"
 	// (COMPLIANCE_POLICY). It applies to the proxy's own connections; for other

@@ -152,7 +152,7 @@ func canonicalJSON(t *testing.T, js []byte) []byte {
 }
 
 // TestEveryProxyConfigFieldIsClassified verifies that a field added by a new
-// API version cannot be released without an entry in proxyConfigSupport.
+// API version cannot be released without an entry in proxyConfigFieldSupport.
 func TestEveryProxyConfigFieldIsClassified(t *testing.T) {
 	fields := (&meshv1.ProxyConfig{}).ProtoReflect().Descriptor().Fields()
 	known := map[string]bool{}

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// parsePodInfo parses the content of a downward API file. Each line has the
-// form key="value", with the value quoted as a Go string (Kubernetes prints it
-// with %q). Lines without "=" are skipped.
+// parseDownwardAPIFile parses the content of a downward API file. Each line has
+// the form key="value", with the value quoted as a Go string (Kubernetes prints
+// it with %q). Lines without "=" are skipped.
 func parseDownwardAPIFile(text string) (map[string]string, error) {
 	out := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
@@ -29,8 +29,8 @@ func parseDownwardAPIFile(text string) (map[string]string, error) {
 	return out, nil
 }
 
-// readPodInfo reads the downward API file etc/istio/pod/<name> under root. It
-// returns nil, nil if the file does not exist.
+// readDownwardAPIFile reads the downward API file etc/istio/pod/<name> under
+// root. It returns nil, nil if the file does not exist.
 func readDownwardAPIFile(root, name string) (map[string]string, error) {
 	path := filepath.Join(root, "etc/istio/pod", name)
 	text, err := os.ReadFile(path)

@@ -133,8 +133,8 @@ func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, pa
 	}
 }
 
-// proxyConfigSupport describes how each ProxyConfig field is handled. An empty
-// reason means that the proxy or istiod applies the field. Otherwise it
+// proxyConfigFieldSupport describes how each ProxyConfig field is handled. An
+// empty reason means that the proxy or istiod applies the field. Otherwise it
 // explains why the field has no effect. A test requires an entry for every
 // field.
 var proxyConfigFieldSupport = map[string]struct {

@@ -15,8 +15,8 @@ import (
 // already been counted in [Stats].
 var ErrCircuitBreakerOverflow = errors.New("circuit breaker overflow")
 
-// noBreakerLimit is the value that istiod sends for a circuit breaker without a
-// limit.
+// noCircuitBreakerLimit is the value that istiod sends for a circuit breaker
+// without a limit.
 const noCircuitBreakerLimit = math.MaxUint32
 
 // incrementWithinLimit increments the counter active unless the result would
@@ -123,10 +123,10 @@ type pendingRequest struct {
 	wakeup chan struct{}
 }
 
-// pendingPollInterval is how often a request that is waiting for an upstream
-// connection checks again for free capacity. Polling is needed because some
-// capacity becomes free without a notification. For example, an HTTP/2 stream
-// may end shortly after its request has released it.
+// pendingRequestPollInterval is how often a request that is waiting for an
+// upstream connection checks again for free capacity. Polling is needed because
+// some capacity becomes free without a notification. For example, an HTTP/2
+// stream may end shortly after its request has released it.
 const pendingRequestPollInterval = 100 * time.Millisecond
 
 // waitForConnection queues a request for the host h after its first attempt hit
@@ -189,9 +189,9 @@ func (c *Cluster) wakePendingRequest(h *Host) {
 	}
 }
 
-// wakeOne wakes the oldest queued request that is waiting for a connection to
-// the host h. If no request is waiting for h, it wakes the oldest request in
-// the queue.
+// wakeOldestForHost wakes the oldest queued request that is waiting for a
+// connection to the host h. If no request is waiting for h, it wakes the oldest
+// request in the queue.
 func (q *pendingRequestQueue) wakeOldestForHost(h *Host) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -209,8 +209,8 @@ func (q *pendingRequestQueue) wakeOldestForHost(h *Host) {
 		}
 	}
 	if first != nil {
-		// The send cannot block, because the channel is empty and only wakeOne
-		// sends, while holding the lock.
+		// The send cannot block, because the channel is empty and only
+		// wakeOldestForHost sends, while holding the lock.
 		first.wakeup <- struct{}{}
 	}
 }

@@ -20,11 +20,12 @@ import (
 
 // Options holds the dependencies and settings of a [Manager].
 type Options struct {
-	// WarmTimeout is how long after an EDS cluster is added its requests wait
-	// for the first endpoints. If it is zero, they fail immediately.
+	// ClusterWarmingTimeout is how long after an EDS cluster is added its
+	// requests wait for the first endpoints. If it is zero, they fail
+	// immediately.
 	ClusterWarmingTimeout time.Duration
-	// SocketBuffers limits the kernel buffers of connections that do not use
-	// HBONE. If it is nil, they are not limited.
+	// SocketBufferBudget limits the kernel buffers of connections that do not
+	// use HBONE. If it is nil, they are not limited.
 	SocketBufferBudget *sockbuf.Budget
 	// ClientTLS returns the tls.Config for an upstream TLS context and the
 	// server names of one connection. It is called for each connection, so that
@@ -42,8 +43,8 @@ type Options struct {
 	// connect to.
 	DialPolicy DialPolicy
 	Logger     *slog.Logger
-	// H2 holds the base options of all HTTP/2 connections. The settings of a
-	// hop or cluster take precedence.
+	// HTTP2Options holds the base options of all HTTP/2 connections. The
+	// settings of a hop or cluster take precedence.
 	HTTP2Options h2.Options
 }
 
@@ -51,13 +52,13 @@ type Options struct {
 // from any goroutine.
 type Manager struct {
 	opts          Options
-	hboneConnPool *HTTP2Pool // HBONE connections, keyed by poolKeyForHops
+	hboneConnPool *HTTP2Pool // HBONE connections, keyed by poolKeyForConnectionLayers
 
 	mu                       sync.Mutex
 	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints
 	configuredClusters       map[string]*compiled.Cluster // clusters of the last Update
 	clusters                 atomic.Pointer[map[string]*Cluster]
-	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastSweepInterval
+	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastIdleConnSweepInterval
 	ctx                      context.Context   // for background work; canceled by Close
 	cancel                   context.CancelFunc
 
@@ -186,10 +187,11 @@ func (m *Manager) Close() {
 	m.hboneConnPool.close()
 }
 
-// Idle connections are checked every sweepInterval, or every fastSweepInterval
-// in clusters whose idle timeout is at most shortIdleTimeout. They may be
-// closed up to two intervals early, but not late, because a short timeout
-// usually means that the endpoints close idle connections soon.
+// Idle connections are checked every idleConnSweepInterval, or every
+// fastIdleConnSweepInterval in clusters whose idle timeout is at most
+// maxIdleTimeoutForFastSweep. They may be closed up to two intervals early, but
+// not late, because a short timeout usually means that the endpoints close idle
+// connections soon.
 const (
 	idleConnSweepInterval      = 10 * time.Second
 	fastIdleConnSweepInterval  = time.Second

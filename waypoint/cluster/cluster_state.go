@@ -17,8 +17,8 @@ type Cluster struct {
 	manager                 *Manager
 	snapshot                atomic.Pointer[clusterSnapshot]
 	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
-	// recoveryTrialHost is an unresponsive host that receives the next request,
-	// to test whether it has recovered. See recoveryProbe.
+	// hostAwaitingTrialRequest is an unresponsive host that receives the next
+	// request, to test whether it has recovered. See recoveryProbe.
 	hostAwaitingTrialRequest atomic.Pointer[Host]
 
 	mu    sync.Mutex
@@ -39,9 +39,9 @@ type Cluster struct {
 	pendingRequests     pendingRequestQueue
 
 	activeDials atomic.Int64 // connection attempts in progress
-	// dialGraceTicks is the number of liveness ticks that a dial may take
-	// before its host is considered unreachable. Zero means the default of one
-	// second.
+	// dialTimeAllowanceTicks is the number of liveness ticks that a dial may
+	// take before its host is considered unreachable. Zero means the default of
+	// one second.
 	dialTimeAllowanceTicks atomic.Int32
 	livenessRequestTotals  struct { // sums over all hosts
 		requestCounts
@@ -67,7 +67,7 @@ type Stats struct {
 	ConnectFailures       atomic.Uint64
 	NoHealthyHostErrors   atomic.Uint64
 	// RequestOverflows counts requests rejected by max_requests or
-	// max_pending_requests. SessionOverflows and RetryOverflows count TCP
+	// max_pending_requests. TCPSessionOverflows and RetryOverflows count TCP
 	// sessions and retries rejected by circuit breakers.
 	RequestOverflows, TCPSessionOverflows, RetryOverflows atomic.Uint64
 	// Ejections counts ejections by outlier detection. EjectionsOverflow counts
@@ -90,7 +90,8 @@ type clusterSnapshot struct {
 	// dnsCache holds the hosts of a cluster whose endpoints are DNS names
 	// chosen by clients.
 	dnsCache *dnsCache
-	// warming is non-nil until the first endpoints of an EDS cluster arrive.
+	// warmingState is non-nil until the first endpoints of an EDS cluster
+	// arrive.
 	warmingState *warmingState
 }
 
@@ -206,9 +207,10 @@ func (c *Cluster) close() {
 	c.outlierCheckPending.Store(false)
 }
 
-// sweepIdleConns closes the connections that have been idle for too long. It
-// also removes unused hosts that were created on demand for ORIGINAL_DST or
-// dynamic DNS requests. The argument interval is the time between calls.
+// closeExpiredIdleConns closes the connections that have been idle for too
+// long. It also removes unused hosts that were created on demand for
+// ORIGINAL_DST or dynamic DNS requests. The argument interval is the time
+// between calls.
 func (c *Cluster) closeExpiredIdleConns(now time.Time, interval time.Duration) {
 	v := c.snapshot.Load()
 	for _, h := range v.hosts {

@@ -118,8 +118,8 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 
 // TestEachOptionSetsOwnBindingFields covers the cluster options that tie
 // upstream connections to a server name or client address. It verifies that
-// each option by itself yields a [ConnBinding] with only the fields that the
-// option needs.
+// each option by itself yields a [ConnReuseConstraint] with only the fields
+// that the option needs.
 func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {

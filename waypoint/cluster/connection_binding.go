@@ -11,25 +11,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A ConnBinding restricts the reuse of an upstream connection to requests for
-// the same TLS server name or from the same client address. A request may use
-// only a pooled connection whose ConnBinding equals its own. For most clusters
-// the ConnBinding is nil, and all requests share connections.
+// A ConnReuseConstraint restricts the reuse of an upstream connection to
+// requests for the same TLS server name or from the same client address. A
+// request may use only a pooled connection whose ConnReuseConstraint equals its
+// own. For most clusters the ConnReuseConstraint is nil, and all requests share
+// connections.
 type ConnReuseConstraint struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
 	ServerName string
 	// SendSNI specifies that ServerName is sent as the TLS server name.
-	// VerifyName specifies that the server's certificate must match ServerName.
+	// VerifyServerName specifies that the server's certificate must match
+	// ServerName.
 	SendSNI, VerifyServerName bool
 	// ClientAddr and LocalAddr are the remote and local addresses of the
 	// downstream connection, which are sent in a PROXY protocol header.
 	ClientAddr, LocalAddr netip.AddrPort
 }
 
-// BindingForRequest returns the server name and client address that an upstream
-// connection must have in order to carry the HTTP request q. It returns nil if
-// all requests to the cluster share connections.
+// ReuseConstraintForRequest returns the server name and client address that an
+// upstream connection must have in order to carry the HTTP request q. It
+// returns nil if all requests to the cluster share connections.
 //
 // The server name is the value of the header named by override_auto_sni_header
 // if present, and otherwise the request's authority after route rewrites. The
@@ -48,11 +50,11 @@ func (c *Cluster) ReuseConstraintForRequest(q *message.Head, client, local netip
 	return newConnReuseConstraint(cfg, authority, client, local)
 }
 
-// BindingForSession returns the [ConnBinding] for a TCP session, or nil if the
-// cluster's connections are not tied to a server name or client. A session has
-// no authority, so the service's host name is used as the server name. Envoy
-// neither sends nor verifies a name in this case, so with the system roots it
-// accepts any valid certificate.
+// ReuseConstraintForTCPSession returns the [ConnReuseConstraint] for a TCP
+// session, or nil if the cluster's connections are not tied to a server name or
+// client. A session has no authority, so the service's host name is used as the
+// server name. Envoy neither sends nor verifies a name in this case, so with
+// the system roots it accepts any valid certificate.
 func (c *Cluster) ReuseConstraintForTCPSession(client, local netip.AddrPort) *ConnReuseConstraint {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -102,9 +104,9 @@ func (b *ConnReuseConstraint) clone() *ConnReuseConstraint {
 	return &own
 }
 
-// sameBinding reports whether two bindings have the same server name settings
-// and client addresses. If so, requests with these bindings may share an
-// upstream connection.
+// sameReuseConstraint reports whether two bindings have the same server name
+// settings and client addresses. If so, requests with these bindings may share
+// an upstream connection.
 func sameReuseConstraint(a, b *ConnReuseConstraint) bool {
 	return a == b || a != nil && b != nil && *a == *b
 }
@@ -141,7 +143,7 @@ func (b *ConnReuseConstraint) tlsOptions(hostname string) identity.ConnectionOpt
 	return o
 }
 
-// proxyV2Signature is the start of a version 2 PROXY protocol header.
+// proxyProtocolV2Signature is the start of a version 2 PROXY protocol header.
 const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 
 // proxyProtocolHeader returns the PROXY protocol header that passes the

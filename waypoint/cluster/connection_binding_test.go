@@ -258,10 +258,10 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// TestBindingEqualityMatchesPoolKey verifies that two [ConnBinding] values are
-// equal exactly if their pool keys are. The HTTP/1.1 pool compares the values
-// and the HTTP/2 pool compares the keys, so both must agree on which requests
-// share a connection.
+// TestBindingEqualityMatchesPoolKey verifies that two [ConnReuseConstraint]
+// values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
+// the values and the HTTP/2 pool compares the keys, so both must agree on which
+// requests share a connection.
 func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
 	all := []*ConnReuseConstraint{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},

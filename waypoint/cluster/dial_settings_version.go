@@ -10,18 +10,18 @@ import (
 // or without verifying the server's name, carries no new request, whether it
 // was idle or busy at the time of the change. Its current requests may finish,
 // unless TLS to the endpoint has been enabled or tightened. See
-// [DialGeneration.AllowsLongLivedStreams].
+// [ConnSettingsVersion.AllowsLongLivedStreams].
 
-// A DialGeneration records which version of a host's connection settings, such
-// as its TLS configuration, was used to open a connection. The version number
-// increases each time these settings change.
+// A ConnSettingsVersion records which version of a host's connection settings,
+// such as its TLS configuration, was used to open a connection. The version
+// number increases each time these settings change.
 type ConnSettingsVersion struct {
 	host          *Host
 	versionNumber uint32
 }
 
-// DialGeneration returns the current generation of the host's dial settings.
-// Call it before dialing.
+// ConnSettingsVersion returns the current generation of the host's dial
+// settings. Call it before dialing.
 func (h *Host) ConnSettingsVersion() ConnSettingsVersion {
 	return ConnSettingsVersion{h, h.connSettingsVersion.Load()}
 }
@@ -61,11 +61,11 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.closeIdleConnsLocked()
 }
 
-// isTLSTightened reports whether an update makes TLS to an endpoint stricter.
-// That is the case if the update adds TLS, changes its settings, or starts to
-// verify the server's name (sanCheckAdded). oldHops and newHops list the
-// connection layers before and after the update, and only the innermost layer
-// is compared. It returns false if TLS was removed, because there is then
+// isTLSStricterAfterUpdate reports whether an update makes TLS to an endpoint
+// stricter. That is the case if the update adds TLS, changes its settings, or
+// starts to verify the server's name (sanCheckAdded). oldHops and newHops list
+// the connection layers before and after the update, and only the innermost
+// layer is compared. It returns false if TLS was removed, because there is then
 // nothing to protect.
 func isTLSStricterAfterUpdate(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(newHops)
@@ -79,9 +79,10 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// retire closes a host that is being replaced by a new host with the same key.
-// The argument tightened indicates that TLS to the endpoint was enabled or made
-// stricter, in which case the host's long-lived streams may not continue.
+// closeForReplacement closes a host that is being replaced by a new host with
+// the same key. The argument tightened indicates that TLS to the endpoint was
+// enabled or made stricter, in which case the host's long-lived streams may not
+// continue.
 func (h *Host) closeForReplacement(tightened bool) {
 	if tightened {
 		h.minSafeConnSettingsVersion.Store(h.connSettingsVersion.Add(1))

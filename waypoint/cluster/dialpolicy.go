@@ -55,7 +55,7 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 		"GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
 }
 
-// isInterfaceAddr reports whether the given address belongs to one of this
+// isLocalInterfaceAddr reports whether the given address belongs to one of this
 // pod's network interfaces. It lists the interfaces on every call, because an
 // interface may be added later.
 func isLocalInterfaceAddr(a netip.Addr) bool {
@@ -69,8 +69,8 @@ func isLocalInterfaceAddr(a netip.Addr) bool {
 	})
 }
 
-// dialHop opens a TCP connection to the address in the argument hop. If hop has
-// several addresses, it uses the first one that is reachable. Addresses
+// dialTCPAddress opens a TCP connection to the address in the argument hop. If
+// hop has several addresses, it uses the first one that is reachable. Addresses
 // resolved from a client-chosen host name must be allowed by the [DialPolicy].
 func (m *Manager) dialTCPAddress(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
 	if !hop.ClientChosen && len(hop.FallbackAddrs) == 0 {
@@ -97,8 +97,8 @@ func (m *Manager) dialTCPAddress(ctx context.Context, hop *compiled.Hop) (c net.
 	return nil, err
 }
 
-// dialWithSplitTimeout dials address with a timeout of the time remaining in
-// ctx divided by remainingAddrs. remainingAddrs is the number of addresses
+// dialWithPerAddressTimeout dials address with a timeout of the time remaining
+// in ctx divided by remainingAddrs. remainingAddrs is the number of addresses
 // still to be tried, including this one.
 func (m *Manager) dialWithPerAddressTimeout(ctx context.Context, address string, remainingAddrs int) (net.Conn, error) {
 	if end, ok := ctx.Deadline(); ok && remainingAddrs > 1 {

@@ -17,8 +17,8 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
-// defaultDNSRefresh is Envoy's default dns_refresh_rate. It is also the delay
-// after a failed lookup, during which the previous addresses stay in use.
+// defaultDNSRefreshRate is Envoy's default dns_refresh_rate. It is also the
+// delay after a failed lookup, during which the previous addresses stay in use.
 const defaultDNSRefreshRate = 5 * time.Second
 
 // dnsLookupTimeout limits one DNS lookup. It allows the usual two attempts of
@@ -130,7 +130,7 @@ func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpo
 	}
 }
 
-// waitForFirstLookup waits, for at most the connect timeout, until a new DNS
+// waitForFirstDNSLookup waits, for at most the connect timeout, until a new DNS
 // cluster has resolved its names once. It reports whether it had to wait. This
 // keeps requests from failing just because the latest push added their cluster.
 func (c *Cluster) waitForFirstDNSLookup() bool {

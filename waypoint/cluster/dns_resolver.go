@@ -93,8 +93,8 @@ func (t *ttlRecorder) shortestTTL() time.Duration {
 	return time.Duration(t.shortestTTLSeconds) * time.Second
 }
 
-// recordMessage records the TTL of the DNS message b. It ignores messages that
-// contain no addresses, such as responses for other search domains.
+// recordResponseTTL records the TTL of the DNS message b. It ignores messages
+// that contain no addresses, such as responses for other search domains.
 func (t *ttlRecorder) recordResponseTTL(b []byte) {
 	var p dnsmessage.Parser
 	h, err := p.Start(b)

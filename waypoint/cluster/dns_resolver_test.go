@@ -112,7 +112,7 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 	}
 }
 
-// A dropFirstConn drops the first packet written to it.
+// A dropFirstPacketConn drops the first packet written to it.
 type dropFirstPacketConn struct {
 	*net.UDPConn
 	firstPacketDropped bool

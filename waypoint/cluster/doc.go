@@ -13,8 +13,8 @@
 //	tcpproxy ── Manager.Get ──► Cluster ── Pick ──► Host ── Connect ──► message.Conn
 //
 // A connection may be tied to one server name that TLS has verified, or to one
-// client named in a PROXY header. Its [ConnBinding] records this, and only
-// requests with an equal ConnBinding may use the connection.
+// client named in a PROXY header. Its [ConnReuseConstraint] records this, and
+// only requests with an equal ConnReuseConstraint may use the connection.
 //
 // Endpoints may be DNS names. dns_resolver.go performs the lookups, dns.go
 // refreshes configured names, dynamic_dns.go caches names chosen by clients,
@@ -35,7 +35,7 @@
 // recovery_probe.go detects their recovery, and http2_pool.go closes stalled
 // connections.
 //
-// Locks are acquired in this order: Manager.mu, directClusters.mu, Cluster.mu,
-// dnsCache.mu, and then Host.mu or HTTP2Pool.mu. No dial, read or write happens
-// while a lock is held.
+// Locks are acquired in this order: Manager.mu, googleGRPCClusterSet.mu,
+// Cluster.mu, dnsCache.mu, and then Host.mu or HTTP2Pool.mu. No dial, read or
+// write happens while a lock is held.
 package cluster

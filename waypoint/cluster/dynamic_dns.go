@@ -19,8 +19,8 @@ import (
 type DNSNameError struct {
 	Name string
 	Err  error
-	// IsOverflow is true if the request was rejected because the DNS cache is
-	// full or too many requests are waiting for lookups.
+	// IsDNSCacheOverflow is true if the request was rejected because the DNS
+	// cache is full or too many requests are waiting for lookups.
 	IsDNSCacheOverflow bool
 }
 
@@ -143,8 +143,8 @@ func (n *dnsCache) hosts() []*Host {
 	return hosts
 }
 
-// entryLocked returns the cache entry for host and port, creating it if
-// necessary. The caller must hold n.mu.
+// getOrCreateEntryLocked returns the cache entry for host and port, creating it
+// if necessary. The caller must hold n.mu.
 func (n *dnsCache) getOrCreateEntryLocked(host string, port uint16) (*dnsCacheEntry, error) {
 	key := host + ":" + strconv.Itoa(int(port))
 	if e := n.entries[key]; e != nil {
@@ -249,8 +249,8 @@ func matchesWildcard(wildcard, host string) bool {
 	return wildcard == "" || strings.EqualFold(wildcard, host)
 }
 
-// sweep closes idle connections and removes the DNS names that no client has
-// requested within the cache's configured expiry time.
+// removeIdleConnsAndEntries closes idle connections and removes the DNS names
+// that no client has requested within the cache's configured expiry time.
 func (n *dnsCache) removeIdleConnsAndEntries(now time.Time, interval time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -24,9 +24,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A fakeNode simulates a Kubernetes node in memory, on a fake clock. Its pods
-// are reached through HBONE tunnels and serve both HTTP/1.1 and HTTP/2. It also
-// holds a cluster named "c" whose endpoints are these pods.
+// A fakeKubernetesNode simulates a Kubernetes node in memory, on a fake clock.
+// Its pods are reached through HBONE tunnels and serve both HTTP/1.1 and
+// HTTP/2. It also holds a cluster named "c" whose endpoints are these pods.
 type fakeKubernetesNode struct {
 	t         *testing.T
 	manager   *Manager
@@ -42,7 +42,7 @@ type fakeKubernetesNode struct {
 	tunnels              []*podTunnel
 }
 
-// A podTunnel is a tunnel to a pod, as seen by the fakeNode.
+// A podTunnel is a tunnel to a pod, as seen by the fakeKubernetesNode.
 type podTunnel struct {
 	message.Conn
 	connectRequest   message.Head // the CONNECT request
@@ -54,17 +54,17 @@ var unlimitedCircuitBreakers = compiled.CircuitBreakers{
 	MaxRetries: noCircuitBreakerLimit,
 }
 
-// podEndpoint returns the endpoint of the fakeNode's nth pod, with extraHops as
-// additional connection layers.
+// podEndpoint returns the endpoint of the fakeKubernetesNode's nth pod, with
+// extraHops as additional connection layers.
 func podEndpoint(n int, extraHops ...compiled.Hop) *compiled.Endpoint {
 	e := newTestEndpoint(fmt.Sprintf("10.0.0.%d:80", n), 1, 0, 0)
 	e.Hops = append([]compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Key}}}, extraHops...)
 	return e
 }
 
-// withFakeNode calls the given function with a fakeNode whose cluster has the
-// configuration cfg, and one pod by default. Afterward, it verifies that no
-// connection is still counted.
+// withFakeNode calls the given function with a fakeKubernetesNode whose cluster
+// has the configuration cfg, and one pod by default. Afterward, it verifies
+// that no connection is still counted.
 func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesNode, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -169,8 +169,8 @@ func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
 	_ = v.Close()
 }
 
-// paddingByPath holds a header value that makes the response headers large, by
-// request path.
+// responseHeaderPaddingByPath holds a header value that makes the response
+// headers large, by request path.
 var responseHeaderPaddingByPath = map[string]string{"/long": strings.Repeat("x", 20000)}
 
 // servePod serves HTTP on the tunnel v. Each response carries the connection's
@@ -213,7 +213,8 @@ func (f *fakeKubernetesNode) servePod(v *podTunnel, number int) error {
 	}
 }
 
-// acquireLease acquires a stream to h for a downstream HTTP/1.1 request.
+// acquireUpstreamStream acquires a stream to h for a downstream HTTP/1.1
+// request.
 func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnReuseConstraint) *StreamLease {
 	f.t.Helper()
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
@@ -226,9 +227,9 @@ func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnReuseConstrai
 	return &l
 }
 
-// sendAndRelease sends a request for path on the upstream stream l and then
-// releases the stream. It returns the sequence number that the fake pod gave
-// the connection, or the error text.
+// sendRequestAndReleaseStream sends a request for path on the upstream stream l
+// and then releases the stream. It returns the sequence number that the fake
+// pod gave the connection, or the error text.
 func sendRequestAndReleaseStream(l *StreamLease, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}

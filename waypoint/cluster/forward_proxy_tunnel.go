@@ -14,9 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Tunnel is like [Host.Connect] for an endpoint that is a forward proxy. It
-// sends the CONNECT or POST request t and returns the tunnel once the proxy has
-// responded with a 2xx status. The cluster's connect timeout limits the wait.
+// OpenForwardProxyTunnel is like [Host.Connect] for an endpoint that is a
+// forward proxy. It sends the CONNECT or POST request t and returns the tunnel
+// once the proxy has responded with a 2xx status. The cluster's connect timeout
+// limits the wait.
 //
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
@@ -42,7 +43,7 @@ func (h *Host) OpenForwardProxyTunnel(
 	}
 }
 
-// tunnelHTTP2 opens the tunnel as a stream of a pooled connection.
+// openHTTP2Tunnel opens the tunnel as a stream of a pooled connection.
 func (h *Host) openHTTP2Tunnel(
 	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
 ) (message.Conn, error) {
@@ -67,7 +68,7 @@ func (h *Host) openHTTP2Tunnel(
 	}
 }
 
-// tunnelHTTP1 opens the tunnel on a new connection.
+// openHTTP1Tunnel opens the tunnel on a new connection.
 func (h *Host) openHTTP1Tunnel(
 	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
 ) (message.Conn, error) {
@@ -90,8 +91,8 @@ func (h *Host) openHTTP1Tunnel(
 	return &http1Tunnel{Stream: stream, conn: conn}, nil
 }
 
-// requestTunnel sends the request that opens a tunnel and reads the response
-// headers.
+// sendTunnelRequest sends the request that opens a tunnel and reads the
+// response headers.
 func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 	head := message.Head{Method: http.MethodConnect, Authority: t.Authority}
 	if t.UsePost {

@@ -10,16 +10,16 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
-// directClusters holds the clusters for servers that filters specify by address
-// (google_grpc) instead of by cluster name. They are kept separate from the
-// configured clusters, so that no route or script can refer to them.
+// googleGRPCClusterSet holds the clusters for servers that filters specify by
+// address (google_grpc) instead of by cluster name. They are kept separate from
+// the configured clusters, so that no route or script can refer to them.
 type googleGRPCClusterSet struct {
 	mu       sync.Mutex
 	byTarget map[GoogleGRPCTarget]*googleGRPCCluster
 	closed   bool
 }
 
-// A DirectTarget is the address of a plaintext HTTP/2 server.
+// A GoogleGRPCTarget is the address of a plaintext HTTP/2 server.
 type GoogleGRPCTarget struct {
 	Host string // a DNS name or an IP address
 	Port uint16
@@ -31,12 +31,12 @@ type googleGRPCCluster struct {
 	idleTime       time.Duration
 }
 
-// directClusterTTL is how long the proxy keeps an unused cluster that it
+// googleGRPCClusterTTL is how long the proxy keeps an unused cluster that it
 // created for a filter's google_grpc address. The cluster must expire because
 // the filter may have been removed. Its DNS name is refreshed until then.
 const googleGRPCClusterTTL = 5 * time.Minute
 
-// DirectCluster returns the cluster for a server that the configuration
+// GoogleGRPCCluster returns the cluster for a server that the configuration
 // specifies by address, creating it if necessary. Like a gRPC channel, the
 // cluster has no circuit breakers. name is used in logs.
 func (m *Manager) GoogleGRPCCluster(name string, to GoogleGRPCTarget) *Cluster {
@@ -77,8 +77,9 @@ func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 	return c
 }
 
-// sweep closes idle connections and removes the clusters that have been unused
-// for directClusterTTL. It is called once per interval.
+// removeIdleConnsAndClusters closes idle connections and removes the clusters
+// that have been unused for googleGRPCClusterTTL. It is called once per
+// interval.
 func (d *googleGRPCClusterSet) removeIdleConnsAndClusters(now time.Time, interval time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -135,8 +135,8 @@ func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 	})
 }
 
-// A grownWindowConn simulates a tunnel whose receive window has grown for a
-// large body.
+// An enlargedReceiveWindowConn simulates a tunnel whose receive window has
+// grown for a large body.
 type enlargedReceiveWindowConn struct{ message.Conn }
 
 func (enlargedReceiveWindowConn) WindowGrowthBytes() int64 { return 1 }

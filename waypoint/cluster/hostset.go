@@ -14,10 +14,10 @@ type hostSet struct {
 	totalWeight       uint64
 	cumulativeWeights []uint64 // prefix sums of the hosts' weights
 	weightGCD         uint64   // greatest common divisor of the weights
-	// newestHostAt is the time at which the most recent host joined the
+	// newestHostAddedAt is the time at which the most recent host joined the
 	// cluster.
 	newestHostAddedAt time.Time
-	// loadWeights is set only if the cluster balances by load reports.
+	// loadReportWeights is set only if the cluster balances by load reports.
 	loadReportWeights *loadReportWeightCache
 }
 
@@ -43,10 +43,10 @@ func (g *hostSet) pickRandom() *Host {
 	return g.hostAtCumulativeWeight(rand.Uint64N(g.totalWeight))
 }
 
-// hostAtWeight maps x to a host for weighted selection. The numbers from 0 to
-// g.totalWeight-1 are divided into consecutive ranges, one per host and as long
-// as its weight. It returns the host whose range contains x, which must be less
-// than g.totalWeight.
+// hostAtCumulativeWeight maps x to a host for weighted selection. The numbers
+// from 0 to g.totalWeight-1 are divided into consecutive ranges, one per host
+// and as long as its weight. It returns the host whose range contains x, which
+// must be less than g.totalWeight.
 func (g *hostSet) hostAtCumulativeWeight(x uint64) *Host {
 	i, found := slices.BinarySearch(g.cumulativeWeights, x)
 	if found { // x is the start of the next host's range

@@ -51,9 +51,10 @@ type poolConn struct {
 	connTelemetry *telemetry.UpstreamConn
 }
 
-// maxExcessResets is the number by which reset streams may outnumber completed
-// streams on an HTTP/2 connection. Beyond it, the pool opens no new streams on
-// the connection. Streams that are already open may still be reset.
+// maxResetsOverCompletedStreams is the number by which reset streams may
+// outnumber completed streams on an HTTP/2 connection. Beyond it, the pool
+// opens no new streams on the connection. Streams that are already open may
+// still be reset.
 //
 // Peers close a connection that has too many resets (CVE-2023-44487; the limit
 // is 500 in Envoy and in this proxy), which fails all requests on it. A client
@@ -67,11 +68,12 @@ const maxResetsOverCompletedStreams = 200
 type streamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
 	resetsOverCompletedStreams     int64
-	exceededResetLimit             bool // exceeded maxExcessResets; now draining
+	exceededResetLimit             bool // exceeded maxResetsOverCompletedStreams; now draining
 }
 
-// updateAndCheckLimit records the new totals of reset and completed streams,
-// and reports whether resets exceed completions by more than maxExcessResets.
+// updateAndCheckResetLimit records the new totals of reset and completed
+// streams, and reports whether resets exceed completions by more than
+// maxResetsOverCompletedStreams.
 func (w *streamResetTracker) updateAndCheckResetLimit(resets, completed int64) bool {
 	w.resetsOverCompletedStreams = max(0,
 		w.resetsOverCompletedStreams+resets-w.resetStreams-(completed-w.completedStreams))
@@ -79,7 +81,7 @@ func (w *streamResetTracker) updateAndCheckResetLimit(resets, completed int64) b
 	return w.resetsOverCompletedStreams > maxResetsOverCompletedStreams
 }
 
-// retireIfTooManyResets reports whether the connection has had too many resets
+// drainIfTooManyResets reports whether the connection has had too many resets
 // and, if so, starts draining it. active is its number of open streams.
 func (c *poolConn) drainIfTooManyResets(active int) bool {
 	if c.resetTracker.exceededResetLimit {
@@ -299,9 +301,9 @@ func (p *HTTP2Pool) removeConn(key string, c *poolConn) {
 	p.removeGroupIfEmptyLocked(key, g)
 }
 
-// removeIfEmptyLocked removes g from the pool if it has no connections, dials
-// or waiters. No periodic sweep is needed, because idle connections close on
-// their own timeout. The caller must hold p.mu.
+// removeGroupIfEmptyLocked removes g from the pool if it has no connections,
+// dials or waiters. No periodic sweep is needed, because idle connections close
+// on their own timeout. The caller must hold p.mu.
 func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *connGroup) {
 	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.connGroupsByPoolKey[key] == g {
 		delete(p.connGroupsByPoolKey, key)
@@ -393,9 +395,9 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	return g.allConnsIgnorePings()
 }
 
-// isGroupStalled reports whether the pool has connections with the given key,
-// and none of them has received any data in the second or more since it was
-// sent a PING.
+// allConnsIgnorePings reports whether the pool has connections with the given
+// key, and none of them has received any data in the second or more since it
+// was sent a PING.
 func (p *HTTP2Pool) allConnsIgnorePings(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -412,9 +414,10 @@ func (g *connGroup) allConnsIgnorePings() bool {
 	return len(g.conns) > 0
 }
 
-// checkPings runs on every liveness tick and closes connections that have not
-// responded to a PING within pingTimeoutTicks. Any received data counts as a
-// response, because the acknowledgment may be queued behind a large download.
+// closeConnsOnPingTimeout runs on every liveness tick and closes connections
+// that have not responded to a PING within pingTimeoutTicks. Any received data
+// counts as a response, because the acknowledgment may be queued behind a large
+// download.
 func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 	p.mu.Lock()
 	var timedOut []*poolConn

@@ -16,8 +16,8 @@ func makeEndpoints(n int) []*compiled.Endpoint {
 	return out
 }
 
-// pickByHashes picks a host for each of n hashes and returns the host keys by
-// hash.
+// pickHostForEachHash picks a host for each of n hashes and returns the host
+// keys by hash.
 func pickHostForEachHash(t *testing.T, c *Cluster, n int) map[uint64]string {
 	t.Helper()
 	out := map[uint64]string{}

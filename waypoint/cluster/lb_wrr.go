@@ -74,18 +74,18 @@ func (r *hostLoadWeight) validWeight(now int64, cfg *compiled.LoadReportConfig) 
 	return r.weight.Load(), true
 }
 
-// loadWeights caches the load-based weights of the hosts in a hostSet. The
-// first pick after nextUpdateAt recomputes them.
+// loadReportWeightCache caches the load-based weights of the hosts in a
+// hostSet. The first pick after nextUpdateAt recomputes them.
 type loadReportWeightCache struct {
 	nextUpdateAt atomic.Int64
 	weights      atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
 
-// pickByLoad picks a host with the scheduler of gRPC's weighted_round_robin
-// (gRFC A58). It cycles through the hosts, and each host accepts an evenly
-// spread fraction of its turns that equals its weight divided by the highest
-// weight. The host with the highest weight accepts every turn, so a pick
-// examines each host at most once.
+// pickByLoadReportWeight picks a host with the scheduler of gRPC's
+// weighted_round_robin (gRFC A58). It cycles through the hosts, and each host
+// accepts an evenly spread fraction of its turns that equals its weight divided
+// by the highest weight. The host with the highest weight accepts every turn,
+// so a pick examines each host at most once.
 func (l *hostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
 	if due := l.loadReportWeights.nextUpdateAt.Load(); now >= due &&

@@ -48,9 +48,9 @@ func (s Liveness) String() string {
 // outlier detection or count it as a retry.
 var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoints are available")
 
-// MaxHostRepicks is the number of times that a request should pick another host
-// after [ErrHostUnreachable]. If half of the endpoints are unreachable, one
-// request in a thousand reaches this limit.
+// MaxHostReselections is the number of times that a request should pick another
+// host after [ErrHostUnreachable]. If half of the endpoints are unreachable,
+// one request in a thousand reaches this limit.
 const MaxHostReselections = 10
 
 // livenessState holds the data with which the proxy detects that one host has
@@ -62,14 +62,15 @@ type livenessState struct {
 	pendingDials            dialTracker
 	connectedSinceLastCheck atomic.Bool         // a dial succeeded since the last tick
 	previousObservation     livenessObservation // used only by the liveness check
-	// probe is used only by the liveness check, except for its atomic fields.
+	// recoveryProbe is used only by the liveness check, except for its atomic
+	// fields.
 	recoveryProbe recoveryProbe
 }
 
 // Liveness returns the host's current liveness state.
 func (h *Host) Liveness() Liveness { return Liveness(h.liveness.liveness.Load()) }
 
-// IsAvoidedByLB reports whether the load balancer skips the host because it is
+// IsSkippedByLB reports whether the load balancer skips the host because it is
 // unreachable or unresponsive.
 func (h *Host) IsSkippedByLB() bool { return h.liveness.skippedByLB.Load() }
 
@@ -129,8 +130,8 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	}
 }
 
-// markAvoidedHosts decides which of the unreachable or unresponsive hosts the
-// load balancer skips. By default, it skips all of them. If
+// markHostsSkippedByLB decides which of the unreachable or unresponsive hosts
+// the load balancer skips. By default, it skips all of them. If
 // max_ejection_percent is set explicitly, skipped hosts and hosts ejected by
 // outlier detection together must stay within it; the argument ejected is the
 // number of the latter. If no responsive host remains, no host is skipped,
@@ -194,10 +195,10 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	return c.cancelCause
 }
 
-// ageAttempts adds one tick of the liveness check (250 ms) to the age of each
-// pending connection attempt. It reports whether the host looks unreachable: an
-// attempt has been pending for more than graceTicks, or has failed without a
-// response since the last tick.
+// incrementAttemptAges adds one tick of the liveness check (250 ms) to the age
+// of each pending connection attempt. It reports whether the host looks
+// unreachable: an attempt has been pending for more than graceTicks, or has
+// failed without a response since the last tick.
 func (l *dialTracker) incrementAttemptAges(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -39,8 +39,8 @@ const (
 	// maxResponseGraceTicks caps the extra time that a host gets before it is
 	// marked as unresponsive again after it turned out to be merely slow.
 	maxResponseGraceTicks = 5 * livenessTicksPerSecond
-	// minIgnoredRequests is the minimum number of requests without a response
-	// before a host can be marked as unresponsive.
+	// minRequestsWithoutResponse is the minimum number of requests without a
+	// response before a host can be marked as unresponsive.
 	minRequestsWithoutResponse = 3
 )
 
@@ -105,8 +105,8 @@ func (m *Manager) checkLiveness() {
 	}
 }
 
-// isBusy reports whether the cluster has requests or connection attempts in
-// flight.
+// hasRequestsOrDialsInFlight reports whether the cluster has requests or
+// connection attempts in flight.
 func (c *Cluster) hasRequestsOrDialsInFlight() bool {
 	return c.Stats.RequestsActive.Load() > 0 || c.activeDials.Load() > 0
 }
@@ -123,13 +123,17 @@ func (f requestCounts) sub(g requestCounts) requestCounts {
 // earlier runs of the periodic liveness check. Each run compares the host's
 // current counters with them to detect that the host has stopped responding.
 type livenessObservation struct {
-	requestCounts                                                 // at the last tick
-	activeRequests             int64                              // requests in flight at the last tick
-	startedRequestsByTick      [livenessTicksPerSecond + 1]uint64 // started count per tick, latest first
-	initialized                bool                               // at least one tick has run
-	requestCountAtLastResponse uint64                             // the Host's value at the last tick
-	respondedInLastTick        bool                               // responded between the last two ticks
-	ticksSinceResponse         int
+	requestCounts // at the last tick
+	// Requests in flight at the last tick.
+	activeRequests int64
+	// Started count per tick, latest first.
+	startedRequestsByTick [livenessTicksPerSecond + 1]uint64
+	initialized           bool // at least one tick has run
+	// The Host's value at the last tick.
+	requestCountAtLastResponse uint64
+	// Responded between the last two ticks.
+	respondedInLastTick bool
+	ticksSinceResponse  int
 	// responseGraceTicks is the minimum ticksSinceResponse before the host can
 	// be marked as unresponsive. Zero means the default of one second.
 	responseGraceTicks       int
@@ -199,9 +203,9 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// halveGracePeriods halves the extra time that the liveness check allows for
-// responses and dials after it has found them to be slow. It is called once a
-// minute.
+// halveLivenessGracePeriods halves the extra time that the liveness check
+// allows for responses and dials after it has found them to be slow. It is
+// called once a minute.
 func (c *Cluster) halveLivenessGracePeriods(v *clusterSnapshot) {
 	if n := c.dialTimeAllowanceTicks.Load(); n > 0 {
 		c.dialTimeAllowanceTicks.Store(n / 2)

@@ -102,8 +102,8 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 	})
 }
 
-// sendPickedRequest picks a host and sends it a request, as package exchange
-// does. The request times out after 20 seconds.
+// pickHostAndSendRequest picks a host and sends it a request, as package
+// exchange does. The request times out after 20 seconds.
 func pickHostAndSendRequest(c *Cluster, path string) (*Host, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()

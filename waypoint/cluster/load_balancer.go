@@ -17,19 +17,20 @@ type PickContext struct {
 	// OriginalDst is the tunnel's destination. It is used by ORIGINAL_DST
 	// clusters.
 	OriginalDst netip.AddrPort
-	// DynamicHost is the host that the client requested, taken from the
+	// DynamicDNSHost is the host that the client requested, taken from the
 	// request's authority or the session's SNI. It is used by clusters whose
-	// endpoints are DNS names chosen by clients. DynamicPort applies if
-	// DynamicHost has no port; zero means the cluster's configured port.
+	// endpoints are DNS names chosen by clients. DynamicDNSPort applies if
+	// DynamicDNSHost has no port; zero means the cluster's configured port.
 	DynamicDNSHost string
 	DynamicDNSPort uint16
-	// SkipHosts lists the hosts used by earlier attempts of the same request
-	// (the previous_hosts retry predicate). Pick chooses again up to
+	// PreviouslyTriedHosts lists the hosts used by earlier attempts of the same
+	// request (the previous_hosts retry predicate). Pick chooses again up to
 	// SkipAttempts times to avoid them, and then accepts any host.
 	PreviouslyTriedHosts []*Host
 	SkipAttempts         int
-	// SkipPriorities is a bit mask of priorities to exclude, as long as another
-	// priority has a usable host (the previous_priorities retry priority).
+	// ExcludedPriorityMask is a bit mask of priorities to exclude, as long as
+	// another priority has a usable host (the previous_priorities retry
+	// priority).
 	ExcludedPriorityMask uint16
 	// Hash is the request's hash (route.Forward.Hash) for RING_HASH and MAGLEV.
 	// If HasHash is false, these policies pick at random.
@@ -41,7 +42,7 @@ type PickContext struct {
 // a 503 with the response flag UH.
 var ErrNoHealthyHost = errors.New("no healthy upstream")
 
-// Pick chooses a host. It selects a priority, then a locality if
+// PickHost chooses a host. It selects a priority, then a locality if
 // LB.LocalityWeighted is set, and then a host by the cluster's policy:
 //   - LEAST_REQUEST is described in lb_leastrequest.go.
 //   - ROUND_ROBIN takes the hosts in turn, in proportion to their weights.
@@ -150,9 +151,9 @@ func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *
 	return nil
 }
 
-// pickByPolicy picks a host from the priority levels of v with the cluster's
-// load balancing policy. The host may have been ejected since the levels were
-// built. It returns nil if there is no host.
+// pickHostByLBPolicy picks a host from the priority levels of v with the
+// cluster's load balancing policy. The host may have been ejected since the
+// levels were built. It returns nil if there is no host.
 func (c *Cluster) pickHostByLBPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RingHash, compiled.Maglev:

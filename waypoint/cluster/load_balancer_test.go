@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// endpointsFromLayout builds test endpoints from a string such as "++- +",
-// which has one space-separated word per priority level. In a word, "+" is a
-// healthy endpoint, "-" an unhealthy one and "d" a degraded one. "." is an
+// endpointsFromHealthPattern builds test endpoints from a string such as "++-
+// +", which has one space-separated word per priority level. In a word, "+" is
+// a healthy endpoint, "-" an unhealthy one and "d" a degraded one. "." is an
 // empty priority level.
 func endpointsFromHealthPattern(priorities string) (all []*compiled.Endpoint) {
 	for p, word := range strings.Fields(priorities) {

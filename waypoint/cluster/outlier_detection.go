@@ -9,31 +9,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// An Outcome is the result of a request, or of connecting a TCP session, as
-// seen by outlier detection.
+// An OutlierOutcome is the result of a request, or of connecting a TCP session,
+// as seen by outlier detection.
 type OutlierOutcome uint8
 
-// These are the values of [Outcome]. Succeeded, ServerError and GatewayError
-// describe a response from the endpoint. The others describe events that the
-// proxy observed on the connection, which Envoy calls local origin.
+// These are the values of [OutlierOutcome]. Succeeded, OutcomeServerError and
+// OutcomeGatewayError describe a response from the endpoint. The others
+// describe events that the proxy observed on the connection, which Envoy calls
+// local origin.
 const (
-	// Succeeded is a response with a status below 500.
+	// OutcomeSucceeded is a response with a status below 500.
 	OutcomeSucceeded OutlierOutcome = iota
-	// ServerError is a response with a status of 500 or above that is not a
-	// GatewayError.
+	// OutcomeServerError is a response with a status of 500 or above that is
+	// not a OutcomeGatewayError.
 	OutcomeServerError
-	// GatewayError is a response with the status 502, 503 or 504.
+	// OutcomeGatewayError is a response with the status 502, 503 or 504.
 	OutcomeGatewayError
-	// Connected means that a connection for an HTTP request was established and
-	// the response is pending.
+	// OutcomeConnected means that a connection for an HTTP request was
+	// established and the response is pending.
 	OutcomeConnected
-	// SessionConnected means that a connection for a TCP session was
+	// OutcomeTCPSessionConnected means that a connection for a TCP session was
 	// established. No further outcome follows.
 	OutcomeTCPSessionConnected
-	// ConnectFailed means that no connection was established, or that it was
-	// reset before the response.
+	// OutcomeConnectFailed means that no connection was established, or that it
+	// was reset before the response.
 	OutcomeConnectFailed
-	// TimedOut means that no response arrived in time.
+	// OutcomeTimedOut means that no response arrived in time.
 	OutcomeTimedOut
 )
 
@@ -144,9 +145,9 @@ func resetCounter(n *atomic.Uint32) {
 	}
 }
 
-// recordFailure increments the consecutive failure counter n. When n reaches
-// limit, it ejects the host with the probability enforcePercent. A limit of 0
-// disables the check.
+// recordConsecutiveFailure increments the consecutive failure counter n. When n
+// reaches limit, it ejects the host with the probability enforcePercent. A
+// limit of 0 disables the check.
 func (h *Host) recordConsecutiveFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
 	if limit == 0 || n.Add(1) != limit {
 		return
@@ -178,9 +179,9 @@ func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 	return c.hosts[h.EndpointKey] == h
 }
 
-// outlierHostsLocked returns the hosts that outlier detection applies to. The
-// names of a DYNAMIC_DNS cluster are added and removed without a new snapshot,
-// so for such a cluster it also recounts the ejected hosts.
+// outlierDetectionHostsLocked returns the hosts that outlier detection applies
+// to. The names of a DYNAMIC_DNS cluster are added and removed without a new
+// snapshot, so for such a cluster it also recounts the ejected hosts.
 func (c *Cluster) outlierDetectionHostsLocked(v *clusterSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
@@ -292,7 +293,7 @@ func (t *outcomeCounts) add(failed bool) {
 	}
 }
 
-// countOutcome records o for failure percentage ejection. With
+// countForFailurePercentage records o for failure percentage ejection. With
 // split_external_local_origin_errors, connection attempts are counted
 // separately from responses.
 func (h *Host) countForFailurePercentage(o OutlierOutcome) {

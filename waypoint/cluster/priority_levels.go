@@ -16,15 +16,16 @@ type priorityLevel struct {
 	hostCount         int
 	drainingHostCount int // not counted in total, because they have not failed
 	inPanicMode       bool
-	// trafficCapacity is the fraction of all traffic that the level can accept.
+	// maxTrafficFraction is the fraction of all traffic that the level can
+	// accept.
 	maxTrafficFraction float64
 	// localities is set if a locality is picked before a host
 	// (LB.LocalityWeighted). totalLocalityWeight is the sum of their effective
 	// weights.
 	localities          []localityHosts
 	totalLocalityWeight float64
-	// hashTable is set for the hashing policies. It builds the table on its
-	// first call.
+	// lazyConsistentHashTable is set for the hashing policies. It builds the
+	// table on its first call.
 	lazyConsistentHashTable func() consistentHashTable
 }
 
@@ -42,8 +43,8 @@ type localityHosts struct {
 // of its traffic until less than 1/1.4 of its hosts are healthy.
 const overprovisioningFactor = 1.4
 
-// buildLevelsLocked groups hosts by priority and omits those that must not be
-// picked. The caller must hold c.mu.
+// buildPriorityLevelsLocked groups hosts by priority and omits those that must
+// not be picked. The caller must hold c.mu.
 func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []priorityLevel {
 	c.pendingEjections.Store(0)
 	markHostsSkippedByLB(hosts, c.ejectedHostCount, cfg.Outlier)
@@ -163,11 +164,11 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	}
 }
 
-// hashFractions returns the fraction of the consistent hash table that each
-// host of the priority level gets. With locality weighting, the table is first
-// divided among the localities and then among their hosts. As in Envoy, a
-// locality's fraction does not shrink when its hosts fail; its remaining hosts
-// take over their part.
+// hashTableFractionsByHost returns the fraction of the consistent hash table
+// that each host of the priority level gets. With locality weighting, the table
+// is first divided among the localities and then among their hosts. As in
+// Envoy, a locality's fraction does not shrink when its hosts fail; its
+// remaining hosts take over their part.
 func (l *priorityLevel) hashTableFractionsByHost() []hostHashFraction {
 	if len(l.localities) == 0 {
 		return l.appendHashFractions(nil, 1)
@@ -213,16 +214,16 @@ func (l *priorityLevel) pickLocality() *hostSet {
 // Building the priority levels of a large cluster takes about a millisecond,
 // and when a zone fails, its endpoints are ejected one by one. In a cluster of
 // at least largeClusterSize hosts, ejections are therefore batched for
-// levelRebuildDelay. In the meantime, a pick that hits an ejected host draws
-// again, and forces a rebuild if that keeps happening.
+// priorityLevelRebuildDelay. In the meantime, a pick that hits an ejected host
+// draws again, and forces a rebuild if that keeps happening.
 const (
 	largeClusterSize          = 500 // in hosts
 	priorityLevelRebuildDelay = 100 * time.Millisecond
 )
 
 // onEjectedLocked updates the priority levels after a host was ejected. It
-// rebuilds them immediately in a small cluster, and after levelRebuildDelay in
-// a large one. The caller must hold c.mu.
+// rebuilds them immediately in a small cluster, and after
+// priorityLevelRebuildDelay in a large one. The caller must hold c.mu.
 func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
 		c.rebuildPriorityLevelsLocked()
@@ -248,8 +249,8 @@ func (c *Cluster) pickNonEjectedHost(v *clusterSnapshot, p *PickContext, attempt
 	return h
 }
 
-// rebuildLevelsIfStale rebuilds the load balancer's priority levels if outlier
-// detection has ejected hosts since they were last built.
+// rebuildPriorityLevelsIfStale rebuilds the load balancer's priority levels if
+// outlier detection has ejected hosts since they were last built.
 func (c *Cluster) rebuildPriorityLevelsIfStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -258,8 +259,8 @@ func (c *Cluster) rebuildPriorityLevelsIfStale() {
 	}
 }
 
-// rebuildLevelsLocked installs a snapshot whose priority levels reflect the
-// hosts' current health. The caller must hold c.mu.
+// rebuildPriorityLevelsLocked installs a snapshot whose priority levels reflect
+// the hosts' current health. The caller must hold c.mu.
 func (c *Cluster) rebuildPriorityLevelsLocked() {
 	v := *c.snapshot.Load()
 	v.priorityLevels = c.buildPriorityLevelsLocked(v.hosts, v.cfg)

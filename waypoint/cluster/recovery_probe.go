@@ -18,12 +18,12 @@ import (
 // pending at the host, its response serves as the probe. Otherwise, a client's
 // request is occasionally sent there as a trial.
 type recoveryProbe struct {
-	// ticksUntilNext counts down to the next probe, and backoffTicks is the
-	// delay between that probe and the one after it.
+	// ticksUntilNextProbe counts down to the next probe, and backoffTicks is
+	// the delay between that probe and the one after it.
 	ticksUntilNextProbe, backoffTicks int
-	// stateAfterConnect is the state to which the host returns when it accepts
-	// a connection. That is not always Responsive, because a hung process
-	// accepts connections until its backlog is full.
+	// livenessAfterConnect is the state to which the host returns when it
+	// accepts a connection. That is not always Responsive, because a hung
+	// process accepts connections until its backlog is full.
 	livenessAfterConnect Liveness
 
 	inFlight atomic.Bool

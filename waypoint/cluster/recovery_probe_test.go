@@ -93,8 +93,9 @@ func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
 	return dialed, log
 }
 
-// timeUntilLiveness advances the clock tick by tick until the first endpoint is
-// in state s, and returns the elapsed time. It stops after a minute.
+// advanceUntilLivenessState advances the clock tick by tick until the first
+// endpoint is in state s, and returns the elapsed time. It stops after a
+// minute.
 func (w *livenessFixture) advanceUntilLivenessState(s Liveness) (d time.Duration) {
 	for synctest.Wait(); w.hostUnderTest.Liveness() != s && d < time.Minute; synctest.Wait() {
 		time.Sleep(livenessTickInterval)
@@ -274,9 +275,9 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 		})
 }
 
-// simulateIgnoredRequests starts requests on the first endpoint that never get
-// a response. The other endpoint responds to some requests and leaves others
-// waiting.
+// simulateRequestsWithoutResponse starts requests on the first endpoint that
+// never get a response. The other endpoint responds to some requests and leaves
+// others waiting.
 func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
 	w.healthyHost.BeginRequest() // so that the check observes both hosts
 	time.Sleep(2 * time.Second)

@@ -15,11 +15,11 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A Checker validates serialized xDS resources and reports the errors for which
-// Envoy would reject them. It remembers which parts of a resource, such as
-// filter chains, it has found valid, and skips them next time. With 10,000
-// Services, one listener has 10,000 chains that differ mainly in their routes,
-// and a push usually changes only one.
+// A ResourceValidator validates serialized xDS resources and reports the errors
+// for which Envoy would reject them. It remembers which parts of a resource,
+// such as filter chains, it has found valid, and skips them next time. With
+// 10,000 Services, one listener has 10,000 chains that differ mainly in their
+// routes, and a push usually changes only one.
 //
 // Parts are cached by a hash of their bytes (maphash with a per-process seed),
 // and a part with a cached hash is not validated again. This is safe because
@@ -30,14 +30,14 @@ import (
 // A Checker is not safe for concurrent use.
 type ResourceValidator struct {
 	hashSeed maphash.Seed
-	// recentValidHashes and olderValidHashes are the two generations of the
-	// cache of valid parts.
+	// recentValidConfigHashes and olderValidConfigHashes are the two
+	// generations of the cache of valid parts.
 	recentValidConfigHashes, olderValidConfigHashes map[uint64]struct{}
 	typeCanContainAnyOrRegex                        map[protoreflect.FullName]bool
 	protoFieldSplitter
 }
 
-// NewChecker returns a Checker with an empty cache.
+// NewResourceValidator returns a Checker with an empty cache.
 func NewResourceValidator() *ResourceValidator {
 	return &ResourceValidator{
 		hashSeed: maphash.MakeSeed(), recentValidConfigHashes: map[uint64]struct{}{},
@@ -45,10 +45,10 @@ func NewResourceValidator() *ResourceValidator {
 	}
 }
 
-// maxValidHashes limits the Checker's cache of configuration parts, such as
-// filter chains, that are known to be valid. The cache consists of a recent and
-// an older set of hashes, and this is the capacity of each. A mesh of 10,000
-// Services has 30,000 parts.
+// maxValidationCacheEntries limits the Checker's cache of configuration parts,
+// such as filter chains, that are known to be valid. The cache consists of a
+// recent and an older set of hashes, and this is the capacity of each. A mesh
+// of 10,000 Services has 30,000 parts.
 const maxValidationCacheEntries = 1 << 17
 
 func (c *ResourceValidator) hash(kind byte, parts ...[]byte) uint64 {
@@ -105,8 +105,8 @@ const (
 
 var errUnsupportedType = errors.New("unsupported resource type")
 
-// chainErrors returns the errors that a Checker found in individual filter
-// chains of the listener r.
+// filterChainValidationErrors returns the errors that a Checker found in
+// individual filter chains of the listener r.
 func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	if r.lazyListener != nil {
 		for i := range r.lazyListener.chains {
@@ -117,9 +117,9 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	return problems
 }
 
-// Accept validates the resource r, which replaces the previously accepted
-// version old. old is the zero Resource if there is none. Accept returns either
-// the resource to pass to the compiler or the validation errors.
+// ValidateUpdate validates the resource r, which replaces the previously
+// accepted version old. old is the zero Resource if there is none. Accept
+// returns either the resource to pass to the compiler or the validation errors.
 //
 // A listener is accepted even if some of its filter chains are invalid. The
 // compiler makes only those chains fail closed, so that the other chains become

@@ -34,9 +34,9 @@ type chainWarmingState struct {
 	previousChain *compiled.Chain
 }
 
-// startWarming marks the newly compiled filter chain ch as warming if it needs
-// a resource that has not arrived, such as an extension config. The argument
-// last is the previous version of the chain, or nil.
+// startChainWarming marks the newly compiled filter chain ch as warming if it
+// needs a resource that has not arrived, such as an extension config. The
+// argument last is the previous version of the chain, or nil.
 func startChainWarming(ch, last *compiledChain) {
 	switch {
 	case len(ch.pendingResources) == 0:
@@ -61,8 +61,8 @@ func (c *compiledChain) warmingDeadline() time.Time {
 	return c.warmingState.startedAt.Add(resourceWaitTimeout)
 }
 
-// updateWarming records in p which filter chains of the listener ls are still
-// waiting for resources, and ends the waits that have timed out.
+// updateWarmingChains records in p which filter chains of the listener ls are
+// still waiting for resources, and ends the waits that have timed out.
 func (c *Compiler) updateWarmingChains(ls *compiledListener, p *compiled.Config) {
 	for _, ch := range ls.chainsWithProblems {
 		if ch.warmingState == nil {

@@ -34,8 +34,8 @@ type matcherCompiler struct {
 	hasUniqueChainNames bool                      // no two chains have the same name
 	decoder             *anyDecoder
 	internalListener    *compiled.InternalListener
-	// leafErrors describes the leaves that cannot be represented or that name a
-	// missing chain.
+	// matcherLeafErrors describes the leaves that cannot be represented or that
+	// name a missing chain.
 	matcherLeafErrors []string
 	// chainRefs records the chain names that were resolved.
 	chainRefs []chainRef

@@ -98,9 +98,9 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 }
 
 // splitIntoRawFields splits the serialized resource r into its top-level
-// protobuf fields and stores them in RawFields, as the xDS client does for a
-// large resource. A field that is already in the map known reuses the map's
-// copy of the bytes. A malformed resource is returned unchanged.
+// protobuf fields and stores them in SerializedFields, as the xDS client does
+// for a large resource. A field that is already in the map known reuses the
+// map's copy of the bytes. A malformed resource is returned unchanged.
 func splitIntoRawFields(r Resource, known map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Serialized; len(raw) > 0; {

@@ -16,11 +16,11 @@ import (
 //
 // There are few listeners, so all of them are checked whenever a change
 // concerns listeners. There are many clusters, so
-// [resourceGraph.affectedClusters] selects the ones to check.
+// [resourceGraph.clustersToRecompile] selects the ones to check.
 type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
-	// listenerTargets of the last compilation.
+	// internalListenerTargets of the last compilation.
 	prevInternalListenerTargets map[string]internalListenerTarget
 	// Clusters that lead to an internal listener.
 	clustersToInternalListeners map[string]*compiled.Cluster
@@ -31,9 +31,9 @@ type compileCache struct {
 	secretRefCounts map[SecretRef]int
 
 	clustersByEDSName map[string][]string // cluster names by assignment name
-	// edsNameWasUsed holds the assignments whose use may have changed since the
-	// last call to [Compiler.EDSChanges], and whether each was in use at that
-	// time.
+	// edsNameUsedBeforeChange holds the assignments whose use may have changed
+	// since the last call to [Compiler.EDSChanges], and whether each was in use
+	// at that time.
 	edsNameUsedBeforeChange map[string]bool
 }
 
@@ -57,9 +57,9 @@ func computeDigest(b []byte) (d contentDigest) {
 	return d
 }
 
-// compileInputs records the other xDS resources and internal listeners on which
-// a compiled filter chain or cluster depends. The compiled result can be reused
-// as long as they are unchanged.
+// compileDependencies records the other xDS resources and internal listeners on
+// which a compiled filter chain or cluster depends. The compiled result can be
+// reused as long as they are unchanged.
 type compileDependencies struct {
 	resourceLookups        []resourceLookup
 	listenerLookups        []listenerLookup
@@ -82,9 +82,9 @@ type listenerLookup struct {
 }
 
 // An internalListenerTarget describes how an internal listener handles a
-// connection. Its chainSelector field is set if the listener selects a filter
-// chain, and its forwarder field if the listener forwards the connection into a
-// tunnel. Both are nil if the listener does not exist.
+// connection. Its compiledInternalListener field is set if the listener selects
+// a filter chain, and its forwarder field if the listener forwards the
+// connection into a tunnel. Both are nil if the listener does not exist.
 type internalListenerTarget struct {
 	compiledInternalListener *compiled.InternalListener
 	forwarder                *tunnelForwarder
@@ -116,9 +116,9 @@ func (r *dependencyRecorder) lookupListener(listener string) internalListenerTar
 	return inputs.internalListenerTarget
 }
 
-// inputsUnchanged reports whether every lookup recorded in inputs would still
-// return the same result. It also updates inputs to refer to the bytes of the
-// newest resources, so that older copies can be freed.
+// dependenciesUnchanged reports whether every lookup recorded in inputs would
+// still return the same result. It also updates inputs to refer to the bytes of
+// the newest resources, so that older copies can be freed.
 func (g *resourceGraph) dependenciesUnchanged(inputs *compileDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
@@ -142,7 +142,7 @@ func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileDependencies) bo
 	})
 }
 
-// affectedClusters returns the names of the clusters that may need to be
+// clustersToRecompile returns the names of the clusters that may need to be
 // recompiled. A cluster is affected if it changed, if its endpoints changed, if
 // an internal listener that it refers to changed, or if its wait for secrets is
 // over.

@@ -64,9 +64,9 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	}
 }
 
-// checkFaultsComplete verifies that the abridged report from
-// [Compiler.FaultReport] includes every configuration problem that the full
-// report lists.
+// checkProblemReportIsComplete verifies that the abridged report from
+// [Compiler.ProblemsOnlyReport] includes every configuration problem that the
+// full report lists.
 func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()

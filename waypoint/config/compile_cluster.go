@@ -27,8 +27,8 @@ const defaultConnectTimeout = 5 * time.Second
 type compiledCluster struct {
 	serializedCluster []byte
 	settings          *clusterSettings
-	// result is the cluster built from base and inputs. It is nil until the
-	// endpoints have been compiled.
+	// clusterWithEndpoints is the cluster built from base and inputs. It is nil
+	// until the endpoints have been compiled.
 	clusterWithEndpoints *compiled.Cluster
 	dependencies         compileDependencies
 	endpointFieldUsage   *xdsFieldUsage // nil if there is no EDS assignment
@@ -37,12 +37,12 @@ type compiledCluster struct {
 	endpointCache map[contentDigest]compiledEndpoint
 }
 
-// A clusterBase is the compiled form of an xDS Cluster resource without its
+// A clusterSettings is the compiled form of an xDS Cluster resource without its
 // endpoints. It is recompiled only when the Cluster resource changes, and is
 // immutable.
 type clusterSettings struct {
-	// template is copied for each assignment, and its endpoints, internal
-	// listener, DNS names and original destination are then filled in.
+	// clusterTemplate is copied for each assignment, and its endpoints,
+	// internal listener, DNS names and original destination are then filled in.
 	clusterTemplate        compiled.Cluster
 	discoveryType          clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
 	edsName                string                          // empty if the endpoints are inline
@@ -53,8 +53,8 @@ type clusterSettings struct {
 	secrets                []SecretRef
 	fieldUsage             []*xdsFieldUsage
 	reportNotes            []string
-	// lastGood is non-nil if this is an older version, kept because the newest
-	// one cannot be applied.
+	// lastGoodVersionState is non-nil if this is an older version, kept because
+	// the newest one cannot be applied.
 	lastGoodVersionState *lastGoodClusterState
 	// securitySettingsUnknown is true if the settings that secure upstream
 	// connections could not be compiled.
@@ -104,9 +104,10 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 	return out
 }
 
-// updateClusterBase returns the compiler's cache entry for the named cluster.
-// It first recompiles the cluster's settings, excluding endpoints, from the
-// resource r if r has changed or the cluster has stopped waiting for secrets.
+// updateCachedClusterSettings returns the compiler's cache entry for the named
+// cluster. It first recompiles the cluster's settings, excluding endpoints,
+// from the resource r if r has changed or the cluster has stopped waiting for
+// secrets.
 func (g *resourceGraph) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
 	raw, old := r.Serialized, g.clusters[name]
 	if old == nil {
@@ -119,9 +120,9 @@ func (g *resourceGraph) updateCachedClusterSettings(name string, r Resource) *co
 	return g.storeCluster(name, raw, g.selectClusterVersion(old.settings, g.compileClusterSettings(name, raw)))
 }
 
-// compileClusterBase compiles the serialized Cluster raw without its endpoints.
-// Clusters that differ only in [perClusterFields] share one compilation of the
-// remaining fields.
+// compileClusterSettings compiles the serialized Cluster raw without its
+// endpoints. Clusters that differ only in [perClusterFields] share one
+// compilation of the remaining fields.
 func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *clusterSettings {
 	failed := func(err error) *clusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)

@@ -76,8 +76,8 @@ func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv
 	return ep
 }
 
-// addCached adds an endpoint that was compiled for a previous assignment,
-// unless it is a duplicate.
+// addCachedEndpoint adds an endpoint that was compiled for a previous
+// assignment, unless it is a duplicate.
 func (l *endpointBuilder) addCachedEndpoint(ep *compiled.Endpoint) {
 	if !l.seenEndpointKeys[ep.Key] {
 		l.seenEndpointKeys[ep.Key] = true
@@ -208,9 +208,9 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 	}
 }
 
-// addForwardedEndpoint adds an endpoint that is reached through an HBONE tunnel
-// to the cluster. p is the internal listener that opens the tunnel, and
-// determines the endpoint's connection layers.
+// addHBONEEndpoint adds an endpoint that is reached through an HBONE tunnel to
+// the cluster. p is the internal listener that opens the tunnel, and determines
+// the endpoint's connection layers.
 func (l *endpointBuilder) addHBONEEndpoint(
 	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
 ) (err error) {

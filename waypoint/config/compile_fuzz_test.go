@@ -137,8 +137,8 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	}
 }
 
-// checkFailedPartsUnusable verifies that a part that fails closed cannot serve
-// traffic even if a caller forgets to check its ConfigErr.
+// checkFailClosedResourcesUnusable verifies that a part that fails closed
+// cannot serve traffic even if a caller forgets to check its ConfigErr.
 func checkFailClosedResourcesUnusable(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {

@@ -98,7 +98,7 @@ type listenerCompiler struct {
 	result, previousListener *compiledListener
 }
 
-// tryCompileForwarder compiles a listener with a single filter chain as a
+// tryCompileTunnelForwarder compiles a listener with a single filter chain as a
 // [tunnelForwarder], an internal listener that sends every connection into a
 // CONNECT tunnel. It returns false if the listener is of another kind.
 func (c *listenerCompiler) tryCompileTunnelForwarder(chain *serializedFilterChain) bool {
@@ -238,7 +238,8 @@ func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(ip, uint16(s.GetPortValue())), err
 }
 
-// defaultInspectTimeout is Envoy's default for listener_filters_timeout.
+// defaultListenerFiltersTimeout is Envoy's default for
+// listener_filters_timeout.
 const defaultListenerFiltersTimeout = 15 * time.Second
 
 // compileInternalListener compiles an internal listener that selects a filter

@@ -17,10 +17,11 @@ import (
 // Options supplies the compilers and settings that are defined outside this
 // package.
 type Options struct {
-	// Filters compiles HTTP and network filters. A filter that is neither
-	// registered nor known to be safe to skip makes its chain fail closed.
+	// FilterRegistry compiles HTTP and network filters. A filter that is
+	// neither registered nor known to be safe to skip makes its chain fail
+	// closed.
 	FilterRegistry filter.Registry
-	// Routes holds the base options for compiling routes and local reply
+	// RouteOptions holds the base options for compiling routes and local reply
 	// configuration. Each chain adds its own settings to a copy.
 	RouteOptions route.Options
 	// CompileAccessLogs compiles access loggers. Its notes are added to the
@@ -36,8 +37,8 @@ type Options struct {
 	// its previous version. If CheckSecret is nil, all secrets are assumed to
 	// be available.
 	CheckSecret func(name string) error
-	// WarmChains makes a chain wait for resources that have not arrived yet. If
-	// it is false, such a chain fails closed immediately.
+	// EnableFilterChainWarming makes a chain wait for resources that have not
+	// arrived yet. If it is false, such a chain fails closed immediately.
 	EnableFilterChainWarming bool
 	// Baggage describes this proxy to upstream proxies when a filter is
 	// configured to send it. See peermetadata.Baggage.
@@ -63,8 +64,8 @@ type Compiler struct {
 	fieldCounter  *xdsFieldCounter
 	routingCycles routingCycleState
 	latestConfig  *compiled.Config
-	// report and faultReport describe the latest Config. They are computed on
-	// first use.
+	// fullReport and problemsOnlyReport describe the latest Config. They are
+	// computed on first use.
 	fullReport, problemsOnlyReport *Report
 	// changedClusterNames names the clusters that the last compilation may have
 	// changed.

@@ -31,7 +31,7 @@ var typedStructTypes = map[string]bool{"udpa.type.v1.TypedStruct": true, "xds.ty
 
 // A decodedAny is the content of a protobuf Any, decoded as far as possible.
 type decodedAny struct {
-	// Type is the full name of the message. For a TypedStruct, it names the
+	// TypeName is the full name of the message. For a TypedStruct, it names the
 	// wrapped message.
 	TypeName string
 	// Message is nil if the type is not linked into the binary. For a
@@ -44,7 +44,7 @@ type decodedAny struct {
 // reports unsupported fields therefore see the same decoded messages.
 type anyDecoder struct {
 	cache map[*anypb.Any]decodedAny
-	// skippedInFieldCount holds the Anys that the field counter must skip,
+	// excludedFromFieldUsage holds the Anys that the field counter must skip,
 	// because their content is counted separately.
 	excludedFromFieldUsage map[*anypb.Any]bool
 }
@@ -53,7 +53,7 @@ func newAnyDecoder() *anyDecoder {
 	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, excludedFromFieldUsage: map[*anypb.Any]bool{}}
 }
 
-// skipInFieldCount excludes the given Any when the xDS fields in use are
+// excludeFromFieldUsage excludes the given Any when the xDS fields in use are
 // counted for the report of unsupported configuration.
 func (d *anyDecoder) excludeFromFieldUsage(a *anypb.Any) { d.excludedFromFieldUsage[a] = true }
 

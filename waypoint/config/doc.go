@@ -60,6 +60,6 @@
 //   - For any input, Compile does not panic and never produces a chain that
 //     serves traffic without one of its filters.
 //
-// A [Checker] finds configuration that Envoy would reject. It rejects as little
-// as possible: one resource, or one filter chain of a listener.
+// A [ResourceValidator] finds configuration that Envoy would reject. It rejects
+// as little as possible: one resource, or one filter chain of a listener.
 package config

@@ -14,8 +14,8 @@ import (
 )
 
 // compileDynamicDNS compiles the custom cluster type that istiod generates for
-// a ServiceEntry with resolution DYNAMIC_DNS. [clusterBase.setDynamicDNSHops]
-// adds the transport socket later.
+// a ServiceEntry with resolution DYNAMIC_DNS.
+// [clusterSettings.setDynamicDNSHops] adds the transport socket later.
 func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {

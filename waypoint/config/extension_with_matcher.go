@@ -22,8 +22,8 @@ import (
 const (
 	compositeFilterTypeName = "envoy.extensions.filters.http.composite.v3.Composite"
 
-	// wrappedFilterPrefix precedes the type of a filter in filterTypes if the
-	// filter is inside an ExtensionWithMatcher.
+	// wrappedFilterPrefix precedes the type of a filter in
+	// configTypeByFilterName if the filter is inside an ExtensionWithMatcher.
 	wrappedFilterPrefix = "\x00wrapped "
 )
 
@@ -58,7 +58,7 @@ func (c *chainCompiler) compileWithMatcher(
 	return f, nil
 }
 
-// filterTypeEntry returns the string that records the type of an HTTP filter
+// filterTypeString returns the string that records the type of an HTTP filter
 // with the configuration e. The compiler stores it in c.filterTypes and uses it
 // to compile the filter's per-route configuration.
 func (c *chainCompiler) filterTypeString(e decodedAny) string {
@@ -116,7 +116,8 @@ func (c *chainCompiler) compileFilterMatcher(
 func (c *chainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
 ) (*withmatcher.Action, error) {
-	c.extraMessagesForFieldUsage = append(c.extraMessagesForFieldUsage, m) // the field counter skips matchers
+	// The field counter skips matchers.
+	c.extraMessagesForFieldUsage = append(c.extraMessagesForFieldUsage, m)
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())

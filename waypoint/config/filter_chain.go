@@ -30,7 +30,7 @@ type compiledChain struct {
 	serializedChain []byte
 	dependencies    compileDependencies // the ECDS and RDS resources it uses
 	runtimeChain    *compiled.Chain
-	hasProblems     bool // see [resourcePartStatus.hasProblems]
+	hasProblems     bool // see [subresourceStatus.hasProblems]
 
 	name                string
 	tls                 *compiled.ServerTLS
@@ -56,14 +56,14 @@ type chainCompiler struct {
 	dependencies *dependencyRecorder
 	chain        *compiledChain
 	errs         []error
-	// extraMessages holds messages from other resources whose fields are
-	// counted as part of this chain.
+	// extraMessagesForFieldUsage holds messages from other resources whose
+	// fields are counted as part of this chain.
 	extraMessagesForFieldUsage []proto.Message
-	// sniPort is the port of the sni_dynamic_forward_proxy filter, or 0 if the
-	// chain has none.
+	// sniForwardProxyPort is the port of the sni_dynamic_forward_proxy filter,
+	// or 0 if the chain has none.
 	sniForwardProxyPort uint16
-	// filterTypes maps the name of each HTTP filter to its configuration type,
-	// for compiling per-route configuration.
+	// configTypeByFilterName maps the name of each HTTP filter to its
+	// configuration type, for compiling per-route configuration.
 	configTypeByFilterName map[string]string
 	// disabledFilters names the filters that run only where a route enables
 	// them. routeToggledFilters names the filters that some route enables or
@@ -85,8 +85,8 @@ func (c *chainCompiler) addReportNote(format string, args ...any) {
 	c.chain.reportNotes = append(c.chain.reportNotes, fmt.Sprintf(format, args...))
 }
 
-// compileRawChain decodes and compiles the serialized filter chain f. The chain
-// fails closed if it is malformed or a Checker rejected it.
+// compileSerializedChain decodes and compiles the serialized filter chain f.
+// The chain fails closed if it is malformed or a Checker rejected it.
 func (g *resourceGraph) compileSerializedChain(f *serializedFilterChain) *compiledChain {
 	fc, err := decodeChain(f.messageBytes())
 	if err != nil {

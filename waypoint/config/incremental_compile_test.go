@@ -131,9 +131,9 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 	}
 }
 
-// recompiledParts returns the names of the parts of the second configuration,
-// such as filter chains and clusters, that were recompiled instead of being
-// reused from the first. It compares their pointers.
+// recompiledResourceNames returns the names of the parts of the second
+// configuration, such as filter chains and clusters, that were recompiled
+// instead of being reused from the first. It compares their pointers.
 func recompiledResourceNames(a, b *compiled.Config) []string {
 	var out []string
 	old, now := chainsByName(a), chainsByName(b)

@@ -21,16 +21,16 @@ import (
 type filterRecheckRole uint8
 
 const (
-	// roleAccessControl is for a filter that can deny a request based on its
-	// attributes. It is the default, so that a newly implemented filter is
+	// filterRoleAccessControl is for a filter that can deny a request based on
+	// its attributes. It is the default, so that a newly implemented filter is
 	// safe.
 	filterRoleAccessControl filterRecheckRole = iota
-	// roleTransformer is for a filter that changes attributes that a later
-	// policy or guard can read.
+	// filterRoleTransformer is for a filter that changes attributes that a
+	// later policy or guard can read.
 	filterRoleTransformer
-	// rolePassive is for a filter that observes, delays or limits traffic, or
-	// changes only bodies and responses. Changing it does not affect in-flight
-	// requests.
+	// filterRolePassive is for a filter that observes, delays or limits
+	// traffic, or changes only bodies and responses. Changing it does not
+	// affect in-flight requests.
 	filterRolePassive
 )
 
@@ -127,7 +127,8 @@ func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 
 // addRoutesToRecheckPlan updates h.RecheckPlan, which describes the filters for
 // checking in-flight requests after a push, if routes configure or disable one
-// of the filters. It must run before applyRouteToggles replaces the filters.
+// of the filters. It must run before applyPerRouteFilterToggles replaces the
+// filters.
 //
 // An in-flight request is not routed again after a push, so a filter's
 // per-route configuration counts as part of the filter's own configuration. An
@@ -192,8 +193,8 @@ func recheckKeyWithRoutes(
 	return key
 }
 
-// hashBytes writes b with its length, so that adjacent values cannot run
-// together.
+// hashLengthPrefixedBytes writes b with its length, so that adjacent values
+// cannot run together.
 func hashLengthPrefixedBytes(h hash.Hash, b []byte) {
 	h.Write(binary.AppendUvarint(nil, uint64(len(b))))
 	h.Write(b)

@@ -20,8 +20,8 @@ var rangeMatchersFieldNumber = protoFieldNumbers(&matcherv3.IPMatcher{}, "range_
 // A compiledIPRange is one compiled range matcher of an IPMatcher. istiod sends
 // one for each Service.
 type compiledIPRange struct {
-	// raw is the cache key. Computing a digest of each range instead would take
-	// a fifth of the time needed to add a Service.
+	// serializedRange is the cache key. Computing a digest of each range
+	// instead would take a fifth of the time needed to add a Service.
 	serializedRange string
 	prefixes        []cidrPrefixMatch
 	err             error
@@ -38,16 +38,16 @@ type chainRef struct {
 	chain *compiledChain
 }
 
-// A prefixMatch is one CIDR prefix of an IPMatcher, together with the filter
-// chains for that prefix by destination port.
+// A cidrPrefixMatch is one CIDR prefix of an IPMatcher, together with the
+// filter chains for that prefix by destination port.
 type cidrPrefixMatch struct {
 	prefix    netip.Prefix
 	exclusive bool
 	portMatch *compiled.PortMatch
 }
 
-// rawIPMatcher returns the serialized IPMatcher in a, unwrapping a TypedStruct
-// if necessary.
+// serializedIPMatcher returns the serialized IPMatcher in a, unwrapping a
+// TypedStruct if necessary.
 func (m *matcherCompiler) serializedIPMatcher(a *anypb.Any) ([]byte, error) {
 	if messageNameFromURL(a.GetTypeUrl()) == typeIPMatcher {
 		return a.GetValue(), nil

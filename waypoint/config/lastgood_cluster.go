@@ -38,13 +38,13 @@ type lastGoodClusterState struct {
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
-	// deadline is when the newest version becomes active even without its
-	// secrets. Zero means never.
+	// secretWaitDeadline is when the newest version becomes active even without
+	// its secrets. Zero means never.
 	secretWaitDeadline time.Time
 }
 
-// isExpired reports whether the cluster has waited too long for its TLS
-// secrets. Its newest version then becomes active without them.
+// isSecretWaitExpired reports whether the cluster has waited too long for its
+// TLS secrets. Its newest version then becomes active without them.
 func (h *lastGoodClusterState) isSecretWaitExpired() bool {
 	return !h.secretWaitDeadline.IsZero() && !time.Now().Before(h.secretWaitDeadline)
 }
@@ -91,8 +91,9 @@ func (g *resourceGraph) selectClusterVersion(previous, b *clusterSettings) *clus
 	return &out
 }
 
-// adoptSecuritySettings replaces the upstream security settings of b with those
-// of newest. It returns false if the settings of newest could not be compiled.
+// copySecuritySettingsFrom replaces the upstream security settings of b with
+// those of newest. It returns false if the settings of newest could not be
+// compiled.
 func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
 	if newest.securitySettingsUnknown {
 		return false
@@ -171,9 +172,9 @@ func (g *resourceGraph) isSecretWaitOver(b *clusterSettings) bool {
 		(b.lastGoodVersionState.isSecretWaitExpired() || g.checkSecrets(b.lastGoodVersionState.awaitedSecrets) == nil)
 }
 
-// NextWaitDeadline returns when the next wait of a cluster for its secrets, or
-// of a warming chain, times out. The caller must compile again at that time. It
-// returns the zero time if nothing is waiting.
+// NextResourceWaitDeadline returns when the next wait of a cluster for its
+// secrets, or of a warming chain, times out. The caller must compile again at
+// that time. It returns the zero time if nothing is waiting.
 func (c *Compiler) NextResourceWaitDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.clustersAwaitingSecrets {

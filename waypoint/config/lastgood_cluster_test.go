@@ -19,9 +19,9 @@ import (
 	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
 )
 
-// requireLastGood verifies that the report r lists exactly one resource whose
-// update was not applied, and that the resource keeps serving its last valid
-// version. It returns the report's entry for that resource.
+// requireLastGoodVersionInUse verifies that the report r lists exactly one
+// resource whose update was not applied, and that the resource keeps serving
+// its last valid version. It returns the report's entry for that resource.
 func requireLastGoodVersionInUse(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
 	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].UsesLastGood || r.UnappliedResources[0].Reason == "" {
@@ -196,9 +196,9 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	})
 }
 
-// lastHopSecrets returns the names of the TLS secrets that the innermost
-// connection layer of the sample cluster's first endpoint needs. It returns nil
-// if that layer is not TLS.
+// innermostTLSSecretNames returns the names of the TLS secrets that the
+// innermost connection layer of the sample cluster's first endpoint needs. It
+// returns nil if that layer is not TLS.
 func innermostTLSSecretNames(p *compiled.Config) []string {
 	hops := p.Clusters[helloPort5000Name].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {

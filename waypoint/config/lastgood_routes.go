@@ -34,9 +34,9 @@ import (
 // A cluster keeps its previous version while its newest version is unsupported.
 // See lastgood_cluster.go.
 
-// finishChain completes the newly compiled filter chain ch: it falls back to
-// the last valid routes if necessary, and starts warming. The argument last is
-// the previous version of the chain, or nil.
+// applyRouteFallbackAndWarming completes the newly compiled filter chain ch: it
+// falls back to the last valid routes if necessary, and starts warming. The
+// argument last is the previous version of the chain, or nil.
 func (g *resourceGraph) applyRouteFallbackAndWarming(ch, last *compiledChain) {
 	if last != nil {
 		if ch.failedValidation {
@@ -54,8 +54,8 @@ func (g *resourceGraph) applyRouteFallbackAndWarming(ch, last *compiledChain) {
 // invalid.
 type lastGoodRoutes struct {
 	config *routev3.RouteConfiguration
-	// reason is why the last valid routes are in use. It is nil if they are
-	// not, and the chain fails closed.
+	// fallbackReason is why the last valid routes are in use. It is nil if they
+	// are not, and the chain fails closed.
 	fallbackReason error
 }
 
@@ -156,8 +156,8 @@ func routesDifferOnlyInMatch(a, b *routev3.Route) bool {
 	return proto.Equal(a, b)
 }
 
-// routeCannotDeny reports whether r only forwards requests. Such a route has no
-// rate limit, no per-filter configuration and no field that fails closed.
+// routeOnlyForwards reports whether r only forwards requests. Such a route has
+// no rate limit, no per-filter configuration and no field that fails closed.
 func (g *resourceGraph) routeOnlyForwards(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false

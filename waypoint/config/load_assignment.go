@@ -18,7 +18,7 @@ import (
 // all of it when one endpoint changes. A large assignment is therefore split
 // into serialized endpoints, and only new endpoints are decoded.
 
-// largeAssignmentBytes is the size from which the endpoints of a
+// largeLoadAssignmentThresholdBytes is the size from which the endpoints of a
 // ClusterLoadAssignment are decoded and cached one by one. That pays off from
 // about 25 endpoints. A test raises it to compare the two code paths.
 var largeLoadAssignmentThresholdBytes = 8 << 10
@@ -38,7 +38,7 @@ type lazyLoadAssignment struct {
 	endpoints []serializedEndpoint
 }
 
-// A rawEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
+// A serializedEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
 type serializedEndpoint struct {
 	protoBytes    []byte
 	localityIndex int
@@ -78,8 +78,8 @@ func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 	return a, err
 }
 
-// appendWithSortedMaps appends the serialized message raw, of type m, to out
-// with the entries of its maps sorted. istiod serializes map entries in a
+// appendProtoWithSortedMaps appends the serialized message raw, of type m, to
+// out with the entries of its maps sorted. istiod serializes map entries in a
 // different order each time.
 func appendProtoWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
 	var entries [][2]int // spans in out of the current map's entries
@@ -129,10 +129,10 @@ func sortByteRanges(b []byte, parts [][2]int) {
 	}
 }
 
-// takeAssignment returns the ClusterLoadAssignment in r with its endpoints
-// split off but not yet decoded. The first call reuses the result that a
-// [Checker] stored during validation, if any. Later calls split the resource
-// again.
+// takeLazyLoadAssignment returns the ClusterLoadAssignment in r with its
+// endpoints split off but not yet decoded. The first call reuses the result
+// that a [ResourceValidator] stored during validation, if any. Later calls
+// split the resource again.
 func (r Resource) takeLazyLoadAssignment() (*lazyLoadAssignment, error) {
 	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
 		a := *r.lazyLoadAssignment
@@ -185,7 +185,7 @@ type compiledEndpoint struct {
 }
 
 // compileLargeAssignment fills the cluster out with the endpoints of a large
-// ClusterLoadAssignment, as [clusterBase.compileEndpoints] does for a small
+// ClusterLoadAssignment, as [clusterSettings.compileEndpoints] does for a small
 // one. It reuses the endpoints of the previous assignment if the cluster and
 // the internal listeners they refer to are unchanged. It returns the xDS field
 // usage of the whole assignment.

@@ -45,8 +45,9 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 	return nil
 }
 
-// A fieldSplitter divides a serialized protobuf message into selected fields
-// and all other fields. It reuses its two output buffers for each message.
+// A protoFieldSplitter divides a serialized protobuf message into selected
+// fields and all other fields. It reuses its two output buffers for each
+// message.
 type protoFieldSplitter struct{ selectedFields, remainingFields []byte }
 
 // split separates the fields of raw that have the given numbers from the rest,
@@ -63,9 +64,9 @@ func (c *protoFieldSplitter) split(raw []byte, numbers []protowire.Number) (sele
 	return c.selectedFields, c.remainingFields, err
 }
 
-// extractFields calls f for each length-delimited field of raw that has the
-// given number, passing the whole field and its value. It returns the remaining
-// fields, which may alias raw.
+// extractProtoFields calls f for each length-delimited field of raw that has
+// the given number, passing the whole field and its value. It returns the
+// remaining fields, which may alias raw.
 func extractProtoFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
 	err = ForEachWireField(raw, func(field WireField) {
 		switch {
@@ -82,8 +83,8 @@ func extractProtoFields(raw []byte, number protowire.Number, f func(field, value
 	return rest, err
 }
 
-// fieldNumbers returns the numbers of the named fields of m. It panics if a
-// field does not exist, because the names are constants.
+// protoFieldNumbers returns the numbers of the named fields of m. It panics if
+// a field does not exist, because the names are constants.
 func protoFieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.Number {
 	var out []protowire.Number
 	for _, n := range names {

@@ -20,10 +20,10 @@ const (
 
 // A Resource is one serialized xDS resource, as it was received.
 type Resource struct {
-	// Raw is the serialized message. It must not be modified. Two resources are
-	// equal if their bytes are equal.
+	// Serialized is the serialized message. It must not be modified. Two
+	// resources are equal if their bytes are equal.
 	Serialized []byte
-	// RawFields replaces Raw for a large message, and holds each of its
+	// SerializedFields replaces Raw for a large message, and holds each of its
 	// serialized top-level fields. An unchanged field should share its memory
 	// with the previous version of the resource, so that it can be recognized
 	// without being read. The memory must not be modified once a Checker or
@@ -34,8 +34,8 @@ type Resource struct {
 	lazyLoadAssignment *lazyLoadAssignment  // set by a Checker for a large assignment
 }
 
-// rawChunks returns the serialized message as one or more slices, each of which
-// contains whole fields.
+// serializedChunks returns the serialized message as one or more slices, each
+// of which contains whole fields.
 func (r Resource) serializedChunks() [][]byte {
 	if r.SerializedFields != nil {
 		return r.SerializedFields
@@ -96,8 +96,8 @@ func equalBytes(a, b []byte) bool {
 // sameMemory reports whether a and b are the same non-empty region of memory.
 func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
-// equalChunks reports whether two serialized messages are split into chunks in
-// the same way and all chunks are equal.
+// equalByteChunks reports whether two serialized messages are split into chunks
+// in the same way and all chunks are equal.
 func equalByteChunks(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
 // decodeResource unmarshals r into the given message, and returns that message.

@@ -11,11 +11,11 @@ import (
 // routingCycleState records the clusters through which a tunnel would return to
 // an internal listener that it has already passed.
 type routingCycleState struct {
-	// internalClusters holds the clusters whose endpoint is a chain-selecting
-	// internal listener. Only these can be on a cycle.
+	// clustersToInternalListeners holds the clusters whose endpoint is a
+	// chain-selecting internal listener. Only these can be on a cycle.
 	clustersToInternalListeners map[string]*compiled.Cluster
-	// failedClusters holds the fail-closed replacements for the clusters on a
-	// cycle.
+	// failClosedClusters holds the fail-closed replacements for the clusters on
+	// a cycle.
 	failClosedClusters map[string]*compiled.Cluster
 }
 

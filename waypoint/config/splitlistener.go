@@ -13,7 +13,8 @@ import (
 // Listener.filter_chains.
 var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
 
-// A rawChain is one serialized filter chain within a serialized listener.
+// A serializedFilterChain is one serialized filter chain within a serialized
+// listener.
 type serializedFilterChain struct {
 	bytesWithTag     []byte // includes the tag and length
 	tagAndLengthSize int    // size of the tag and length
@@ -28,11 +29,11 @@ type serializedFilterChain struct {
 
 func (c *serializedFilterChain) messageBytes() []byte { return c.bytesWithTag[c.tagAndLengthSize:] }
 
-// splitListener decodes a serialized listener except for its filter chains,
-// which it returns in serialized form without copying them. With 10,000
-// Services, one listener holds 10,000 chains, and a push usually changes only
-// one. The first argument is the listener as a list of byte slices, each of
-// which must contain whole protobuf fields.
+// decodeListenerExceptChains decodes a serialized listener except for its
+// filter chains, which it returns in serialized form without copying them. With
+// 10,000 Services, one listener holds 10,000 chains, and a push usually changes
+// only one. The first argument is the listener as a list of byte slices, each
+// of which must contain whole protobuf fields.
 //
 // The argument old holds the chains of the listener's previous version, if any.
 // A byte slice that shares its memory with one of them is reused without being
@@ -88,18 +89,18 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 	return c, nil
 }
 
-// A splitListenerResult holds a decoded listener and, separately, its still
-// serialized filter chains. A [Checker] produces it during validation. The
-// compiler and the validation of the next version reuse it.
+// A lazyDecodedListener holds a decoded listener and, separately, its still
+// serialized filter chains. A [ResourceValidator] produces it during
+// validation. The compiler and the validation of the next version reuse it.
 type lazyDecodedListener struct {
 	listener *listenerv3.Listener // without chains; nil once compiled
 	chains   []serializedFilterChain
 }
 
-// takeListener returns the decoded listener and its serialized chains for the
-// compiler. The first call takes over the result of a Checker, if any, so that
-// the decoded message does not outlive the compilation. Later calls split the
-// resource again.
+// takeListenerAndChains returns the decoded listener and its serialized chains
+// for the compiler. The first call takes over the result of a Checker, if any,
+// so that the decoded message does not outlive the compilation. Later calls
+// split the resource again.
 func (r Resource) takeListenerAndChains() (*listenerv3.Listener, []serializedFilterChain, error) {
 	if r.lazyListener != nil && r.lazyListener.listener != nil {
 		l := r.lazyListener.listener

@@ -79,7 +79,7 @@ type FieldFinding struct {
 	TypeURL, Name, FilterChainName string
 }
 
-// A resourcePartStatus holds the errors, notes and xDS field usage to report
+// A subresourceStatus holds the errors, notes and xDS field usage to report
 // about one listener, filter chain, cluster or endpoint.
 type subresourceStatus struct {
 	resourceKind, resourceName       string // resource kind, such as "Cluster", and name
@@ -118,10 +118,10 @@ func (s subresourceStatus) hasProblems() bool {
 		})
 }
 
-// visitPartStatuses calls the function visit with the errors and notes of each
-// listener, filter chain, cluster and endpoint of the last compilation, in a
-// deterministic order. If onlyFaulty is true, it skips the clusters and chains
-// that were applied exactly as configured, without examining them.
+// visitSubresourceStatuses calls the function visit with the errors and notes
+// of each listener, filter chain, cluster and endpoint of the last compilation,
+// in a deterministic order. If onlyFaulty is true, it skips the clusters and
+// chains that were applied exactly as configured, without examining them.
 func (c *Compiler) visitSubresourceStatuses(onlyFaulty bool, visit func(subresourceStatus)) {
 	for _, name := range slices.Sorted(maps.Keys(c.routingCycles.failClosedClusters)) {
 		visit(subresourceStatus{
@@ -225,8 +225,8 @@ func (c *Compiler) Report() *Report {
 	return c.fullReport
 }
 
-// FaultReport returns a report of only the configuration problems of the last
-// compilation. Unlike [Compiler.Report], it omits the field counts and the
+// ProblemsOnlyReport returns a report of only the configuration problems of the
+// last compilation. Unlike [Compiler.Report], it omits the field counts and the
 // unsupported fields that have no effect. Its cost is proportional to the
 // number of problems rather than the size of the configuration, so it can be
 // called after every push.

@@ -21,11 +21,11 @@ import (
 
 // A transportSocket is a compiled upstream transport socket.
 type transportSocket struct {
-	// hops lists the socket's layers in wire order. A PROXY header is sent in
-	// plaintext before TLS starts.
+	// connectionLayers lists the socket's layers in wire order. A PROXY header
+	// is sent in plaintext before TLS starts.
 	connectionLayers []compiled.Hop
-	// passthroughNamespaces lists the endpoint metadata namespaces that are
-	// passed to an internal listener.
+	// passthroughMetadataNamespaces lists the endpoint metadata namespaces that
+	// are passed to an internal listener.
 	passthroughMetadataNamespaces []string
 	secrets                       []SecretRef
 	// configErr, if non-nil, is the reason why the socket must not be used.
@@ -38,7 +38,8 @@ func (t *transportSocket) passesMetadata(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }
 
-// sendsProxyHeader reports whether the socket sends a PROXY protocol header.
+// sendsProxyProtocolHeader reports whether the socket sends a PROXY protocol
+// header.
 func (t *transportSocket) sendsProxyProtocolHeader() bool {
 	return slices.ContainsFunc(t.connectionLayers, func(h compiled.Hop) bool {
 		return h.ProxyProtocol != compiled.NoProxyProtocol
@@ -124,7 +125,7 @@ func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTrans
 	return t
 }
 
-// contentKey returns a key that is equal for messages with equal content.
+// protoContentKey returns a key that is equal for messages with equal content.
 func protoContentKey(m proto.Message) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	// This cannot happen for a decoded message. A unique key keeps it distinct

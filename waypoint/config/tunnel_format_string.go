@@ -85,10 +85,10 @@ func (f formatString) eval(e *internalConnContext) (value string, ok bool) {
 	return b.String(), ok
 }
 
-// isPerConnection reports whether the format string reads filter state whose
-// value can differ for each connection, because the tunneling listener does not
-// set it itself. gowaypoint evaluates the format string only once per endpoint,
-// whereas Envoy's filters attach such state to each connection.
+// variesPerConnection reports whether the format string reads filter state
+// whose value can differ for each connection, because the tunneling listener
+// does not set it itself. gowaypoint evaluates the format string only once per
+// endpoint, whereas Envoy's filters attach such state to each connection.
 func (f formatString) variesPerConnection() bool {
 	for _, p := range f {
 		if p.operator == "FILTER_STATE" && !knownFilterStateKeys[p.args[0]] {
@@ -104,13 +104,13 @@ var knownFilterStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true,
 }
 
-// A forwarderContext holds the data that Envoy would attach to a connection to
-// an internal listener.
+// An internalConnContext holds the data that Envoy would attach to a connection
+// to an internal listener.
 type internalConnContext struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
-	// socket determines which namespaces of endpointMetadata are passed to the
-	// listener.
+	// transportSocket determines which namespaces of endpointMetadata are
+	// passed to the listener.
 	transportSocket *transportSocket
 	filterState     map[string]filterStateValue
 }

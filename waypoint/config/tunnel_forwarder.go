@@ -32,9 +32,9 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *any
 	return err == nil && ok && tcp.GetTunnelingConfig() != nil
 }
 
-// compileForwarder compiles a listener for which [isTunnelForwarder] is true.
-// [resourceGraph.resolveForwarder] resolves its destination cluster later.
-// baggage describes this proxy, for filters that send it upstream.
+// compileTunnelForwarder compiles a listener for which [isTunnelForwarder] is
+// true. [resourceGraph.resolveTunnelForwarder] resolves its destination cluster
+// later. baggage describes this proxy, for filters that send it upstream.
 func (d *anyDecoder) compileTunnelForwarder(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelForwarder {
@@ -158,7 +158,7 @@ func (g *resourceGraph) resolveInternalListeners() {
 	}
 }
 
-// resolveForwarder returns the named tunnel forwarder after resolving its
+// resolveTunnelForwarder returns the named tunnel forwarder after resolving its
 // destination cluster and any forwarders behind that cluster. It returns the
 // same pointer as in the previous compilation if nothing has changed. The
 // argument visiting lists the listeners already traversed, to detect loops.
@@ -242,8 +242,9 @@ func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []s
 	return nil
 }
 
-// onlyEndpoint returns the single endpoint of a forwarder's cluster. Any other
-// number of endpoints is an error, because a forwarder does no load balancing.
+// singleEndpointOf returns the single endpoint of a forwarder's cluster. Any
+// other number of endpoints is an error, because a forwarder does no load
+// balancing.
 func singleEndpointOf(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
 	var all []*endpointv3.LbEndpoint
 	for _, loc := range cla.GetEndpoints() {

@@ -35,7 +35,7 @@ type tunnelForwarder struct {
 	connectAuthority    formatString
 	connectHeaders      []connectHeader
 	usePost             bool
-	// wantsPeerInfo is propagate_response_headers. Only the headers that
+	// readsPeerMetadata is propagate_response_headers. Only the headers that
 	// identify the peer are used.
 	readsPeerMetadata bool
 
@@ -56,8 +56,9 @@ type connectHeader struct {
 	value formatString
 }
 
-// A forwarderCluster is the destination cluster of a tunnel forwarder. It
-// connects to the original destination unless nextForwarder or dialAddr is set.
+// A tunnelDestinationCluster is the destination cluster of a tunnel forwarder.
+// It connects to the original destination unless nextTunnelForwarder or
+// dialAddr is set.
 type tunnelDestinationCluster struct {
 	name                     string
 	settings                 *clusterSettings
@@ -69,9 +70,9 @@ type tunnelDestinationCluster struct {
 	serializedLoadAssignment []byte // the EDS resource with the endpoint
 }
 
-// computeHops returns the connection layers (TCP, TLS, CONNECT), outermost
-// first, that the tunneling listener p uses to reach an endpoint. e holds the
-// endpoint's address, metadata and filter state.
+// computeConnectionLayers returns the connection layers (TCP, TLS, CONNECT),
+// outermost first, that the tunneling listener p uses to reach an endpoint. e
+// holds the endpoint's address, metadata and filter state.
 func (p *tunnelForwarder) computeConnectionLayers(e internalConnContext) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
@@ -144,9 +145,9 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalConnContext) ([]comp
 	}), nil
 }
 
-// hopsToCluster returns the connection layers (TCP, TLS, CONNECT) of the
-// connection on which the tunneling listener p sends its CONNECT request. The
-// argument shared is the filter state that is passed upstream.
+// connectionLayersToCluster returns the connection layers (TCP, TLS, CONNECT)
+// of the connection on which the tunneling listener p sends its CONNECT
+// request. The argument shared is the filter state that is passed upstream.
 func (p *tunnelForwarder) connectionLayersToCluster(
 	e internalConnContext, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {

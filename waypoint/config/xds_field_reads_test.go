@@ -95,7 +95,7 @@ func (l *packageIndex) fieldReaderPackages(where string) ([]string, error) {
 }
 
 // fieldAccessorNames returns the Go identifiers through which the protobuf
-// field at path can be read, in the format of usedNames.
+// field at path can be read, in the format of usedIdentifiersByPackage.
 func fieldAccessorNames(path string) ([]string, error) {
 	i := strings.LastIndexByte(path, '.')
 	mt, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(path[:i]))
@@ -133,9 +133,9 @@ func findTaggedField(t reflect.Type, field string) (string, bool) {
 // A packageIndex holds the results of type-checking this module's packages.
 type packageIndex struct {
 	imports map[string][]string
-	// usedNames maps each package to the identifiers that it uses, in the forms
-	// "import path.Type.Method", "import path.Type.Field" and "import
-	// path.Type".
+	// usedIdentifiersByPackage maps each package to the identifiers that it
+	// uses, in the forms "import path.Type.Method", "import path.Type.Field"
+	// and "import path.Type".
 	usedIdentifiersByPackage map[string]map[string]bool
 }
 
@@ -191,8 +191,8 @@ func loadPackages(t *testing.T) *packageIndex {
 	return l
 }
 
-// importClosure returns path and all packages of this module that it imports,
-// directly or indirectly.
+// transitiveImports returns path and all packages of this module that it
+// imports, directly or indirectly.
 func (l *packageIndex) transitiveImports(path string) ([]string, error) {
 	if l.usedIdentifiersByPackage[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)

@@ -34,8 +34,8 @@ type xdsFieldCounter struct {
 	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
 	rulesByPath  map[string]*xdsfields.Rule
-	// internedUsage interns the results that have no unsupported fields, by
-	// their counts.
+	// fieldUsageByCounts interns the results that have no unsupported fields,
+	// by their counts.
 	fieldUsageByCounts map[fieldSupportCounts]*xdsFieldUsage
 }
 
@@ -46,11 +46,11 @@ func newFieldCounter() *xdsFieldCounter {
 	}
 }
 
-// A fieldUsage summarizes which xDS fields are set in one listener, filter
+// A xdsFieldUsage summarizes which xDS fields are set in one listener, filter
 // chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
 type xdsFieldUsage struct {
 	countsBySupportClass fieldSupportCounts
-	// unsupported lists the fields that are set but not supported.
+	// unsupportedFields lists the fields that are set but not supported.
 	unsupportedFields []unsupportedFieldUse
 }
 
@@ -306,7 +306,8 @@ func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string 
 	}
 }
 
-// maxExampleLen limits the length, in bytes, of an example value in a report.
+// maxExampleValueBytes limits the length, in bytes, of an example value in a
+// report.
 const maxExampleValueBytes = 60
 
 // formatExampleValue formats v as an example value for the report. It hides

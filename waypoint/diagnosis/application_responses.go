@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// IsAmbiguousStatus reports whether both the proxy and applications commonly
-// send status, so that a client cannot tell where it came from.
+// IsStatusOriginAmbiguous reports whether both the proxy and applications
+// commonly send status, so that a client cannot tell where it came from.
 func IsStatusOriginAmbiguous(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
@@ -50,9 +50,9 @@ func (l *Log) LogApplicationResponse(c *FailureContext) {
 	}
 }
 
-// ApplicationResponses returns how many responses [Log.LogApplicationResponse]
-// has attributed to applications, grouped by status and route, with the most
-// recent group first.
+// ApplicationResponseCounts returns how many responses
+// [Log.LogApplicationResponse] has attributed to applications, grouped by
+// status and route, with the most recent group first.
 func (l *Log) ApplicationResponseCounts() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.eventLog.Summaries() {

@@ -43,7 +43,7 @@ func (c *FailureContext) diagnoseConnectFailure(f *failures.Failure) {
 	}
 }
 
-// endpointTransport reports whether the endpoint is reached through its
+// endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy uses TLS to the endpoint itself. If it does
 // not, any TLS failure must have come from the ztunnel.
 func (c *FailureContext) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {

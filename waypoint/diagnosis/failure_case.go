@@ -19,16 +19,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// A FailureCase holds the facts known about a failed request or TCP session. It
-// is the input of a diagnosis.
+// A FailureContext holds the facts known about a failed request or TCP session.
+// It is the input of a diagnosis.
 type FailureContext struct {
 	Cause           failures.Cause
 	TelemetryRecord *telemetry.Record
-	// Status is the HTTP status of the proxy's local reply, or 0 if none was
-	// sent. A gRPC client receives a different status.
+	// LocalReplyStatus is the HTTP status of the proxy's local reply, or 0 if
+	// none was sent. A gRPC client receives a different status.
 	LocalReplyStatus int
-	// Detail is a message from a filter, the client or the endpoint. If Err is
-	// set, its text is used instead.
+	// DetailMessage is a message from a filter, the client or the endpoint. If
+	// Err is set, its text is used instead.
 	DetailMessage string
 	Err           error
 	// Timeout and Setting are the value and name of the timeout that expired.
@@ -50,8 +50,8 @@ type FailureContext struct {
 	// FirstAttemptStart is when the first attempt began, or 0 if the request
 	// was not retried. Record.Timing describes only the last attempt.
 	FirstAttemptStart telemetry.RelativeTime
-	// AwaitingUpload reports that the proxy was waiting for more of the request
-	// body.
+	// AwaitingRequestBody reports that the proxy was waiting for more of the
+	// request body.
 	AwaitingRequestBody bool
 	// ReusedConnection reports that the last attempt used a pooled connection,
 	// which closed before any response data arrived.
@@ -64,8 +64,8 @@ type FailureContext struct {
 	Listener  *compiled.InternalListener
 }
 
-// Failure determines why the request or TCP session failed and returns a
-// description. It uses the configuration and the state of the endpoints, and
+// DiagnoseFailure determines why the request or TCP session failed and returns
+// a description. It uses the configuration and the state of the endpoints, and
 // may return a more specific cause than c.Cause.
 func (c *FailureContext) DiagnoseFailure() *failures.Failure {
 	r := c.TelemetryRecord
@@ -158,9 +158,9 @@ func (c *FailureContext) diagnoseNoService(f *failures.Failure) {
 	}
 }
 
-// fillService sets the Service and subset in the failure description f. It uses
-// the Service that the request was routed to. If the failure cause concerns the
-// Service that the client addressed, it uses that Service instead.
+// setFailureService sets the Service and subset in the failure description f.
+// It uses the Service that the request was routed to. If the failure cause
+// concerns the Service that the client addressed, it uses that Service instead.
 func (c *FailureContext) setFailureService(f *failures.Failure) {
 	name, requested := parseClusterName(c.TelemetryRecord.UpstreamCluster),
 		parseClusterName(c.TelemetryRecord.FilterChain)
@@ -213,7 +213,7 @@ func parseClusterName(name string) (n parsedClusterName) {
 	return n
 }
 
-// fillEndpoint sets the endpoint in f to the pod or address of the last
+// setFailureEndpoint sets the endpoint in f to the pod or address of the last
 // attempt.
 func (c *FailureContext) setFailureEndpoint(f *failures.Failure) {
 	r := c.TelemetryRecord
@@ -230,15 +230,15 @@ func (c *FailureContext) setFailureEndpoint(f *failures.Failure) {
 }
 
 // These are the names of the connection pool limits in a DestinationRule, for
-// use in [FailureCase.LimitSettingName].
+// use in [FailureContext.LimitSettingName].
 const (
 	MaxRequestsSetting    = "connectionPool.http.http2MaxRequests"
 	MaxPendingSetting     = "connectionPool.http.http1MaxPendingRequests"
 	MaxConnectionsSetting = "connectionPool.tcp.maxConnections"
 )
 
-// breakerLimit returns the cluster's value for the circuit breaker named by
-// c.LimitSettingName, or 0 if it is unknown.
+// circuitBreakerLimit returns the cluster's value for the circuit breaker named
+// by c.LimitSettingName, or 0 if it is unknown.
 func (c *FailureContext) circuitBreakerLimit() uint32 {
 	if c.Cluster == nil {
 		return 0

@@ -49,10 +49,10 @@ func kubeObjectForRoute(r *route.Route) failures.Object {
 	return failures.Object{Kind: "HTTPRoute", Name: name, Namespace: namespace}
 }
 
-// maxRulesListed limits how many route rules are collected to explain why a
-// request matched no route. The limit is needed because a client can request a
-// missing path as often as it likes. It is one more than a log message lists,
-// so that the message can indicate that there are more.
+// maxRouteRulesInDiagnosis limits how many route rules are collected to explain
+// why a request matched no route. The limit is needed because a client can
+// request a missing path as often as it likes. It is one more than a log
+// message lists, so that the message can indicate that there are more.
 const maxRouteRulesInDiagnosis = 6
 
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule

@@ -17,10 +17,10 @@ const (
 	keepAliveRaceWindow = 250 * time.Millisecond
 )
 
-// diagnoseSlowPhase determines where a request that timed out spent most of its
-// time. If that was before the endpoint had received the whole request, it
-// stores the slow phase in f.Phase. If the client disconnected, the phase also
-// determines the failure cause.
+// diagnoseSlowestRequestPhase determines where a request that timed out spent
+// most of its time. If that was before the endpoint had received the whole
+// request, it stores the slow phase in f.Phase. If the client disconnected, the
+// phase also determines the failure cause.
 func (c *FailureContext) diagnoseSlowestRequestPhase(f *failures.Failure) {
 	r := c.TelemetryRecord
 	if f.Session || f.Begun {

@@ -20,12 +20,13 @@ import (
 )
 
 const (
-	// repeatInterval is the minimum time between two lines for the same kind.
+	// repeatedEventLogInterval is the minimum time between two lines for the
+	// same kind.
 	repeatedEventLogInterval = 10 * time.Second
-	// linesPerSecond and repeatBurst limit the lines for known causes. New
-	// causes have a separate limit with the same rate and the larger
-	// newCauseBurst, because one configuration change can break many things in
-	// many ways.
+	// linesPerSecond and repeatedEventLineBurst limit the lines for known
+	// causes. New causes have a separate limit with the same rate and the
+	// larger newCauseLineBurst, because one configuration change can break many
+	// things in many ways.
 	linesPerSecond, repeatedEventLineBurst, newCauseLineBurst = 2, 5, 20
 	// maxEventKeys limits the number of distinct kinds. maxReasonsPerCause
 	// limits the number of reasons per cause and location, because clients can
@@ -71,7 +72,7 @@ type Log struct {
 	lastCleanupTime          time.Time
 }
 
-// A Counter counts the events of one [EventKey].
+// An EventCounter counts the events of one [EventKey].
 type EventCounter struct {
 	log               *Log
 	key               EventKey
@@ -111,7 +112,7 @@ func New(log *slog.Logger) *Log {
 // CountEvent counts one occurrence of the kind of event that k identifies. Each
 // log line shows one example occurrence. If the next line for k has no example
 // yet, CountEvent returns the Counter for k, and the caller must pass the event
-// to [Counter.SetExample]. Otherwise it returns nil.
+// to [EventCounter.SetSampleEvent]. Otherwise it returns nil.
 func (l *Log) CountEvent(k EventKey) *EventCounter {
 	now := time.Now()
 	l.mu.Lock()
@@ -127,8 +128,8 @@ func (l *Log) CountEvent(k EventKey) *EventCounter {
 	return t
 }
 
-// SetExample stores e as the example of the events that the Counter counts, and
-// queues a log line for writing.
+// SetSampleEvent stores e as the example of the events that the Counter counts,
+// and queues a log line for writing.
 func (t *EventCounter) SetSampleEvent(e Event) {
 	l := t.log
 	l.mu.Lock()
@@ -141,8 +142,8 @@ func (t *EventCounter) SetSampleEvent(e Event) {
 	}
 }
 
-// counterLocked returns the Counter for k, creating it if necessary. If
-// maxEventKeys or maxReasonsPerCause is reached, it returns the Counter of a
+// getOrCreateCounterLocked returns the Counter for k, creating it if necessary.
+// If maxEventKeys or maxReasonsPerCause is reached, it returns the Counter of a
 // more general key. The caller must hold l.mu.
 func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter {
 	if t := l.counters[k]; t != nil {
@@ -172,8 +173,8 @@ func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter 
 	return t
 }
 
-// sweepLocked removes the counters that have had no event for eventKeyTTL. The
-// caller must hold l.mu.
+// removeExpiredCountersLocked removes the counters that have had no event for
+// eventKeyTTL. The caller must hold l.mu.
 func (l *Log) removeExpiredCountersLocked(now time.Time) {
 	l.lastCleanupTime = now
 	maps.DeleteFunc(l.counters, func(_ EventKey, t *EventCounter) bool {
@@ -221,8 +222,8 @@ func (l *Log) writeLine(e Event, times int) {
 	l.log.LogAttrs(context.Background(), level, message, attrs...)
 }
 
-// nextLine dequeues a line that the rate limits allow to be written now. If
-// there is none, t is nil and wait is the time until the next check.
+// dequeueLogLine dequeues a line that the rate limits allow to be written now.
+// If there is none, t is nil and wait is the time until the next check.
 func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event Event, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -107,8 +107,8 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 	}
 }
 
-// filterBuffered passes the buffered bytes through the filters that were added
-// after those bytes were read.
+// applyNewFiltersToBuffer passes the buffered bytes through the filters that
+// were added after those bytes were read.
 func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
@@ -228,7 +228,7 @@ func (p *bodyFilterChain) release(budget *h2.Budget) {
 	p.trailer, p.readErr, p.detached = nil, nil, nil
 }
 
-// releaseBudget returns the memory that p has reserved to budget.
+// releaseReservedMemory returns the memory that p has reserved to budget.
 func (p *bodyFilterChain) releaseReservedMemory(budget *h2.Budget) {
 	if p.reservedBytes > 0 {
 		budget.Release(p.reservedBytes)

@@ -49,9 +49,9 @@ func (env *Env) isDraining(c *Connection) bool {
 	return env.Draining.Load() || result.Action != recheck.Keep
 }
 
-// ErrParked is returned by [Env.ServeConn] when an idle connection has released
-// its goroutine to save memory. The connection stays open, and is served on a
-// new goroutine when the client sends data.
+// ErrIdleConnSuspended is returned by [Env.ServeConn] when an idle connection
+// has released its goroutine to save memory. The connection stays open, and is
+// served on a new goroutine when the client sends data.
 var ErrIdleConnSuspended = errors.New("parked")
 
 // A parkableConn is a connection that can release its goroutine while it is
@@ -65,7 +65,7 @@ type parkableConn interface {
 
 // ServeConn serves HTTP requests on c until the connection ends. If the
 // connection becomes idle and releases its goroutine, ServeConn returns
-// [ErrParked] early, and the connection stays open.
+// [ErrIdleConnSuspended] early, and the connection stays open.
 func (env *Env) ServeConn(c *Connection) error {
 	chain := c.ChainResolver.ForNewRequest()
 	if chain == nil || chain.HTTP == nil {
@@ -117,7 +117,8 @@ type http1Loop struct {
 	connLifetimeUsage
 }
 
-// connUsage tracks a connection's request count and age against their limits.
+// connLifetimeUsage tracks a connection's request count and age against their
+// limits.
 type connLifetimeUsage struct {
 	requestCount uint32    // counted only if there is a limit
 	expiresAt    time.Time // zero if there is no age limit
@@ -149,9 +150,9 @@ func (l *http1Loop) run() error {
 	}
 }
 
-// awaitRequest waits for the headers of the next request while holding almost
-// no memory. It reports whether the idle connection was parked instead, which
-// means that it resumes on a new goroutine when data arrives.
+// awaitNextRequest waits for the headers of the next request while holding
+// almost no memory. It reports whether the idle connection was parked instead,
+// which means that it resumes on a new goroutine when data arrives.
 func (l *http1Loop) awaitNextRequest() (parked bool) {
 	for !l.codec.HeadersReady() {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
@@ -207,8 +208,9 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 	return l.codec.Finish(), nil
 }
 
-// isLastRequest counts a request and reports whether the connection has reached
-// its maximum age or its limit of requests. A limit of 0 means unlimited.
+// countRequestAndCheckLimits counts a request and reports whether the
+// connection has reached its maximum age or its limit of requests. A limit of 0
+// means unlimited.
 func (l *connLifetimeUsage) countRequestAndCheckLimits(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// retainedFields lists the fields of an exchange that may be non-zero while it
-// is in the pool.
+// fieldsKeptInPooledExchange lists the fields of an exchange that may be
+// non-zero while it is in the pool.
 var fieldsKeptInPooledExchange = []string{
 	// These are the same for all requests.
 	".onReset", ".x.Callbacks", ".attempt.body.e", ".x.Request", ".x.Record", ".attempt.deadlines.generation",

@@ -29,7 +29,7 @@ type failureInfo struct {
 	expiredTimeout        *endReason
 	exceededPoolLimitName string // the connection pool limit that was hit
 
-	// See the fields with the same names in [diagnosis.FailureCase].
+	// See the fields with the same names in [diagnosis.FailureContext].
 	firstAttemptStart telemetry.RelativeTime
 	reusedConnection  bool
 	isRedirectLoop    bool
@@ -84,7 +84,7 @@ func (e *exchange) diagnoseFailure() {
 	e.env.FailureLog.Diagnose(&c)
 }
 
-// isAwaitingUpload reports whether the request ended while the proxy was
+// isAwaitingRequestBody reports whether the request ended while the proxy was
 // waiting for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingRequestBody() bool {
 	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
@@ -106,9 +106,9 @@ func (e *exchange) checkRedirectLoop(status int) {
 	}
 }
 
-// exceededLimit returns the value and the setting name of the timeout that made
-// the request fail. If a connection pool limit made it fail, it returns only
-// the setting name.
+// expiredTimeoutSetting returns the value and the setting name of the timeout
+// that made the request fail. If a connection pool limit made it fail, it
+// returns only the setting name.
 func (e *exchange) expiredTimeoutSetting() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// simpleFilters holds the test filters that have no argument, under the names
-// by which test scripts refer to them.
+// testFiltersByName holds the test filters that have no argument, under the
+// names by which test scripts refer to them.
 var testFiltersByName = map[string]filter.HTTP{
 	"upper":        upperCaseFilter{},           // converts bodies to upper case
 	"refuses bad":  requestBodyRejecter{},       // rejects a request body with "bad"
@@ -34,8 +34,8 @@ var testFiltersByName = map[string]filter.HTTP{
 	"detours": bodyDelayingFilter{},
 }
 
-// filterFactories holds the constructors of the test filters that have an
-// argument, under the names by which test scripts refer to them.
+// testFilterConstructorsByName holds the constructors of the test filters that
+// have an argument, under the names by which test scripts refer to them.
 var testFilterConstructorsByName = map[string]func(string) filter.HTTP{
 	// This filter reads up to v bytes of both bodies and reports them in a
 	// header.

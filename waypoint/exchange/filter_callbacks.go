@@ -38,8 +38,9 @@ func (e *exchange) HasBody() bool {
 	return !e.noBody
 }
 
-// currentBody returns the body filter chain of the message that the filters are
-// processing, which is the response if there is one and the request otherwise.
+// currentBodyFilterChain returns the body filter chain of the message that the
+// filters are processing, which is the response if there is one and the request
+// otherwise.
 func (e *exchange) currentBodyFilterChain() *bodyFilterChain {
 	if e.x.Response != nil {
 		return e.responseBodyFilterChain()
@@ -99,8 +100,8 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 // timed out.
 var errRequestAborted = errors.New("client is no longer waiting for the response")
 
-// responseBody returns the body filter chain of the response. It is allocated
-// on first use, because few responses need it.
+// responseBodyFilterChain returns the body filter chain of the response. It is
+// allocated on first use, because few responses need it.
 func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 	if e.responseFilters == nil {
 		e.responseFilters = &bodyFilterChain{}

@@ -13,17 +13,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A detachedBody tracks a body that filters have detached from its message with
-// [filter.Callbacks.TakeBody]. If several filters take the body, each reads the
-// output of the previous one.
+// A filterOwnedBody tracks a body that filters have detached from its message
+// with [filter.Callbacks.TakeBody]. If several filters take the body, each
+// reads the output of the previous one.
 type filterOwnedBody struct {
 	sourcesGivenToFilters []*filterOwnedBodySource
-	// replacement is the body to send instead. It is nil until a filter calls
-	// SetBodySource.
+	// replacementBody is the body to send instead. It is nil until a filter
+	// calls SetBodySource.
 	replacementBody filter.BodySource
 }
 
-// A takenBodySource is the [filter.BodySource] that TakeBody returns to a
+// A filterOwnedBodySource is the [filter.BodySource] that TakeBody returns to a
 // filter. Reading it yields the message body as processed by the body filters
 // that were added earlier. The filter may read it on any goroutine. Once Close
 // has returned, it no longer accesses the request's state.
@@ -44,8 +44,8 @@ type filterOwnedBodySource struct {
 var errMessageEnded = errors.New("message has already ended")
 
 // takeBody moves the buffered part of the body and its body filters from p to a
-// new takenBodySource. The first argument is the client's or upstream's stream,
-// which supplies the rest of the body.
+// new filterOwnedBodySource. The first argument is the client's or upstream's
+// stream, which supplies the rest of the body.
 func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *filterOwnedBodySource {
 	t := &filterOwnedBodySource{src: from, onRead: onRead, memoryBudget: budget}
 	p.readErr = p.applyNewFiltersToBuffer()
@@ -175,14 +175,14 @@ func (d *filterOwnedBody) isFullyRead() bool {
 	return t.complete
 }
 
-// hasReplacement reports whether a filter supplies the body through
+// hasReplacementBody reports whether a filter supplies the body through
 // SetBodySource.
 func (p *bodyFilterChain) hasReplacementBody() bool {
 	return p.detached != nil && p.detached.replacementBody != nil
 }
 
-// sourceOr returns the replacement body that a filter has supplied, or peer if
-// there is none.
+// replacementBodyOr returns the replacement body that a filter has supplied, or
+// peer if there is none.
 func (p *bodyFilterChain) replacementBodyOr(peer message.Stream) bodyReader {
 	if p.hasReplacementBody() {
 		return p.detached.replacementBody
@@ -190,8 +190,8 @@ func (p *bodyFilterChain) replacementBodyOr(peer message.Stream) bodyReader {
 	return peer
 }
 
-// failedLocally reports whether the body ended early with err because of a
-// filter or a lack of memory, and not because of the peer. p may be nil.
+// isFilterOrMemoryError reports whether the body ended early with err because
+// of a filter or a lack of memory, and not because of the peer. p may be nil.
 func (p *bodyFilterChain) isFilterOrMemoryError(err error) bool {
 	if p == nil {
 		return false

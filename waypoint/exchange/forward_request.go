@@ -33,9 +33,9 @@ func (e *exchange) forwardRequest() TunnelHandler {
 	return nil
 }
 
-// replyFromRoute sends a local reply if the request cannot be forwarded on r,
-// and reports whether it did. That is the case if r is nil, is unsupported, is
-// a redirect or a direct response, or forbids the requested upgrade.
+// sendRouteLocalReply sends a local reply if the request cannot be forwarded on
+// r, and reports whether it did. That is the case if r is nil, is unsupported,
+// is a redirect or a direct response, or forbids the requested upgrade.
 func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 	switch {
 	case r == nil:
@@ -56,7 +56,7 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 	return true
 }
 
-// sendConfiguredReply sends a route's redirect or direct response.
+// sendRedirectOrDirectResponse sends a route's redirect or direct response.
 func (e *exchange) sendRedirectOrDirectResponse(k *endReason, status int, body, location string) {
 	a := k.localReply()
 	a.Status, a.Body = status, body
@@ -180,8 +180,8 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 	return handler
 }
 
-// internalHostPrefix and internalListenerLink describe the upstream of a
-// CONNECT request in logs. They match how Envoy logs an internal listener.
+// internalHostPrefix and internalListenerUpstreamConn describe the upstream of
+// a CONNECT request in logs. They match how Envoy logs an internal listener.
 const internalHostPrefix = "envoy://"
 
 var internalListenerUpstreamConn = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
@@ -253,8 +253,8 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	}
 }
 
-// runAttempt makes one upstream attempt. It picks an endpoint, gets a stream
-// from the connection pool, sends the request and waits for the response
+// runUpstreamAttempt makes one upstream attempt. It picks an endpoint, gets a
+// stream from the connection pool, sends the request and waits for the response
 // headers. It returns nil if it has forwarded a response to the client, even if
 // only in part.
 func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure {
@@ -330,8 +330,8 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 	return nil
 }
 
-// pickContext returns the request attributes for load balancing. All attempts
-// use the hash that is computed for the first one.
+// newLoadBalancerContext returns the request attributes for load balancing. All
+// attempts use the hash that is computed for the first one.
 func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext {
 	p := cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}
 	if f.Retry != nil {

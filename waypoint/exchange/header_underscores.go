@@ -10,15 +10,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// An underscoreFilter implements headers_with_underscores_action. Many servers
-// treat an underscore like a dash, so they could mistake a client's X_User for
-// the X-User that a filter has checked. The check is not in the codecs, because
-// a connection may be older than the setting.
+// An headerUnderscoreFilter implements headers_with_underscores_action. Many
+// servers treat an underscore like a dash, so they could mistake a client's
+// X_User for the X-User that a filter has checked. The check is not in the
+// codecs, because a connection may be older than the setting.
 type headerUnderscoreFilter struct{ rejectsRequest bool }
 
-// checkUnderscores drops or rejects request headers with an underscore in their
-// name, and adds a body filter that does the same for the trailers. It returns
-// false if it has rejected the request.
+// checkHeaderNameUnderscores drops or rejects request headers with an
+// underscore in their name, and adds a body filter that does the same for the
+// trailers. It returns false if it has rejected the request.
 func (e *exchange) checkHeaderNameUnderscores() bool {
 	u := headerUnderscoreFilter{rejectsRequest: e.http.RejectUnderscores}
 	if u.apply(&e.req.Fields) {

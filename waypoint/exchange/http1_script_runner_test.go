@@ -49,9 +49,9 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 //	route JSON            fields of the route's action
 //	answers JSON          fields of the route, instead of an action
 //	host JSON             fields of the virtual host
-//	chain NAME [VALUE]    a connection manager setting; see scriptSettings
-//	cluster NAME [VALUE]  a cluster setting; see scriptSettings
-//	filter NAME [VALUE]   a filter of the chain; see simpleFilters
+//	chain NAME [VALUE]    a connection manager setting; see scriptSettingFuncsByName
+//	cluster NAME [VALUE]  a cluster setting; see scriptSettingFuncsByName
+//	filter NAME [VALUE]   a filter of the chain; see testFiltersByName
 //	shows NAME …          additional headers to print in "<" lines
 //	> METHOD PATH [NAME:VALUE …] [BODY]
 //	                      a request; a body that ends with "…" is never
@@ -215,7 +215,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	return w
 }
 
-// unreachableBreakerLimit is a circuit breaker limit that tests never reach.
+// veryHighCircuitBreakerLimit is a circuit breaker limit that tests never
+// reach.
 const veryHighCircuitBreakerLimit = 1 << 30
 
 // compileRoute compiles a virtual host with one route. action and host are JSON

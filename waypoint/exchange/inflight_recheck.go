@@ -52,7 +52,7 @@ func (env *Env) Recheck() {
 	}
 }
 
-// identifyCurrentRequest identifies the request that is currently using the
+// generationAndChainResolver identifies the request that is currently using the
 // pooled struct e. It returns the request's sequence number within e (its
 // generation) and the resolver for its filter chain. The resolver is nil if no
 // request with an upstream stream is using e.
@@ -68,9 +68,9 @@ func (e *exchange) generationAndChainResolver() (generation uint64, chains Chain
 	return d.generation, e.chainResolver
 }
 
-// recheckBeforeAttempt checks the request against a new filter chain that was
-// pushed while the request had no upstream stream. It returns the reason for
-// ending the request if the request must not be sent, and nil otherwise.
+// recheckConfigBeforeAttempt checks the request against a new filter chain that
+// was pushed while the request had no upstream stream. It returns the reason
+// for ending the request if the request must not be sent, and nil otherwise.
 func (e *exchange) recheckConfigBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
 	generation, _ := e.generationAndChainResolver()
 	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())
@@ -80,11 +80,12 @@ func (e *exchange) recheckConfigBeforeAttempt(chain *compiled.Chain, tunnel rech
 // wasSentUpstream reports whether an attempt has sent the request upstream.
 func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent > 0 }
 
-// recheck checks an in-flight request against a new filter chain, and then lets
-// it continue, drains it or resets it. The argument generation identifies the
-// request, because e may have been reused for another one. The argument tunnel
-// is the result of the same check for the tunnel that carries the request. The
-// argument sent is true if the upstream may have received the request.
+// recheckAgainstNewConfig checks an in-flight request against a new filter
+// chain, and then lets it continue, drains it or resets it. The argument
+// generation identifies the request, because e may have been reused for another
+// one. The argument tunnel is the result of the same check for the tunnel that
+// carries the request. The argument sent is true if the upstream may have
+// received the request.
 func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -131,9 +132,9 @@ func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 	return e.result
 }
 
-// recordConfigChange stores in the telemetry record that a configuration change
-// ended the request. It returns the policy's denial, or nil if no policy denied
-// the request.
+// recordEndedByConfigChange stores in the telemetry record that a configuration
+// change ended the request. It returns the policy's denial, or nil if no policy
+// denied the request.
 func (e *exchange) recordEndedByConfigChange() *filter.Denial {
 	e.deadlines.mu.Lock()
 	denial := e.denial
@@ -162,7 +163,7 @@ func (e *exchange) abortForConfigChange() {
 	e.downstream.Reset(message.InternalError)
 }
 
-// A TunnelAdmission holds the state that a tunnel needs to check the CONNECT
+// A TunnelRecheckState holds the state that a tunnel needs to check the CONNECT
 // request that opened it against a new configuration. It is not safe for
 // concurrent use.
 type TunnelRecheckState struct {
@@ -170,15 +171,16 @@ type TunnelRecheckState struct {
 	ChainResolver ChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
-	// NetworkPlan describes the network filters that Conn has passed.
+	// NetworkFilterPlan describes the network filters that Conn has passed.
 	NetworkFilterPlan *recheck.FilterPlan
 
 	httpFilterPlan   *recheck.FilterPlan
 	requestSnapshots *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
 }
 
-// tunnelAdmission returns the state needed to check the current CONNECT request
-// against later configurations. The result stays valid after e is reused.
+// newTunnelRecheckState returns the state needed to check the current CONNECT
+// request against later configurations. The result stays valid after e is
+// reused.
 func (e *exchange) newTunnelRecheckState() *TunnelRecheckState {
 	a := &TunnelRecheckState{
 		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkFilterPlan: e.chain.NetworkPlan,

@@ -45,8 +45,8 @@ func (e *exchange) sendReplacementReply() {
 	e.writeLocalReply(h, []byte(body), nil)
 }
 
-// recordReply stores the response flag, the response code details and the
-// failure cause of the local reply r in the telemetry record.
+// recordLocalReplyTelemetry stores the response flag, the response code details
+// and the failure cause of the local reply r in the telemetry record.
 func (e *exchange) recordLocalReplyTelemetry(r *filter.Reply) {
 	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
 	e.recordReplyFailure(r)
@@ -140,9 +140,9 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 	}
 }
 
-// addRouteHeaders applies the response header rules of the request's route to a
-// local reply. This includes a filter's denial, for which it routes the request
-// first.
+// addRouteResponseHeaders applies the response header rules of the request's
+// route to a local reply. This includes a filter's denial, for which it routes
+// the request first.
 func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 	r := e.route
 	if !e.passedFilters {

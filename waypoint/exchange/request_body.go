@@ -14,9 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// replayLimitBytes is the size up to which a request body is always buffered
-// for a retry, and is sent without a separate goroutine if it has already
-// arrived. Larger bodies are buffered only if reserveForRetry allows it.
+// alwaysBufferedBodyBytes is the size up to which a request body is always
+// buffered for a retry, and is sent without a separate goroutine if it has
+// already arrived. Larger bodies are buffered only if reserveForRetry allows
+// it.
 const alwaysBufferedBodyBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
@@ -100,7 +101,7 @@ func (b *requestBody) isCopyingInBackground() bool {
 }
 
 // send sends the available part of the request body to a new upstream stream.
-// If the body is incomplete or larger than replayLimitBytes, it starts a
+// If the body is incomplete or larger than alwaysBufferedBodyBytes, it starts a
 // goroutine (the pump) that copies the body.
 func (b *requestBody) send(upstream message.Stream) error {
 	e := b.e
@@ -125,9 +126,9 @@ func (b *requestBody) send(upstream message.Stream) error {
 	return upstream.CloseWrite(b.trailer)
 }
 
-// readIfComplete reads the body into the buffer if all of it has arrived and it
-// fits replayLimitBytes. It never blocks, and reports whether the body has been
-// read completely.
+// bufferIfFullyReceived reads the body into the buffer if all of it has arrived
+// and it fits alwaysBufferedBodyBytes. It never blocks, and reports whether the
+// body has been read completely.
 func (b *requestBody) bufferIfFullyReceived() bool {
 	if b.none || b.complete {
 		return true
@@ -161,10 +162,10 @@ func (b *requestBody) readAll() error {
 	}
 }
 
-// processRead passes p, the result of a Read from the client, through the body
-// filters and on to the mirrors. It returns the bytes to send upstream. If err
-// is io.EOF, it ends the body and returns a nil error. Other errors are passed
-// through.
+// filterAndMirrorChunk passes p, the result of a Read from the client, through
+// the body filters and on to the mirrors. It returns the bytes to send
+// upstream. If err is io.EOF, it ends the body and returns a nil error. Other
+// errors are passed through.
 func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, failed error) {
 	// Otherwise the bytes are counted when the filter that took the body reads
 	// them.
@@ -423,9 +424,9 @@ func (b *requestBody) stopBackgroundCopy() {
 	<-b.pumpDone
 }
 
-// closeTakenBodies closes the body sources that filters obtained from TakeBody,
-// so that the filters' goroutines no longer use the downstream stream or the
-// telemetry record.
+// closeFilterOwnedBodies closes the body sources that filters obtained from
+// TakeBody, so that the filters' goroutines no longer use the downstream stream
+// or the telemetry record.
 func (b *requestBody) closeFilterOwnedBodies() { b.e.rec.BytesReceived += b.detached.close() }
 
 // waitForUploadEnd waits up to delayedCloseTimeout for the client to finish

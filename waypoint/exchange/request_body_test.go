@@ -67,9 +67,9 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 }
 
 // TestCompleteBodyUsesPumpOnlyIfLarge verifies that a fully received body
-// within replayLimitBytes is sent together with the headers and can be resent
-// for a retry. A larger body is sent once by a separate goroutine (the pump),
-// and its memory is then released.
+// within alwaysBufferedBodyBytes is sent together with the headers and can be
+// resent for a retry. A larger body is sent once by a separate goroutine (the
+// pump), and its memory is then released.
 func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{

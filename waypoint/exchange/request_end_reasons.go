@@ -30,14 +30,14 @@ type endReason struct {
 	responseCodeDetails string
 	replyBody           string         // body of the local reply
 	cause               failures.Cause // for the failure log
-	// explanation is added to the failure log. For a timeout, it is the name of
-	// the setting.
+	// failureLogExplanation is added to the failure log. For a timeout, it is
+	// the name of the setting.
 	failureLogExplanation string
 	properties            endReasonProperties
 	retryOn               route.RetryOn // retry conditions that match this reason
 }
 
-// endReasonClass is a bit set of the properties of an [endReason].
+// endReasonProperties is a bit set of the properties of an [endReason].
 type endReasonProperties uint8
 
 const (
@@ -56,8 +56,9 @@ const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryRe
 // Envoy does not have.
 //
 // Details of "{}" are built from the reset reason in the next column; see
-// endReason.resetReply. A status of 0 is supplied by the configuration. A
-// status of 408 becomes 504 if the request has been fully received.
+// endReason.localReplyForUpstreamReset. A status of 0 is supplied by the
+// configuration. A status of 408 becomes 504 if the request has been fully
+// received.
 var (
 	// Timeouts.
 	endReasonPerTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
@@ -75,12 +76,12 @@ var (
 		reasonIsTimeout|reasonIsStreamLevel, 0)
 	endReasonRequestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
 		"request_timeout", reasonIsTimeout|reasonIsStreamLevel, 0)
-	// filterTimeout means that a filter called Interrupt.
+	// endReasonFilterTimeout means that a filter called Interrupt.
 	endReasonFilterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout",
 		failures.RouteTimeout,
 		"a timeout set by an extension", reasonIsTimeout|reasonIsStreamLevel, 0)
 
-	// configChanged means that a push ended the request. See
+	// endReasonConfigChanged means that a push ended the request. See
 	// inflight_recheck.go.
 	endReasonConfigChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
 		recheck.DrainSettingName, 0, 0)
@@ -103,11 +104,12 @@ var (
 	endReasonProtocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
 		retryOnAnyReset)
 	endReasonUnsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
-	// retriableResponse means that the retry policy matches the upstream
-	// response. Such a response reaches the client only if no retry is allowed.
+	// endReasonRetriableResponse means that the retry policy matches the
+	// upstream response. Such a response reaches the client only if no retry is
+	// allowed.
 	endReasonRetriableResponse = newEndReason(0, "", "", "", failures.Unknown, "", 0, 0)
-	// downstreamAborted means that the client disconnected or sent an invalid
-	// body. The endpoint is not at fault.
+	// endReasonDownstreamAborted means that the client disconnected or sent an
+	// invalid body. The endpoint is not at fault.
 	endReasonDownstreamAborted = newEndReason(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
 
 	// Failures that prevent an attempt from starting.
@@ -183,8 +185,8 @@ func (k *endReason) hasProperty(class endReasonProperties) bool {
 	return k != nil && k.properties&class != 0
 }
 
-// reply returns the local reply that the client receives when its request ends
-// for the reason k.
+// localReply returns the local reply that the client receives when its request
+// ends for the reason k.
 func (k *endReason) localReply() filter.Reply {
 	if k.responseCodeDetails == "{}" {
 		return k.localReplyForUpstreamReset("", false)
@@ -208,9 +210,9 @@ func (k *endReason) replyWithReason(reason string) filter.Reply {
 	return r
 }
 
-// resetReply returns the local reply for an attempt that was reset. transport
-// is the connection's error, or "". retried is true if there were earlier
-// attempts.
+// localReplyForUpstreamReset returns the local reply for an attempt that was
+// reset. transport is the connection's error, or "". retried is true if there
+// were earlier attempts.
 func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) filter.Reply {
 	reported, details := "reset reason: ", k.replyBody
 	if retried {
@@ -226,8 +228,8 @@ func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) f
 	}
 }
 
-// lateResetDetails returns the response code details for an attempt that was
-// reset after its response had started.
+// detailsForResetAfterResponse returns the response code details for an attempt
+// that was reset after its response had started.
 func (k *endReason) detailsForResetAfterResponse() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
@@ -239,8 +241,8 @@ func formatUpstreamResetDetails(when, reason string) string {
 	return "upstream_reset_" + when + "_response_started{" + strings.ReplaceAll(reason, " ", "_") + "}"
 }
 
-// malformedReply counts a request whose headers or body violate the protocol,
-// and returns its local reply. m is the codec's error.
+// malformedRequestReply counts a request whose headers or body violate the
+// protocol, and returns its local reply. m is the codec's error.
 func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply {
 	e.env.Stats.Malformed.Add(1)
 	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), ResponseCodeDetails: m.Details,
@@ -276,8 +278,8 @@ type attemptFailure struct {
 	*endReason
 	transportFailureReason string // the connection's error, for logs
 
-	// staleConn is true if a reused connection closed before any byte of the
-	// response arrived.
+	// reusedConnWasClosed is true if a reused connection closed before any byte
+	// of the response arrived.
 	reusedConnWasClosed bool
 	// requestNotSent is true if the connection stopped accepting requests
 	// before the headers were written, so the endpoint received nothing.
@@ -408,7 +410,8 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 	}
 	t := e.ensureRarelyUsedState()
 	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.exceededPoolLimitName
-	t.reusedConnection = f.reusedConnWasClosed && !e.retry.resentOutsidePolicy // two in a row are not a race
+	// Two in a row are not a race.
+	t.reusedConnection = f.reusedConnWasClosed && !e.retry.resentOutsidePolicy
 	var r filter.Reply
 	switch {
 	case f.endReason == endReasonConfigChanged:

@@ -244,7 +244,8 @@ func (e *exchange) abandonRequest() {
 	}
 }
 
-// shedRequest rejects a request with a 503 because there is not enough memory.
+// rejectForLowMemory rejects a request with a 503 because there is not enough
+// memory.
 func (e *exchange) rejectForLowMemory() {
 	if c, ok := e.downstream.(interface{ CloseForOverload() }); ok {
 		c.CloseForOverload()
@@ -358,8 +359,9 @@ func (x *exchangePool) liveExchanges() []*exchange {
 	return x.pruneCollectedLocked()
 }
 
-// pruneLocked removes garbage-collected exchanges from x.allocatedExchanges and
-// returns the remaining ones. The caller must hold x.mu.
+// pruneCollectedLocked removes garbage-collected exchanges from
+// x.allocatedExchanges and returns the remaining ones. The caller must hold
+// x.mu.
 func (x *exchangePool) pruneCollectedLocked() (all []*exchange) {
 	kept := x.allocatedExchanges[:0]
 	for _, p := range x.allocatedExchanges {

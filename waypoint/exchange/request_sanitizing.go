@@ -39,7 +39,7 @@ func (e *exchange) prepareRequest() bool {
 	return true
 }
 
-// sendContinue sends 100 Continue if the client expects it. It removes the
+// send100Continue sends 100 Continue if the client expects it. It removes the
 // Expect header, so that the backend does not send a second one.
 func (e *exchange) send100Continue() {
 	h := &e.req
@@ -237,11 +237,11 @@ func (e *exchange) sanitizeHeaders() {
 	}
 }
 
-// keepsClientCert reports whether the client's x-forwarded-client-cert header
-// is forwarded. Unless the mode is ALWAYS_FORWARD_ONLY, Envoy forwards it only
-// on mutual TLS connections, and a tunneled connection does not itself use TLS.
-// istiod sets APPEND_FORWARD or SANITIZE_SET on the HBONE port, but they affect
-// only CONNECT requests, which are not forwarded.
+// forwardsClientCertHeader reports whether the client's x-forwarded-client-cert
+// header is forwarded. Unless the mode is ALWAYS_FORWARD_ONLY, Envoy forwards
+// it only on mutual TLS connections, and a tunneled connection does not itself
+// use TLS. istiod sets APPEND_FORWARD or SANITIZE_SET on the HBONE port, but
+// they affect only CONNECT requests, which are not forwarded.
 func (e *exchange) forwardsClientCertHeader() bool {
 	mode := e.http.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||

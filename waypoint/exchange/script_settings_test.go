@@ -17,8 +17,8 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// scriptSettings maps each connection manager or cluster setting that a test
-// script can name to the function that applies it.
+// scriptSettingFuncsByName maps each connection manager or cluster setting that
+// a test script can name to the function that applies it.
 var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"chain tells-more": func(w *testEnv, _ string) { w.httpManager.SuppressEnvoyHeaders = false },
 	"chain strips": func(w *testEnv, v string) {

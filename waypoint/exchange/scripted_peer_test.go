@@ -38,7 +38,7 @@ type peerEvent struct {
 	isData     bool
 }
 
-// truncatedElapsed returns the time elapsed since the given start time,
+// elapsedTruncatedTo100ms returns the time elapsed since the given start time,
 // truncated to 100 ms to hide the random retry backoff.
 func elapsedTruncatedTo100ms(began time.Time) time.Duration {
 	return time.Since(began).Truncate(100 * time.Millisecond)
@@ -156,8 +156,8 @@ func formatHeaderFields(f *header.Fields) (s string) {
 	return s
 }
 
-// parseFields parses words of the form NAME:VALUE as headers, and ignores other
-// words.
+// parseHeaderFields parses words of the form NAME:VALUE as headers, and ignores
+// other words.
 func parseHeaderFields(words []string) (f header.Fields) {
 	for _, word := range words {
 		if name, value, ok := strings.Cut(word, ":"); ok {

@@ -49,8 +49,8 @@ type Env struct {
 	// MemoryBudget limits the total memory of large headers, of bodies buffered
 	// for filters and of unread received data. If it is nil, there is no limit.
 	MemoryBudget *h2.Budget
-	// MemoryGate decides whether there is enough memory for another request. If
-	// it is nil, all requests are admitted.
+	// MemoryAdmission decides whether there is enough memory for another
+	// request. If it is nil, all requests are admitted.
 	MemoryAdmission *memory.WorkKind
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.

@@ -129,8 +129,8 @@ func (d *stepScriptRunner) Current() (*compiled.Chain, recheck.Result) {
 
 var discardLogger = slog.New(slog.DiscardHandler)
 
-// withHBONEHops makes e reachable through an HBONE tunnel, like a pod in the
-// mesh, and returns e.
+// makeReachableOverHBONE makes e reachable through an HBONE tunnel, like a pod
+// in the mesh, and returns e.
 func makeReachableOverHBONE(e *compiled.Endpoint) *compiled.Endpoint {
 	e.Hops = []compiled.Hop{
 		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
@@ -463,7 +463,7 @@ func (d *stepScriptRunner) close() {
 	}
 }
 
-// exhaustedMemoryGate returns a memory admission check that rejects every
+// rejectingMemoryAdmission returns a memory admission check that rejects every
 // request as if the proxy were out of memory. It does so for as long as the
 // simulated clock does not advance.
 func rejectingMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {

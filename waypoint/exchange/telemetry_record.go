@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// recordRequest initializes the telemetry record from the connection and the
-// request headers.
+// initTelemetryRecord initializes the telemetry record from the connection and
+// the request headers.
 func (e *exchange) initTelemetryRecord() {
 	// Assign the fields individually, because release has cleared the Record
 	// and it is too large to copy.
@@ -209,9 +209,9 @@ func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	return fields + uint64(line), fields
 }
 
-// namesAndValuesSize returns the total length of the names and values in f. It
-// is equivalent to [telemetry.HeaderSize], but uses no callback and so does not
-// allocate on the request path.
+// headerNamesAndValuesSize returns the total length of the names and values in
+// f. It is equivalent to [telemetry.HeaderSize], but uses no callback and so
+// does not allocate on the request path.
 func headerNamesAndValuesSize(f *header.Fields) uint64 {
 	n := 0
 	for i := range f.All() {
@@ -266,8 +266,8 @@ func (m *accessLogMetadata) Namespaces(yield func(string, *structpb.Struct) bool
 	m.x.Metadata.Namespaces(yield)
 }
 
-// joinedHeaders exposes headers to telemetry. It joins the values of a repeated
-// header, as Envoy does in expressions and access log filters.
+// telemetryHeaderView exposes headers to telemetry. It joins the values of a
+// repeated header, as Envoy does in expressions and access log filters.
 type telemetryHeaderView message.Head
 
 func (j *telemetryHeaderView) Get(name string) (string, bool) {
@@ -286,7 +286,8 @@ func (j *telemetryHeaderView) First(name string) (string, bool) {
 func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 	id := header.Lookup(name)
 	switch id {
-	case header.Other, header.Host, header.Connection, header.Upgrade: // see message.Head.Nth
+	case header.Other, header.Host, header.Connection, header.Upgrade:
+		// See message.Head.NthHeaderValue.
 		return nil
 	}
 	return func(h telemetry.Headers) (string, bool) {

@@ -48,9 +48,9 @@ func NewReserve(log *slog.Logger) *Reserve {
 	return r
 }
 
-// checkSocket returns an error if the socket c uses one of the file descriptors
-// that are kept free for health probes and other non-proxy uses. It logs the
-// condition at most once a minute.
+// checkSocketFDNotReserved returns an error if the socket c uses one of the
+// file descriptors that are kept free for health probes and other non-proxy
+// uses. It logs the condition at most once a minute.
 func (r *Reserve) checkSocketFDNotReserved(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil

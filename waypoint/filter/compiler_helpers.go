@@ -32,10 +32,11 @@ func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error
 	}}
 }
 
-// NewStatsCompiler returns a [Compiler] for an HTTP filter that has separate
-// counters for each HTTP connection manager. It converts the configuration to
-// M, validates it and passes it to the function compile. That function also
-// receives the prefix of the counter names, for example "http.inbound.".
+// NewCompilerWithStatPrefix returns a [Compiler] for an HTTP filter that has
+// separate counters for each HTTP connection manager. It converts the
+// configuration to M, validates it and passes it to the function compile. That
+// function also receives the prefix of the counter names, for example
+// "http.inbound.".
 func NewCompilerWithStatPrefix[M proto.Message](
 	compile func(stats string, name Named, c M) (HTTP, error),
 ) Compiler[HTTP] {
@@ -55,9 +56,9 @@ func NewCompilerWithStatPrefix[M proto.Message](
 	}
 }
 
-// WithPerRoute returns a copy of the compiler k that also supports per-route
-// configuration. The function compile builds a value from each route's
-// configuration, and [Callbacks.PerRoute] returns that value.
+// WithPerRouteConfig returns a copy of the compiler k that also supports
+// per-route configuration. The function compile builds a value from each
+// route's configuration, and [Callbacks.PerRoute] returns that value.
 func WithPerRouteConfig[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
 	k.NewPerRouteConfig = func(config proto.Message) (any, error) {
 		c, err := ConfigAs[M](config)
@@ -69,8 +70,8 @@ func WithPerRouteConfig[M proto.Message, R any](k Compiler[HTTP], compile func(c
 	return k
 }
 
-// PerRouteOr returns the named filter's per-route configuration for the request
-// x. It returns fallback if the route has no configuration of type T.
+// PerRouteConfigOr returns the named filter's per-route configuration for the
+// request x. It returns fallback if the route has no configuration of type T.
 func PerRouteConfigOr[T any](x *Exchange, name string, fallback T) T {
 	if perRoute, ok := x.PerRoute(name).(T); ok {
 		return perRoute

@@ -48,9 +48,9 @@
 // listener share the instance if their connection managers differ only in their
 // routes. Requests use the instance concurrently, so it must be immutable or do
 // its own locking. Per-request state belongs in a [BodyFilter] or in
-// [Exchange.SetLocal]. Several filters of a chain may have the same name, as
-// the three RBAC filters do. As in Envoy, the name is used only to look up
-// per-route configuration.
+// [Exchange.SetPerFilterValue]. Several filters of a chain may have the same
+// name, as the three RBAC filters do. As in Envoy, the name is used only to
+// look up per-route configuration.
 //
 // Each filter is implemented in a separate package under waypoint/filters. Its
 // package comment describes the filter's purpose, its type URL and supported

@@ -19,17 +19,17 @@ type Conn struct {
 	// ID identifies the connection within this process, starting at 1
 	// (%CONNECTION_ID%).
 	ID uint64
-	// Local is the destination address. On the HBONE port it is the proxy's own
-	// address. Inside a tunnel it is the VIP and port that the original_dst
+	// LocalAddr is the destination address. On the HBONE port it is the proxy's
+	// own address. Inside a tunnel it is the VIP and port that the original_dst
 	// listener filter restored, and is invalid if there is none.
 	LocalAddr netip.AddrPort
-	// Remote is the client's address, which is that of the TLS peer. Inside a
-	// tunnel it is restored from filter state.
+	// RemoteAddr is the client's address, which is that of the TLS peer. Inside
+	// a tunnel it is restored from filter state.
 	RemoteAddr netip.AddrPort
-	// RemoteString caches Remote.String for connections that need it often.
+	// RemoteAddrString caches Remote.String for connections that need it often.
 	// Otherwise it is empty.
 	RemoteAddrString string
-	// Listener is the name of the listener that accepted the connection.
+	// ListenerName is the name of the listener that accepted the connection.
 	ListenerName string
 	// BufferLimit is the listener's per_connection_buffer_limit_bytes at the
 	// time the connection opened, or 0 if it is not set. See
@@ -53,18 +53,19 @@ type Conn struct {
 	LocalURISAN string
 	PeerSubject string
 	PeerDNSSANs []string
-	// Handshake holds the details of the TLS handshake for logs. It is nil
-	// inside a tunnel.
+	// TLSHandshakeInfo holds the details of the TLS handshake for logs. It is
+	// nil inside a tunnel.
 	TLSHandshakeInfo *telemetry.TLS
 
-	// TunnelStart is when the CONNECT request for this tunnel arrived, in Unix
-	// nanoseconds. It is reset to 0 when the first request or the TCP session
-	// has recorded it. Use [Conn.RecordTunnelStart] to read it.
+	// TunnelStartUnixNanos is when the CONNECT request for this tunnel arrived,
+	// in Unix nanoseconds. It is reset to 0 when the first request or the TCP
+	// session has recorded it. Use [Conn.RecordTunnelStart] to read it.
 	TunnelStartUnixNanos int64
 
-	// Authz is the most recent policy decision for the connection. Filters
-	// write it when the connection opens and after a configuration change.
-	// WantedDetails selects the optional details that they must include.
+	// LastAuthzDecision is the most recent policy decision for the connection.
+	// Filters write it when the connection opens and after a configuration
+	// change. DetailsNeededByAccessLogs selects the optional details that they
+	// must include.
 	LastAuthzDecision telemetry.Authz
 	NeededLogDetails  telemetry.Details
 
@@ -75,9 +76,9 @@ type Conn struct {
 	// Metadata is the dynamic metadata that network filters store for later
 	// filters. It is cleared each time the network filters run.
 	Metadata Metadata
-	// PendingChecks are the checks that network filters have deferred.
-	// PassedChecks holds the keys of the checks that have allowed the
-	// connection. See [DeferredCheck].
+	// PendingExternalChecks are the checks that network filters have deferred.
+	// PassedExternalCheckKeys holds the keys of the checks that have allowed
+	// the connection. See [DeferredExternalCheck].
 	PendingExternalChecks   []DeferredExternalCheck
 	PassedExternalCheckKeys []string
 
@@ -85,9 +86,11 @@ type Conn struct {
 	// up by address, once per connection.
 	Peer *telemetry.Peer
 
-	// Admitted is true once the connection has passed all network filters.
+	// PassedNetworkFilters is true once the connection has passed all network
+	// filters.
 	PassedNetworkFilters bool
-	// countedByFilters lists the filters that have called CountOnce.
+	// filtersThatCountedConn lists the filters that have called
+	// MarkCountedByFilter.
 	filtersThatCountedConn []Network
 }
 
@@ -101,10 +104,11 @@ func (c *Conn) Clone() *Conn {
 	return &clone
 }
 
-// CountOnce reports whether the network filter f should count c as a new
-// connection, for example against a connection limit. Filters may run again for
-// an open connection, so CountOnce returns true at most once for each filter.
-// It never returns true after the connection has passed all network filters.
+// MarkCountedByFilter reports whether the network filter f should count c as a
+// new connection, for example against a connection limit. Filters may run again
+// for an open connection, so MarkCountedByFilter returns true at most once for
+// each filter. It never returns true after the connection has passed all
+// network filters.
 func (c *Conn) MarkCountedByFilter(f Network) bool {
 	if c.PassedNetworkFilters || slices.Contains(c.filtersThatCountedConn, f) {
 		return false
@@ -113,12 +117,12 @@ func (c *Conn) MarkCountedByFilter(f Network) bool {
 	return true
 }
 
-// A DeferredCheck is a call to an external service that must allow the
+// A DeferredExternalCheck is a call to an external service that must allow the
 // connection. [Network.Connect] must not block, so a network filter appends the
-// call to Conn.PendingChecks instead of making it.
+// call to Conn.PendingExternalChecks instead of making it.
 type DeferredExternalCheck struct {
 	// Key identifies the service and the policy. A check whose key is in
-	// Conn.PassedChecks is not repeated.
+	// Conn.PassedExternalCheckKeys is not repeated.
 	Key string
 	// Run calls the service and returns its denial, or nil if the connection is
 	// allowed. ctx is canceled when the client disconnects. Run must not retain
@@ -126,9 +130,10 @@ type DeferredExternalCheck struct {
 	Run func(ctx context.Context) *Denial
 }
 
-// RunChecks makes the calls to external services that network filters have
-// deferred, in order. It returns the first denial, or nil if all services allow
-// the connection. It cancels the calls if the peer of c resets the connection.
+// RunDeferredExternalChecks makes the calls to external services that network
+// filters have deferred, in order. It returns the first denial, or nil if all
+// services allow the connection. It cancels the calls if the peer of c resets
+// the connection.
 func RunDeferredExternalChecks(c interface {
 	OnReset(f func(*message.ResetError))
 }, checks []DeferredExternalCheck) *Denial {
@@ -144,8 +149,8 @@ func RunDeferredExternalChecks(c interface {
 	return nil
 }
 
-// FillRecord copies the connection's attributes to the telemetry record r. It
-// does not set r.FilterChain.
+// FillTelemetryRecord copies the connection's attributes to the telemetry
+// record r. It does not set r.FilterChain.
 func (c *Conn) FillTelemetryRecord(r *telemetry.Record) {
 	r.DownstreamRemote, r.DownstreamLocal = c.RemoteAddr, c.LocalAddr
 	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.RequestedServerName, c.ListenerName
@@ -165,7 +170,8 @@ func (c *Conn) RecordTunnelStart(r *telemetry.Record) {
 	if atomic.LoadInt64(&c.TunnelStartUnixNanos) == 0 {
 		return
 	}
-	if at := atomic.SwapInt64(&c.TunnelStartUnixNanos, 0); at != 0 { // HTTP/2 streams run concurrently
+	// HTTP/2 streams run concurrently.
+	if at := atomic.SwapInt64(&c.TunnelStartUnixNanos, 0); at != 0 {
 		r.Timing.TunnelStart = telemetry.Before(time.Duration(max(r.Start.UnixNano()-at, 0)))
 	}
 }
@@ -190,7 +196,8 @@ type filterStateEntry struct {
 	upstreamSharingMode UpstreamSharingMode
 }
 
-// SharingMode is the shared_with_upstream setting of a set_filter_state entry.
+// UpstreamSharingMode is the shared_with_upstream setting of a set_filter_state
+// entry.
 type UpstreamSharingMode uint8
 
 // The sharing modes determine which upstream connections inherit a filter state
@@ -233,11 +240,11 @@ func (s *State) Delete(key string) {
 	}
 }
 
-// CopyShared computes the filter state that an upstream connection inherits,
-// and stores it in dst. It copies the entries of s and overlay that are marked
-// as shared with the upstream. An entry in overlay hides the entry with the
-// same key in s, even if it is not shared itself. overlay may be nil. dst must
-// be different from s and overlay.
+// CopySharedWithUpstream computes the filter state that an upstream connection
+// inherits, and stores it in dst. It copies the entries of s and overlay that
+// are marked as shared with the upstream. An entry in overlay hides the entry
+// with the same key in s, even if it is not shared itself. overlay may be nil.
+// dst must be different from s and overlay.
 func (s *State) CopySharedWithUpstream(overlay, dst *State) {
 	if overlay == nil {
 		overlay = &State{}

@@ -74,10 +74,10 @@ const (
 
 // A Denial describes why a connection is closed.
 type Denial struct {
-	// Details is the value of %CONNECTION_TERMINATION_DETAILS%.
+	// TerminationDetails is the value of %CONNECTION_TERMINATION_DETAILS%.
 	TerminationDetails string
-	// CodeDetails is the value of %RESPONSE_CODE_DETAILS%. For connections,
-	// Envoy sets it only for external authorization.
+	// ResponseCodeDetails is the value of %RESPONSE_CODE_DETAILS%. For
+	// connections, Envoy sets it only for external authorization.
 	ResponseCodeDetails string
 	ResponseFlag        telemetry.Flag
 	// Cause and Reason describe the failure for the failure log, as in [Reply].
@@ -85,17 +85,18 @@ type Denial struct {
 	Cause  failures.Cause
 	Reason string
 	// Authz identifies the policy that denied the connection, and its reason. A
-	// [DeferredCheck] returns it here, while [Network.Connect] stores it in
-	// Conn.Authz.
+	// [DeferredExternalCheck] returns it here, while [Network.Connect] stores
+	// it in Conn.LastAuthzDecision.
 	Authz telemetry.Authz
-	// Delay is how long the connection stays open, unread, before it is closed.
-	// It slows down clients that reconnect immediately. It applies only to new
-	// connections; an established connection that is denied is closed
+	// CloseDelay is how long the connection stays open, unread, before it is
+	// closed. It slows down clients that reconnect immediately. It applies only
+	// to new connections; an established connection that is denied is closed
 	// immediately.
 	CloseDelay time.Duration
 }
 
-// WaitDelay blocks for d.Delay, or until the peer of c resets the connection.
+// WaitCloseDelay blocks for d.Delay, or until the peer of c resets the
+// connection.
 func (d *Denial) WaitCloseDelay(c interface {
 	OnReset(f func(*message.ResetError))
 }) {
@@ -119,8 +120,9 @@ type AccessLog interface {
 	Log(r *telemetry.Record)
 }
 
-// WantedDetails returns the set of optional request details that the proxy must
-// collect because at least one of the given access logs prints them.
+// DetailsNeededByAccessLogs returns the set of optional request details that
+// the proxy must collect because at least one of the given access logs prints
+// them.
 func DetailsNeededByAccessLogs(logs []AccessLog) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
@@ -136,16 +138,17 @@ type Compiler[F any] struct {
 	// New compiles a filter. An error makes the filter chain fail closed, and
 	// must name the field that caused it.
 	New func(name string, config proto.Message) (F, error)
-	// NewWithStats, if non-nil, is called instead of New for a connection
+	// NewWithStatPrefix, if non-nil, is called instead of New for a connection
 	// manager that has a stat prefix.
 	NewWithStatPrefix func(statPrefix, name string, config proto.Message) (F, error)
-	// NewRoute compiles the filter's per-route configuration. It is nil if the
-	// filter has none.
+	// NewPerRouteConfig compiles the filter's per-route configuration. It is
+	// nil if the filter has none.
 	NewPerRouteConfig func(config proto.Message) (any, error)
-	// NewRouteAt, if non-nil, is called instead of NewRoute. It is for filters
-	// whose per-route state outlives a configuration update. place identifies
-	// the filter and the position in the chain's routes, for example
-	// "envoy.filters.http.local_ratelimit at virtual_hosts[0].routes[1]".
+	// NewPerRouteConfigAtLocation, if non-nil, is called instead of
+	// NewPerRouteConfig. It is for filters whose per-route state outlives a
+	// configuration update. place identifies the filter and the position in the
+	// chain's routes, for example "envoy.filters.http.local_ratelimit at
+	// virtual_hosts[0].routes[1]".
 	NewPerRouteConfigAtLocation func(place string, config proto.Message) (any, error)
 }
 

@@ -11,11 +11,11 @@ type Budget interface {
 	Release(n int64)
 }
 
-// unchargedReservationBytes is the number of bytes that each [Reservation] may
-// hold without counting against the shared memory limit. It is the size of one
-// chunk of a streamed body, so filters that buffer nothing keep working while
-// other filters have used up the limit. Load shedding limits the number of such
-// requests.
+// bytesExemptFromMemoryBudget is the number of bytes that each [Reservation]
+// may hold without counting against the shared memory limit. It is the size of
+// one chunk of a streamed body, so filters that buffer nothing keep working
+// while other filters have used up the limit. Load shedding limits the number
+// of such requests.
 const bytesExemptFromMemoryBudget = 32 << 10
 
 // A Reservation accounts for the memory of one buffer that grows and shrinks

@@ -13,14 +13,14 @@ type Policy interface {
 	// headers, metadata or filter state that those filters could have written.
 	Reevaluate(x *Exchange, stale bool) (denial *Denial, certain bool)
 
-	// MarksRequests reports whether the filter also writes metadata that a
-	// later filter acts on, as it does for an AuthorizationPolicy with action
-	// CUSTOM.
+	// WritesRequestMetadata reports whether the filter also writes metadata
+	// that a later filter acts on, as it does for an AuthorizationPolicy with
+	// action CUSTOM.
 	WritesRequestMetadata() bool
 }
 
-// Passive wraps an HTTP filter to declare that it only limits or observes
-// traffic, although other filters of its type control access. When the
+// NonAccessControlFilter wraps an HTTP filter to declare that it only limits or
+// observes traffic, although other filters of its type control access. When the
 // configuration of a passive filter changes, in-flight requests are not
 // drained. The wrapped filter sees only request headers.
 type NonAccessControlFilter struct{ HTTP }

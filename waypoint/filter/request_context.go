@@ -66,21 +66,22 @@ func (x *Exchange) BodyLimit() int {
 // goroutine.
 func (x *Exchange) SetBodyLimit(bytes int) { x.bodyLimit = bytes }
 
-// MessageCounts holds the number of gRPC messages of one request so far.
+// GRPCMessageCounts holds the number of gRPC messages of one request so far.
 // Request and response messages are counted on different goroutines.
 type GRPCMessageCounts struct {
 	Requests, Responses atomic.Uint64
-	// Generation changes before the counters are reused for another request. A
-	// reader on another goroutine must check it after reading the counters.
+	// ReuseGeneration changes before the counters are reused for another
+	// request. A reader on another goroutine must check it after reading the
+	// counters.
 	ReuseGeneration atomic.Uint64
 }
 
-// A filterLocalValue is the per-request state of one filter.
+// A perFilterValue is the per-request state of one filter.
 type perFilterValue struct{ owner, value any }
 
-// Local returns the private value that a filter has stored for this request
-// with [Exchange.SetLocal], or nil if there is none. The argument owner is the
-// key, which is usually the filter itself.
+// PerFilterValue returns the private value that a filter has stored for this
+// request with [Exchange.SetPerFilterValue], or nil if there is none. The
+// argument owner is the key, which is usually the filter itself.
 func (x *Exchange) PerFilterValue(owner any) any {
 	for i := range x.perFilterValues {
 		if x.perFilterValues[i].owner == owner {
@@ -90,8 +91,8 @@ func (x *Exchange) PerFilterValue(owner any) any {
 	return nil
 }
 
-// ResetLocals clears the values stored with SetLocal and the limit set with
-// SetBodyLimit. It is called when the request has ended.
+// ResetPerFilterValues clears the values stored with SetPerFilterValue and the
+// limit set with SetBodyLimit. It is called when the request has ended.
 func (x *Exchange) ResetPerFilterValues() {
 	clear(x.perFilterValues)
 	x.perFilterValues, x.bodyLimit = x.perFilterValues[:0], 0
@@ -106,10 +107,10 @@ func (x *Exchange) Reset() {
 	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
 }
 
-// SetLocal stores a filter's private value until the request ends. The argument
-// owner identifies the filter. A nil value removes the entry. SetLocal may be
-// called only from Request, Response and Finish, because the request body is
-// processed on another goroutine.
+// SetPerFilterValue stores a filter's private value until the request ends. The
+// argument owner identifies the filter. A nil value removes the entry.
+// SetPerFilterValue may be called only from Request, Response and Finish,
+// because the request body is processed on another goroutine.
 func (x *Exchange) SetPerFilterValue(owner, value any) {
 	for i := range x.perFilterValues {
 		if x.perFilterValues[i].owner != owner {
@@ -134,7 +135,7 @@ func (x *Exchange) SetPerFilterValue(owner, value any) {
 type Reply struct {
 	Status int
 	Body   string
-	// Details is the value of %RESPONSE_CODE_DETAILS%.
+	// ResponseCodeDetails is the value of %RESPONSE_CODE_DETAILS%.
 	ResponseCodeDetails string
 	ResponseFlag        telemetry.Flag
 	// Cause classifies the failure for the failure log. It applies if Status is

@@ -1,22 +1,22 @@
 package filter
 
-// A RouteToggle is a per-route configuration that only enables or disables a
-// filter.
+// A PerRouteEnabled is a per-route configuration that only enables or disables
+// a filter.
 type PerRouteEnabled bool
 
-// A ToggleSet is an HTTP filter that enables or disables other filters
-// according to the request's route. It runs first in its chain and decides for
-// all filters together, as Envoy does. A filter that reroutes a request
-// therefore cannot bypass the filters that the original route enabled.
+// A PerRouteFilterSwitch is an HTTP filter that enables or disables other
+// filters according to the request's route. It runs first in its chain and
+// decides for all filters together, as Envoy does. A filter that reroutes a
+// request therefore cannot bypass the filters that the original route enabled.
 type PerRouteFilterSwitch struct{ filters []*routeSwitchedFilter }
 
-// Name implements [HTTP]. It returns "", because a ToggleSet has no per-route
-// configuration.
+// Name implements [HTTP]. It returns "", because a PerRouteFilterSwitch has no
+// per-route configuration.
 func (b *PerRouteFilterSwitch) Name() string { return "" }
 
 // Add registers the filter f and returns a wrapper that runs f only on routes
 // that enable it. If the argument on is true, f is enabled by default. Any
-// per-route configuration for f other than a [RouteToggle] enables it.
+// per-route configuration for f other than a [PerRouteEnabled] enables it.
 func (b *PerRouteFilterSwitch) Add(f HTTP, on bool) HTTP {
 	s := &routeSwitchedFilter{HTTP: f, enabledByDefault: on}
 	s.responder, _ = f.(Responder)
@@ -65,7 +65,7 @@ func (s *routeSwitchedFilter) Response(x *Exchange) {
 }
 
 // OnLocalReply implements [LocalReplyObserver]. It also handles requests that
-// ended before they reached the ToggleSet.
+// ended before they reached the PerRouteFilterSwitch.
 func (s *routeSwitchedFilter) OnLocalReply(x *Exchange) {
 	on := x.PerFilterValue(s)
 	if on == nil {

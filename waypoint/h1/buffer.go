@@ -42,9 +42,9 @@ func putBuffer(b *buffer) {
 // unread returns the bytes that have been received but not yet consumed.
 func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 
-// growthBytesNeeded returns the number of additional bytes that the next call
-// of [buffer.fill] will allocate. It returns 0 if the buffer has free space
-// before or after the unread bytes.
+// nextFillAllocationBytes returns the number of additional bytes that the next
+// call of [buffer.fill] will allocate. It returns 0 if the buffer has free
+// space before or after the unread bytes.
 func (b *buffer) nextFillAllocationBytes() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
@@ -87,11 +87,11 @@ func readSome(c message.Conn, p []byte) (int, error) {
 	return 0, io.ErrNoProgress
 }
 
-// findSectionEnd returns the offset after the empty line that ends a header or
-// trailer section in b, or 0 if the section is incomplete. *scanPos records
-// where the search stopped, so that each byte is scanned only once across
-// calls. The result bareLF is true if b contains an LF without a CR, because
-// such a section might never end.
+// findHeaderSectionEnd returns the offset after the empty line that ends a
+// header or trailer section in b, or 0 if the section is incomplete. *scanPos
+// records where the search stopped, so that each byte is scanned only once
+// across calls. The result bareLF is true if b contains an LF without a CR,
+// because such a section might never end.
 func findHeaderSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 	for i := *scanPos; ; {
 		k := bytes.IndexByte(b[i:], '\n')
@@ -127,8 +127,8 @@ type stringArena struct{ b strings.Builder }
 // rest of a partly filled arena.
 var arenaPool = sync.Pool{New: func() any { return new(stringArena) }}
 
-// arenaString returns a copy of p as a string. Small strings are allocated from
-// a pooled arena.
+// copyToArenaString returns a copy of p as a string. Small strings are
+// allocated from a pooled arena.
 func copyToArenaString(p []byte) string {
 	if len(p) > arenaSize/4 {
 		return string(p)

@@ -41,8 +41,8 @@ func NewClientConn(c message.Conn, o Options) *ClientConn {
 	return s
 }
 
-// Stream starts a new request on the connection and returns the stream for that
-// request and its response. The same object is returned each time. Call
+// NewStream starts a new request on the connection and returns the stream for
+// that request and its response. The same object is returned each time. Call
 // [ClientConn.Reusable] first.
 func (s *ClientConn) NewStream() message.Stream {
 	s.beginExchange()
@@ -209,9 +209,9 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	return end, nil
 }
 
-// TLSRecordReason is the [message.MalformedError] reason for a response that is
-// a TLS record. It is usually an alert from a server that expected a TLS
-// handshake.
+// UnexpectedTLSRecordReason is the [message.MalformedError] reason for a
+// response that is a TLS record. It is usually an alert from a server that
+// expected a TLS handshake.
 const UnexpectedTLSRecordReason = "received a TLS record instead of HTTP"
 
 func looksLikeTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }

@@ -22,13 +22,13 @@ type messageReader struct {
 	bodyKind           bodyKind
 	remainingBodyBytes int64 // bytes left in a fixed-length body
 	decoder            chunkDecoder
-	trailerScanPos     int   // see findSectionEnd
+	trailerScanPos     int   // see findHeaderSectionEnd
 	headerScanPos      int   // scan position in the next header block
 	err                error // sticky error for Read, including io.EOF
 
 	bodyStarted     lazyAtomicBool // a body byte has been returned
 	messageComplete lazyAtomicBool // the message is complete
-	// failed is true if the body was malformed or truncated, so that later
+	// bodyFailed is true if the body was malformed or truncated, so that later
 	// bytes on the connection are meaningless.
 	bodyFailed lazyAtomicBool
 	upgraded   lazyAtomicBool // read returns raw bytes
@@ -50,10 +50,10 @@ func (r *messageReader) unread() []byte {
 	return r.buf.unread()
 }
 
-// awaitAndFill reads more bytes from the connection into the read buffer. If
-// the connection is a [ReadWaiter], it first waits for data and only then takes
-// a buffer from the pool. A recently released buffer is still in the CPU cache,
-// while one held during the wait would not be.
+// awaitAndFillBuffer reads more bytes from the connection into the read buffer.
+// If the connection is a [ReadWaiter], it first waits for data and only then
+// takes a buffer from the pool. A recently released buffer is still in the CPU
+// cache, while one held during the wait would not be.
 func (r *messageReader) awaitAndFillBuffer() error {
 	if r.buf == nil && r.readWaiter != nil {
 		if err := r.readWaiter.Await(); err != nil {
@@ -63,8 +63,8 @@ func (r *messageReader) awaitAndFillBuffer() error {
 	return r.fillBuffer()
 }
 
-// fill blocks until it has read more bytes from the connection into the read
-// buffer. If the buffer must grow, the additional memory is reserved from
+// fillBuffer blocks until it has read more bytes from the connection into the
+// read buffer. If the buffer must grow, the additional memory is reserved from
 // [Options.Budget].
 func (r *messageReader) fillBuffer() error {
 	b := r.buffer()
@@ -96,8 +96,8 @@ func (r *messageReader) releaseBufferIfEmpty() {
 }
 
 // findHeaderSection returns the header or trailer section at the start of u. It
-// returns nil and no error if the section is incomplete. See findSectionEnd for
-// scanPos.
+// returns nil and no error if the section is incomplete. See
+// findHeaderSectionEnd for scanPos.
 func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
 	switch end, bareLF := findHeaderSectionEnd(u, scanPos); {
 	case bareLF:
@@ -222,9 +222,9 @@ func (r *messageReader) countBodyBytes(n int) {
 	r.bodyStarted.Store(true)
 }
 
-// readBlock returns up to limit bytes of the body in the buffer in which the
-// connection received them, without copying. If it returns nil, the caller must
-// call [messageReader.read] instead, which also reports any error.
+// readBodyZeroCopy returns up to limit bytes of the body in the buffer in which
+// the connection received them, without copying. If it returns nil, the caller
+// must call [messageReader.read] instead, which also reports any error.
 func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	blocks, ok := r.conn.(message.BlockReader)
 	if !ok || r.buf != nil || r.err != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// maxCoalescedWrite is the maximum size of a body chunk that is copied into the
-// write buffer. Copying lets the chunk share one write with the headers or the
-// chunk-size line. For a larger chunk, the copy costs more than a separate
-// write.
+// maxCoalescedWriteBytes is the maximum size of a body chunk that is copied
+// into the write buffer. Copying lets the chunk share one write with the
+// headers or the chunk-size line. For a larger chunk, the copy costs more than
+// a separate write.
 const maxCoalescedWriteBytes = 4 << 10
 
 // A messageWriter is the sending half of a stream. Only the writing goroutine
@@ -196,7 +196,7 @@ func (w *messageWriter) writeUncopied(p []byte, b message.Block) (err error) {
 	return w.send(after)
 }
 
-// checkWrite verifies that n body bytes may be written now, and counts them
+// checkBodyWrite verifies that n body bytes may be written now, and counts them
 // against content-length. drop is true if n is 0 or the message must not have a
 // body.
 func (w *messageWriter) checkBodyWrite(n int) (drop bool, err error) {
@@ -281,8 +281,8 @@ func (w *messageWriter) close() error {
 	return w.flush()
 }
 
-// rejectHeaders discards headers that have not been sent, so that others can be
-// written instead. It returns err.
+// discardUnsentHeaders discards headers that have not been sent, so that others
+// can be written instead. It returns err.
 func (w *messageWriter) discardUnsentHeaders(err error) error {
 	w.releaseBuffer()
 	w.beginMessage()

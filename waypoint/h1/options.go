@@ -9,8 +9,8 @@ import (
 // Options configure HTTP/1.1 on a connection. The zero value selects Envoy's
 // defaults.
 type Options struct {
-	// Prefix holds the bytes that protocol detection has already read from the
-	// connection. It is copied.
+	// AlreadyReadBytes holds the bytes that protocol detection has already read
+	// from the connection. It is copied.
 	AlreadyReadBytes []byte
 
 	// AcceptHTTP10 allows HTTP/1.0 requests (accept_http_10, set by istiod's

@@ -173,11 +173,11 @@ func parseTarget(t string, h *message.Head) error {
 	return nil
 }
 
-// applyHost requires exactly one Host header, even with an absolute-form target
-// (RFC 9112, 3.2), and makes it the authority. If the target has an authority,
-// Host is ignored and that authority is forwarded as Host (RFC 9112, 3.2.2), as
-// in Envoy. Unlike this package, Envoy joins repeated Host headers with a comma
-// and accepts an empty one.
+// setAuthorityFromHost requires exactly one Host header, even with an
+// absolute-form target (RFC 9112, 3.2), and makes it the authority. If the
+// target has an authority, Host is ignored and that authority is forwarded as
+// Host (RFC 9112, 3.2.2), as in Envoy. Unlike this package, Envoy joins
+// repeated Host headers with a comma and accepts an empty one.
 func (c *framingHeaders) setAuthorityFromHost(h *message.Head) error {
 	switch {
 	case c.hostCount == 0:

@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// startCall executes a test script line that starts with "!", which calls a
-// method of the connection or stream under test. The call runs on a new
-// goroutine, and startCall does not wait for it.
+// startMethodCall executes a test script line that starts with "!", which calls
+// a method of the connection or stream under test. The call runs on a new
+// goroutine, and startMethodCall does not wait for it.
 func (sc *scriptRunner) startMethodCall(line string) {
 	verb, arg, _ := strings.Cut(line, " ")
 	if verb == "wait" {

@@ -75,8 +75,8 @@ func (c *scriptConn) runPeerAction(description string) {
 	}
 }
 
-// awaitLocked blocks until the connection has data or an error. The caller must
-// hold c.mu.
+// awaitInputLocked blocks until the connection has data or an error. The caller
+// must hold c.mu.
 func (c *scriptConn) awaitInputLocked() error {
 	for ; ; c.stateChanged.Wait() {
 		switch {

@@ -27,7 +27,7 @@ import (
 //	server …, client …  the side under test, and its options (newScriptRunner)
 //	> …                 input: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
 //	* …                 another action of the peer (scriptConn.runPeerAction)
-//	! …                 a call (scriptRunner.runStreamCall)
+//	! …                 a call (scriptRunner.callStreamMethod)
 //	  < …               one write by the side under test, or how it ends the connection
 //	  = …               a call's result; omitted for an immediate success without a value
 //	  ~ …               the memory that is held, if it has changed

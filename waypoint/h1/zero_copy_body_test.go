@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A blockConn is an in-memory connection that also supports reading and writing
-// [message.Block] buffers without copying.
+// A zeroCopyMemConn is an in-memory connection that also supports reading and
+// writing [message.Block] buffers without copying.
 type zeroCopyMemConn struct {
 	memConn
 	rng           *rand.Rand

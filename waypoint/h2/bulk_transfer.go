@@ -7,18 +7,18 @@ import (
 // BulkTransport is an optional interface of a transport. It lets a connection
 // transfer large bodies with fewer copies and system calls.
 type BulkTransport interface {
-	// SupportsBulk reports whether the connection should use ReadReady and
-	// WriteBuffers.
+	// SupportsBulkIO reports whether the connection should use ReadNonBlocking
+	// and WriteBuffers.
 	SupportsBulkIO() bool
-	// ReadReady is a non-blocking Read. It returns [ErrNotReady] if no data is
-	// available.
+	// ReadNonBlocking is a non-blocking Read. It returns [ErrWouldBlock] if no
+	// data is available.
 	ReadNonBlocking(p []byte) (int, error)
 	// WriteBuffers writes all of bufs in order, with as few system calls as
 	// possible. It returns the number of bytes written.
 	WriteBuffers(bufs [][]byte) (int64, error)
 }
 
-// ErrNotReady is returned by [BulkTransport.ReadReady] when no data is
+// ErrWouldBlock is returned by [BulkTransport.ReadNonBlocking] when no data is
 // available. It is a temporary net.Error, so crypto/tls can continue reading
 // after it receives this error from the underlying connection.
 var ErrWouldBlock error = wouldBlockError{}
@@ -41,11 +41,11 @@ func (c *Conn) canReadIntoStreamQueue() bool {
 	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
 }
 
-// readDirectFrames reads large DATA frames from the transport straight into the
-// receive buffers of their streams, which avoids a copy. It starts with the
-// rest of the current frame. The streams get the data when a read would block
-// or when yieldAfterBytes have accumulated. After an error, they get it with
-// the next batch of frames.
+// readDataFramesZeroCopy reads large DATA frames from the transport straight
+// into the receive buffers of their streams, which avoids a copy. It starts
+// with the rest of the current frame. The streams get the data when a read
+// would block or when queuedBytesBeforeYield have accumulated. After an error,
+// they get it with the next batch of frames.
 //
 // The argument is a buffer for frame headers. The result n is the number of
 // bytes left in it, which start a frame that is not a large DATA frame.
@@ -84,9 +84,9 @@ func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 	}
 }
 
-// readDirectData reads payload of the current DATA frame from the transport
-// straight into a receive buffer of its stream. The stream cannot read that
-// buffer until enqueuePendingChunk is called.
+// readDataPayloadZeroCopy reads payload of the current DATA frame from the
+// transport straight into a receive buffer of its stream. The stream cannot
+// read that buffer until enqueuePendingChunk is called.
 func (c *Conn) readDataPayloadZeroCopy() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
@@ -114,7 +114,7 @@ func (c *Conn) readDataPayloadZeroCopy() error {
 	return err
 }
 
-// directReadBuffer returns the buffer that receives the next payload bytes of
+// zeroCopyReadBuffer returns the buffer that receives the next payload bytes of
 // the current DATA frame.
 func (c *Conn) zeroCopyReadBuffer() []byte {
 	d := &c.reader.currentDataFrame
@@ -126,8 +126,8 @@ func (c *Conn) zeroCopyReadBuffer() []byte {
 	return room[:min(len(room), d.remainingPayloadBytes)]
 }
 
-// enqueuePendingChunk makes the buffer that readDirectData has filled readable
-// by the stream s, by adding it to the stream's receive queue.
+// enqueuePendingChunk makes the buffer that readDataPayloadZeroCopy has filled
+// readable by the stream s, by adding it to the stream's receive queue.
 func (c *Conn) enqueuePendingChunk(s *Stream) {
 	v := &s.recv
 	b := v.zeroCopyReadChunk
@@ -198,15 +198,15 @@ func (c *Conn) finishReadBatch() {
 	}
 }
 
-// yieldAfterGoroutineStarts is the number of handler goroutines that a
+// goroutineStartsBeforeYield is the number of handler goroutines that a
 // connection's read loop starts before it yields the CPU to them. Most of them
 // then finish or block with little memory. Without yielding, thousands of
 // goroutines could be runnable together, each with 8 KiB of stack, for example
 // when all clients resume at the same time.
 const goroutineStartsBeforeYield = 32
 
-// yieldAfterBytes is the number of body bytes that the reader queues before it
-// yields to the streams. A reader that continues for as long as the transport
-// has data queues more than the CPU cache holds, and every later copy then
-// waits for main memory.
+// queuedBytesBeforeYield is the number of body bytes that the reader queues
+// before it yields to the streams. A reader that continues for as long as the
+// transport has data queues more than the CPU cache holds, and every later copy
+// then waits for main memory.
 const queuedBytesBeforeYield = 64 << 10

@@ -24,7 +24,7 @@ type lifecycleState struct {
 	// that the client opened before it saw the first one may still arrive.
 	finalGoAwayPending  bool
 	finalGoAwayDeadline time.Time // latest time for the final GOAWAY
-	drainPingAckAt      time.Time // zero until drainPing is acknowledged
+	drainPingAckAt      time.Time // zero until drainPingPayload is acknowledged
 }
 
 // Payloads of outgoing PING frames. They identify which PING an acknowledgment

@@ -7,9 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// settingRateLimitCost is the number of control frames that each setting, or an
-// empty SETTINGS frame, counts as in the rate limit. A setting may affect every
-// stream, and one frame can hold 2,730 settings.
+// controlFrameTokensPerSetting is the number of control frames that each
+// setting, or an empty SETTINGS frame, counts as in the rate limit. A setting
+// may affect every stream, and one frame can hold 2,730 settings.
 const controlFrameTokensPerSetting = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {

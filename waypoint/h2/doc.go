@@ -55,7 +55,7 @@
 //
 // # Locks
 //
-// Locks are always acquired in this order: Conn.out.mu (output buffer, HPACK
+// Locks are always acquired in this order: Conn.writer.mu (output buffer, HPACK
 // encoder, send windows), Conn.mu (the set of streams), and a stream's recv.mu
 // (receive state). No callback runs while a lock is held.
 package h2

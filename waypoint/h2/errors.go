@@ -39,8 +39,8 @@ var errClosedBeforeSend = fmt.Errorf("%w: %w", ErrGoAway, ErrClosed)
 type ConnError struct {
 	// Code is the error code of the GOAWAY frame.
 	Code message.ResetCode
-	// Remote is true if the peer sent the GOAWAY, and false if the local side
-	// did.
+	// SentByPeer is true if the peer sent the GOAWAY, and false if the local
+	// side did.
 	SentByPeer bool
 	// Reason is a human-readable explanation. If Remote is true, it is the
 	// peer's GOAWAY debug data.

@@ -30,11 +30,11 @@ type frameReader struct {
 	startedHandlerGoroutines int       // for new and parked streams
 	zeroCopyBytesNotEnqueued int64     // read directly; see enqueuePendingChunk
 	settingsAcked            bool      // the peer acknowledged local SETTINGS
-	// rejectsBeforeSettingsAck counts streams that were rejected before the
-	// peer acknowledged the stream limit.
+	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
+	// the peer acknowledged the stream limit.
 	streamsRefusedBeforeSettingsAck int
-	// lastEarlyRejectID is the ID of the last stream counted in
-	// rejectsBeforeSettingsAck.
+	// lastRefusedIDBeforeSettingsAck is the ID of the last stream counted in
+	// streamsRefusedBeforeSettingsAck.
 	lastRefusedIDBeforeSettingsAck uint32
 }
 
@@ -466,7 +466,7 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	return c.rateLimitStreamReset()
 }
 
-// maxRejectsBeforeSettingsAck is the number of rejected streams that do not
+// maxRefusedBeforeSettingsAck is the number of rejected streams that do not
 // count against the reset rate limit. It applies only to streams over the
 // concurrency limit that a client opens before it acknowledges the server's
 // SETTINGS. Envoy assumes no stream limit until it sees SETTINGS, and opens a
@@ -484,9 +484,9 @@ func (c *Conn) isIdleStream(id uint32) bool {
 	return id%2 == 0 || id > c.lastPeerStreamID
 }
 
-// handleLateData handles a DATA frame for a stream that is not open. Depending
-// on the stream's state, it ignores the frame, resets the stream, or returns a
-// connection error.
+// handleDataOnClosedStream handles a DATA frame for a stream that is not open.
+// Depending on the stream's state, it ignores the frame, resets the stream, or
+// returns a connection error.
 func (c *Conn) handleDataOnClosedStream(id uint32) error {
 	if c.isIdleStream(id) {
 		if c.isAfterGoAway(id) {

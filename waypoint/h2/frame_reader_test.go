@@ -84,8 +84,8 @@ type observedStream struct {
 	sentBytes int
 }
 
-// reset records a stream reset. It clears the body count, because the data may
-// or may not have been read before the reset.
+// recordReset records a stream reset. It clears the body count, because the
+// data may or may not have been read before the reset.
 func (v *observedStream) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
 
 // A peerScript holds the bytes that a peer sends and their expected effects.
@@ -226,9 +226,10 @@ func (s *peerScript) expectedStateAt(at int) (v observedState) {
 	return v
 }
 
-// play sends the scripted frames to a new connection and checks their effects.
-// The peer pauses at the given byte offsets and splits its data into records of
-// the given size. The boolean argument enables [BulkTransport] support.
+// sendAndVerify sends the scripted frames to a new connection and checks their
+// effects. The peer pauses at the given byte offsets and splits its data into
+// records of the given size. The boolean argument enables [BulkTransport]
+// support.
 func (s *peerScript) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{

@@ -35,7 +35,7 @@ type frameWriter struct {
 	connSendWindow      int64             // the connection's send window
 	windowSharing       sendWindowSharing // how streams share the window
 	initialWindow       initialWindowSetting
-	blockedDataWriters  int // streams waiting on dataCond
+	blockedDataWriters  int // streams waiting on dataWritableCond
 
 	peerInitialWindow         int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
 	peerMaxFrameSize          int
@@ -252,16 +252,16 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 	o.headersWritableCond.Broadcast()
 }
 
-// A queuedBlock is a buffer of body data that is sent without being copied into
-// the output buffer. Its offset is the position in the output buffer at which
-// the data is inserted.
+// A zeroCopyChunk is a buffer of body data that is sent without being copied
+// into the output buffer. Its offset is the position in the output buffer at
+// which the data is inserted.
 type zeroCopyChunk struct {
 	outputBufferOffset int
 	chunk              *chunk
 }
 
-// queueBlock queues c after the bytes that are currently in the output. The
-// caller must hold o.mu.
+// queueZeroCopyChunk queues c after the bytes that are currently in the output.
+// The caller must hold o.mu.
 func (o *frameWriter) queueZeroCopyChunk(c *chunk) {
 	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyChunk{len(o.pendingBuffer().b), c})
 	o.queuedZeroCopyBytes += c.len()

@@ -15,8 +15,8 @@ import (
 )
 
 // A cannedTransport returns fixed input in reads of at most readSize bytes,
-// followed by io.EOF. If supportsBulkIO is set, every third call to ReadReady
-// returns ErrNotReady.
+// followed by io.EOF. If supportsBulkIO is set, every third call to
+// ReadNonBlocking returns ErrWouldBlock.
 type cannedTransport struct {
 	*bytes.Reader
 	readSize       int

@@ -21,8 +21,8 @@ type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *frameWriter
 	cache hpackIndexCache
-	// sizeUpdatePending is set when a dynamic table size update (RFC 7541, 4.2)
-	// must precede the next header. Package hpack writes that update.
+	// tableSizeUpdatePending is set when a dynamic table size update (RFC 7541,
+	// 4.2) must precede the next header. Package hpack writes that update.
 	tableSizeUpdatePending bool
 }
 
@@ -160,8 +160,8 @@ func formatStatus(status int) string {
 // isNeverIndexed).
 type hpackIndexCache struct {
 	slots *[indexCacheSlots]hpackIndexCacheSlot // allocated on first use
-	// generation is the number of times that the HPACK table has changed, plus
-	// one, so that an empty slot is never valid.
+	// tableGeneration is the number of times that the HPACK table has changed,
+	// plus one, so that an empty slot is never valid.
 	tableGeneration uint32
 }
 

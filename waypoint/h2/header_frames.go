@@ -128,9 +128,9 @@ func (c *Conn) classifyHeadersOnUnknownStream(id uint32) (headerBlockKind, error
 	return headerBlockRequest, nil
 }
 
-// handleLateHeaders handles a HEADERS frame on a closed stream. Depending on
-// how the stream closed, it ignores the frame, arranges for a stream reset, or
-// returns a connection error.
+// handleHeadersOnClosedStream handles a HEADERS frame on a closed stream.
+// Depending on how the stream closed, it ignores the frame, arranges for a
+// stream reset, or returns a connection error.
 func (c *Conn) handleHeadersOnClosedStream(id uint32) error {
 	switch c.closeCauseOf(id) {
 	case causeLocalReset: // may be trailers that crossed the reset

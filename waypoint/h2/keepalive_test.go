@@ -85,9 +85,9 @@ func TestHalfCloseIsNotACancel(t *testing.T) {
 	})
 }
 
-// TestMaxAge verifies that a connection accepts no new streams after MaxAge,
-// whether it is set on the server or the client, while an open stream continues
-// indefinitely.
+// TestMaxAge verifies that a connection accepts no new streams after
+// MaxConnectionAge, whether it is set on the server or the client, while an
+// open stream continues indefinitely.
 func TestMaxAge(t *testing.T) {
 	for name, o := range map[string]struct{ server, client Options }{
 		"server": {server: Options{MaxConnectionAge: time.Minute}},

@@ -34,15 +34,15 @@ type Budget struct {
 	windowGrowthBytes        atomic.Int64
 	queuedBytes              atomic.Int64
 	retainedMessageBytes     atomic.Int64
-	requestStreamWindowBytes atomic.Int64 // set by ScaleWindows; 0 if never set
+	requestStreamWindowBytes atomic.Int64 // set by ScaleInitialWindows; 0 if never set
 
 	// tunnelCount is the number of tunnels that clients have open. Clients can
 	// fill the windows of all their tunnels before the proxy can react, so the
 	// initial window also shrinks when these windows together would exceed half
 	// the limit.
 	tunnelCount atomic.Int64
-	// tunnelWindow is the initial window, in bytes, of streams that clients
-	// open. Zero means normalInitialWindow.
+	// tunnelStreamWindowBytes is the initial window, in bytes, of streams that
+	// clients open. Zero means normalInitialWindow.
 	tunnelStreamWindowBytes atomic.Int64
 }
 
@@ -62,17 +62,17 @@ func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
 // Limit returns the memory limit of b, in bytes.
 func (b *Budget) Limit() int64 { return b.limit.Load() }
 
-// Grown returns the total number of bytes by which the receive windows of open
-// streams exceed their initial size.
+// WindowGrowthBytes returns the total number of bytes by which the receive
+// windows of open streams exceed their initial size.
 func (b *Budget) WindowGrowthBytes() int64 { return b.windowGrowthBytes.Load() }
 
-// ScaleWindows sets the initial receive window of streams for the given number
-// of in-flight requests, so that their windows together use at most a quarter
-// of the memory limit. The first result is the largest number of requests for
-// which the chosen window stays valid. The second result is true if the window
-// has its normal size, which also stays valid when the number of requests
-// falls. Each connection announces the new window with its next request or
-// response.
+// ScaleInitialWindows sets the initial receive window of streams for the given
+// number of in-flight requests, so that their windows together use at most a
+// quarter of the memory limit. The first result is the largest number of
+// requests for which the chosen window stays valid. The second result is true
+// if the window has its normal size, which also stays valid when the number of
+// requests falls. Each connection announces the new window with its next
+// request or response.
 func (b *Budget) ScaleInitialWindows(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
@@ -162,8 +162,9 @@ func (b *Budget) addQueuedBytes(n int64) {
 }
 
 // Hold reserves n bytes for a part of a message that the caller retains after
-// reading it. It returns false if that would exceed [Budget.HoldCapacity]. The
-// caller must call [Budget.Release] to free the reservation.
+// reading it. It returns false if that would exceed
+// [Budget.MaxReservableBytes]. The caller must call [Budget.Release] to free
+// the reservation.
 func (b *Budget) Hold(n int64) bool {
 	if b == nil {
 		return true
@@ -175,7 +176,7 @@ func (b *Budget) Hold(n int64) bool {
 	return true
 }
 
-// HoldCapacity returns the maximum number of bytes that [Budget.Hold] can
+// MaxReservableBytes returns the maximum number of bytes that [Budget.Hold] can
 // reserve in total. It must not be called on a nil Budget.
 func (b *Budget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 

@@ -17,7 +17,7 @@ type Options struct {
 	// limit.
 	MaxConcurrentStreams uint32
 
-	// PeerMaxStreams is the stream limit that a client assumes until the
+	// AssumedPeerMaxStreams is the stream limit that a client assumes until the
 	// server's SETTINGS arrive. The default is 100, the minimum that RFC 9113,
 	// 6.5.2 recommends for servers.
 	AssumedPeerMaxStreams uint32
@@ -63,8 +63,8 @@ type Options struct {
 	// closed. Zero means no limit.
 	IdleTimeout time.Duration
 
-	// MaxAge is the age at which the connection is shut down gracefully. Open
-	// streams are allowed to finish. Zero means no limit.
+	// MaxConnectionAge is the age at which the connection is shut down
+	// gracefully. Open streams are allowed to finish. Zero means no limit.
 	MaxConnectionAge time.Duration
 
 	// MaxLifetimeStreams is the total number of streams after which a server
@@ -83,7 +83,7 @@ type Options struct {
 	// is nil, every stream may grow to MaxWindow.
 	Budget *Budget
 
-	// Overloaded is called when a client opens a stream while Budget is
+	// ShouldRefuseStream is called when a client opens a stream while Budget is
 	// exhausted, and reports whether to reject the stream. If it is nil, the
 	// stream is rejected. It runs on the connection's reader goroutine and must
 	// not block.
@@ -191,10 +191,10 @@ func (l Limits) withDefaults() Limits {
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// extraTokens holds the tokens earned by sending data, which are spent
-	// first. They are not capped by burst, because a client that reads a large
-	// download in small reads may respond to one window of DATA with thousands
-	// of WINDOW_UPDATEs before it receives more.
+	// tokensEarnedByData holds the tokens earned by sending data, which are
+	// spent first. They are not capped by burst, because a client that reads a
+	// large download in small reads may respond to one window of DATA with
+	// thousands of WINDOW_UPDATEs before it receives more.
 	tokensEarnedByData int
 }
 
@@ -228,11 +228,12 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // for the stream and one for the connection per read.
 const controlFramesPerDataFrame = 20
 
-// minTokenEarningFrameSize applies to a DATA frame that the peer's flow-control
-// window has truncated. Such a frame raises the peer's control frame limit only
-// if it has at least this many bytes. Otherwise a peer could cause unlimited
-// work by reading a large response byte by byte: each WINDOW_UPDATE of 1 would
-// trigger a frame that permits more updates (CVE-2019-9511).
+// minDataFrameSizeForTokens applies to a DATA frame that the peer's
+// flow-control window has truncated. Such a frame raises the peer's control
+// frame limit only if it has at least this many bytes. Otherwise a peer could
+// cause unlimited work by reading a large response byte by byte: each
+// WINDOW_UPDATE of 1 would trigger a frame that permits more updates
+// (CVE-2019-9511).
 const minDataFrameSizeForTokens = 1 << 10
 
 // maxExtraControlFrames caps the additional control frames that a peer may send
@@ -241,7 +242,7 @@ const minDataFrameSizeForTokens = 1 << 10
 // window, 2 GiB.
 const maxExtraControlFrames = 1 << 20
 
-// chargeControlFrames counts n control frames against the rate limit. If the
+// rateLimitControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
@@ -255,8 +256,8 @@ func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 	return nil
 }
 
-// chargeReset counts a stream reset that the peer sent or caused. It returns a
-// connection error if the reset rate limit is exceeded.
+// rateLimitStreamReset counts a stream reset that the peer sent or caused. It
+// returns a connection error if the reset rate limit is exceeded.
 func (c *Conn) rateLimitStreamReset() error {
 	if done := c.completedStreams.Swap(0); done > 0 {
 		c.resetLimiter.refill(int(min(done, 1<<20)))

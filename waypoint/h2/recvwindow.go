@@ -13,10 +13,10 @@ type recvWindow struct {
 	size           int64 // limit on bytes sent but not yet read
 	availableBytes int64 // bytes that the peer may still send
 
-	// sampleStart is the start of the current read rate sample, in nanoseconds
-	// since Conn.startTime.
+	// readRateSampleStart is the start of the current read rate sample, in
+	// nanoseconds since Conn.startTime.
 	readRateSampleStart   int64
-	readRateSampleBytes   int64 // credit returned since sampleStart
+	readRateSampleBytes   int64 // credit returned since readRateSampleStart
 	hasPreviousRateSample bool  // this is not the stream's first sample
 
 	queueDrained bool // queue ran empty since the last credit
@@ -34,8 +34,8 @@ func newRecvWindow(first int64, c *Conn) recvWindow {
 // tolerates data that the peer sent before SETTINGS reduced the initial window.
 func (w *recvWindow) isExceeded() bool { return w.availableBytes < w.initialSize-w.maxInitialSize }
 
-// shrunkWindowSize is the size to which receive windows shrink when the budget
-// is low. It fits one full frame.
+// lowMemoryWindowSize is the size to which receive windows shrink when the
+// budget is low. It fits one full frame.
 const lowMemoryWindowSize = defaultMaxFrameSize
 
 // minRTT is the lower bound on the round-trip time used for window tuning.
@@ -47,16 +47,16 @@ const minRTT = 500 * time.Microsecond
 // data center.
 const highRTTThreshold = 2 * time.Millisecond
 
-// maxCreditBatch is the maximum number of bytes that are read from a stream
-// before a WINDOW_UPDATE is sent. A large window is therefore replenished long
-// before it is half empty, so the peer can keep sending while the update is in
-// transit. Updates still remain infrequent.
+// maxBytesBeforeWindowUpdate is the maximum number of bytes that are read from
+// a stream before a WINDOW_UPDATE is sent. A large window is therefore
+// replenished long before it is half empty, so the peer can keep sending while
+// the update is in transit. Updates still remain infrequent.
 const maxBytesBeforeWindowUpdate = 256 << 10
 
 // creditAfterRead returns the flow-control credit to send to the peer after a
 // read. The argument queued is the number of bytes that remain in the receive
 // queue. It returns 0 until the credit reaches half the window or
-// maxCreditBatch.
+// maxBytesBeforeWindowUpdate.
 func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
@@ -162,8 +162,8 @@ func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
 // stream on the connection, even if that makes a window negative (RFC 9113,
-// 6.9.2). When many streams are in flight, [Budget.ScaleWindows] lowers the
-// initial window, and each connection announces the change before its next
+// 6.9.2). When many streams are in flight, [Budget.ScaleInitialWindows] lowers
+// the initial window, and each connection announces the change before its next
 // request or response. Streams that are being read receive credit as before and
 // are barely affected. Streams that are not being read buffer less data.
 

@@ -18,13 +18,14 @@ import (
 const (
 	// rttProbeInterval is the minimum time between PINGs that measure the RTT.
 	rttProbeInterval = 250 * time.Millisecond
-	// transportRTTInterval is the minimum time between queries of the
+	// transportRTTQueryInterval is the minimum time between queries of the
 	// transport's RTT. A query is a system call, and every stream needs the RTT
 	// whenever it returns credit.
 	transportRTTQueryInterval = 10 * time.Millisecond
 	// The RTT is considered to have increased when the recent PINGs all took at
-	// least rttIncreaseFactor times the known RTT and at least minIncreasedRTT.
-	// Load alone can cause smaller increases within a data center.
+	// least rttIncreaseFactor times the known RTT and at least
+	// minRTTToDetectIncrease. Load alone can cause smaller increases within a
+	// data center.
 	rttIncreaseFactor      = 3
 	minRTTToDetectIncrease = 8 * time.Millisecond
 )

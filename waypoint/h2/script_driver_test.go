@@ -183,8 +183,8 @@ func (u *streamDriver) Park() func() {
 	}
 }
 
-// release ends the handler or, on a client, resets the stream, as the stream's
-// owner must eventually do.
+// endHandlerOrReset ends the handler or, on a client, resets the stream, as the
+// stream's owner must eventually do.
 func (u *streamDriver) endHandlerOrReset() {
 	if close(u.commands); u.runner.conn.isClient {
 		u.stream.Reset(message.Cancel)
@@ -322,7 +322,8 @@ func (u *streamDriver) nextBodyBlock(n int) message.Block {
 	return c
 }
 
-// A foreignBlock is a [message.Block] that was not allocated by this package.
+// An externallyAllocatedBlock is a [message.Block] that was not allocated by
+// this package.
 type externallyAllocatedBlock struct {
 	driver *streamDriver
 	data   []byte

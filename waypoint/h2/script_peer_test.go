@@ -28,8 +28,8 @@ type scriptedPeer struct {
 	headerBlock   []byte
 }
 
-// A stagingConn collects bytes that the peer has written but that are not yet
-// readable by the connection under test.
+// A writeBufferingConn collects bytes that the peer has written but that are
+// not yet readable by the connection under test.
 type writeBufferingConn struct {
 	net.Conn
 	bufferedBytes []byte

@@ -24,8 +24,8 @@ import (
 //	# title
 //	server ..., client ...   the role under test and its options (scriptRunner.applyOption)
 //	> ...     an action of the peer (scriptRunner.runPeerLine); frames separated by ";" arrive together
-//	! ...     a call on the connection (scriptRunner.callConn), or on a stream if the
-//	          line starts with its ID (streamDriver.runStreamCall)
+//	! ...     a call on the connection (scriptRunner.callConnMethod), or on a stream if the
+//	          line starts with its ID (streamDriver.callStreamMethod)
 //	  < ...   a frame that the connection sends
 //	  = ...   the result of a call, or a callback
 //	  ~ ...   the counters that changed

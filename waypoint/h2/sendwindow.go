@@ -17,7 +17,7 @@ package h2
 // previous response. See estimatePeerReadBytes.
 
 // A sendWindowSharing holds the thresholds by which a connection's send window
-// is divided among streams. It is guarded by Conn.out.mu. The limit for one
+// is divided among streams. It is guarded by Conn.writer.mu. The limit for one
 // stream depends on the highest threshold that the remaining window exceeds:
 //   - reserveThreshold (1/2 or 1/8 of the window): there is no limit, except
 //     that a stream that has never received credit may use only half its own
@@ -139,7 +139,7 @@ func (s *Stream) addSendCredit(n int64) {
 	w.sendWindowCond.Signal()
 }
 
-// waitForWindowShare blocks a stream that has used up its share of the
+// waitForConnWindowQuota blocks a stream that has used up its share of the
 // connection window until the peer returns stream or connection credit. The
 // caller must hold out.mu.
 func (s *Stream) waitForConnWindowQuota() {
@@ -150,8 +150,9 @@ func (s *Stream) waitForConnWindowQuota() {
 	o.windowSharing.quotaBlockedStreams--
 }
 
-// wakeShareWaiters wakes the streams blocked in waitForWindowShare after the
-// connection's send window has increased. The caller must hold out.mu.
+// wakeQuotaBlockedStreams wakes the streams blocked in waitForConnWindowQuota
+// after the connection's send window has increased. The caller must hold
+// out.mu.
 func (c *Conn) wakeQuotaBlockedStreams() {
 	if c.writer.windowSharing.quotaBlockedStreams == 0 {
 		return

@@ -98,19 +98,20 @@ type queuedHead struct {
 	endStream bool
 }
 
-// sendState holds the sending side of a stream. It is guarded by Conn.out.mu.
+// sendState holds the sending side of a stream. It is guarded by
+// Conn.writer.mu.
 type sendState struct {
 	window int64
 	// peakWindow is the largest send window so far. peakWindow - window is the
 	// number of bytes that have been sent but not yet credited.
 	peakWindow int64
-	// peerReadBytes is the number of uncredited bytes that the peer is assumed
-	// to have read. See estimatePeerReadBytes.
+	// estimatedPeerReadBytes is the number of uncredited bytes that the peer is
+	// assumed to have read. See estimatePeerReadBytes.
 	estimatedPeerReadBytes int64
-	// sentBeforeReply is the number of uncredited bytes that had been sent when
-	// the latest reply to the peer began.
+	// uncreditedBytesAtLastReply is the number of uncredited bytes that had
+	// been sent when the latest reply to the peer began.
 	uncreditedBytesAtLastReply int64
-	// framesReceivedAtReply is the value of Stream.dataFramesReceived when the
+	// dataFramesAtLastReply is the value of Stream.dataFramesReceived when the
 	// latest reply began.
 	dataFramesAtLastReply uint32
 	windowUpdateReceived  bool // at least one WINDOW_UPDATE arrived
@@ -118,11 +119,12 @@ type sendState struct {
 	headersSent           bool // excludes 1xx responses
 	sentData              bool // at least one byte of the body was written
 	endStreamSent         bool
-	waitingForBufferSpace bool // on output.dataCond or headersCond
+	waitingForBufferSpace bool // on output.dataCond or headersWritableCond
 	writeBlockedOnPeer    bool // a write waits for the peer to read
 	frameQueued           bool
 	// lastFrameOffset is the offset of the stream's last frame in output.buf.
-	// It is valid only if lastFrameGeneration equals output.bufGeneration.
+	// It is valid only if lastFrameBufferGeneration equals
+	// output.bufGeneration.
 	lastFrameOffset           int32
 	lastFrameBufferGeneration uint64
 	frameAtLastStallCheck     framePosition // last frame seen by BusyStreams
@@ -330,7 +332,7 @@ func (s *Stream) waitWritable(data bool) error {
 			return notSentError(errClosedBeforeSend)
 		case !data && !o.hasBufferSpace():
 			w.waitingForBufferSpace = true
-			// Do not use dataCond, whose waiters may be blocked on flow
+			// Do not use dataWritableCond, whose waiters may be blocked on flow
 			// control. Headers do not need window credit.
 			o.headersWritableCond.Wait()
 			w.waitingForBufferSpace = false

@@ -128,8 +128,8 @@ func (s *Stream) fail(e *message.ResetError) {
 	}
 }
 
-// A resetKeepMode specifies which received data remains readable after a stream
-// is reset.
+// A dataRetentionOnReset specifies which received data remains readable after a
+// stream is reset.
 type dataRetentionOnReset uint8
 
 const (
@@ -139,8 +139,8 @@ const (
 )
 
 // failReadsAndWrites makes reads and writes on s fail with the error e. The
-// [resetKeepMode] selects the received data that can still be read. If rst is
-// true, it also queues RST_STREAM as the stream's last frame.
+// [dataRetentionOnReset] selects the received data that can still be read. If
+// rst is true, it also queues RST_STREAM as the stream's last frame.
 func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataRetentionOnReset) {
 	r := &s.recv
 	r.mu.Lock()

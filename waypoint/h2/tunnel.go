@@ -33,9 +33,9 @@ func (t tunnel) RoundTrip() time.Duration {
 	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
 }
 
-// Grown returns the number of bytes of [Options.Budget] that the tunnel's
-// receive window has reserved by growing. The peer may use that credit at any
-// time, so it is released only when the tunnel ends.
+// WindowGrowthBytes returns the number of bytes of [Options.Budget] that the
+// tunnel's receive window has reserved by growing. The peer may use that credit
+// at any time, so it is released only when the tunnel ends.
 func (t tunnel) WindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 // each stream.
 type WorkerPool struct {
 	mu sync.Mutex
-	// idle holds the idle workers in LIFO order, so that no more stacks stay
-	// grown than are needed.
+	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
+	// stay grown than are needed.
 	idleWorkers      []chan handlerJob
 	minIdleSinceTrim int  // lowest len(idle) since the last trim
 	trimScheduled    bool // a call to trimIdle is pending

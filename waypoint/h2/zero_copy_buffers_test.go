@@ -146,7 +146,7 @@ func TestOutputDropsWrittenBlocks(t *testing.T) {
 	}
 }
 
-// TestNotReadyIsTemporary verifies that ErrNotReady is a temporary timeout,
+// TestNotReadyIsTemporary verifies that ErrWouldBlock is a temporary timeout,
 // because crypto/tls can continue reading only after such an error.
 func TestNotReadyIsTemporary(t *testing.T) {
 	if e := (wouldBlockError{}); !e.Timeout() || !e.Temporary() {

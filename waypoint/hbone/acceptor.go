@@ -30,9 +30,9 @@ type Acceptor struct {
 	// OnOpen, if non-nil, is called after a connection's handshake, and may set
 	// conn.Data.
 	OnOpen func(conn *Conn)
-	// ShouldShed reports whether to reject a new stream on conn while too much
-	// unread data is in memory (see [h2.Options.Overloaded]). If it is nil, all
-	// such streams are rejected.
+	// ShouldRejectStream reports whether to reject a new stream on conn while
+	// too much unread data is in memory (see [h2.Options.ShouldRefuseStream]).
+	// If it is nil, all such streams are rejected.
 	ShouldRejectStream func(conn *Conn) (reject bool)
 	// OnHandshakeError, if non-nil, is called for each connection whose TLS
 	// handshake fails.
@@ -41,8 +41,8 @@ type Acceptor struct {
 	// have just released resources: their goroutines because they are idle, or
 	// all of their memory because the client disconnected.
 	OnTunnelsParked func(n int)
-	// Limit caps the open connections of all acceptors that share it. If it is
-	// nil, there is no limit.
+	// ConnLimit caps the open connections of all acceptors that share it. If it
+	// is nil, there is no limit.
 	ConnLimit *ConnLimit
 	// PendingConns caps the connections that have not opened a stream yet,
 	// across all acceptors that share it. If it is nil, there is no limit.
@@ -85,11 +85,11 @@ func (l *ConnLimit) release() {
 
 // DrainOptions control how [Acceptor.Drain] shuts down HBONE connections.
 type DrainOptions struct {
-	// Grace is how long streams may continue after their connection's GOAWAY.
-	// Zero means no limit.
+	// StreamGracePeriod is how long streams may continue after their
+	// connection's GOAWAY. Zero means no limit.
 	StreamGracePeriod time.Duration
-	// NewConnGrace is how long a connection is served before it receives a
-	// GOAWAY, if it arrives during the drain or has not opened a stream yet.
+	// NewConnGoAwayDelay is how long a connection is served before it receives
+	// a GOAWAY, if it arrives during the drain or has not opened a stream yet.
 	NewConnGoAwayDelay time.Duration
 }
 
@@ -105,7 +105,7 @@ type Conn struct {
 	ID        uint64
 	TLS       tls.ConnectionState
 	LocalAddr net.Addr
-	// Remote is the address of the client, the pod whose certificate was
+	// RemoteAddr is the address of the client, the pod whose certificate was
 	// presented.
 	RemoteAddr net.Addr
 	// UserData is for use by the owner of the [Acceptor].
@@ -231,15 +231,15 @@ func (a *Acceptor) serveConn(raw net.Conn) {
 	}
 }
 
-// idleParkInterval is how often idle tunnels are checked. A tunnel releases its
-// goroutine after one to two idle intervals. Parking is not worthwhile for a
-// client that sends a request every second, and costs a quieter client a few
-// microseconds.
+// idleTunnelScanInterval is how often idle tunnels are checked. A tunnel
+// releases its goroutine after one to two idle intervals. Parking is not
+// worthwhile for a client that sends a request every second, and costs a
+// quieter client a few microseconds.
 //
-// A goroutine's stack takes 8 KiB, so with at least busyGoroutineCount
-// goroutines, tunnels are checked every busyParkInterval instead. The
+// A goroutine's stack takes 8 KiB, so with at least highLoadGoroutineThreshold
+// goroutines, tunnels are checked every parkScanIntervalUnderLoad instead. The
 // goroutines are always counted at that shorter interval, because thousands of
-// tunnels can be opened within one idleParkInterval.
+// tunnels can be opened within one idleTunnelScanInterval.
 const (
 	idleTunnelScanInterval     = time.Second
 	parkScanIntervalUnderLoad  = idleTunnelScanInterval / 4

@@ -42,7 +42,7 @@ func (s *socket) Read(p []byte) (int, error) {
 	return s.read(p, s.readState.tryIO)
 }
 
-// readReady is like Read, but returns [h2.ErrNotReady] instead of blocking.
+// readReady is like Read, but returns [h2.ErrWouldBlock] instead of blocking.
 func (s *socket) readReady(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)

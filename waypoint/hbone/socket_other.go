@@ -13,8 +13,8 @@ type ioState struct{}
 
 func (s *socket) init() {}
 
-// readReady always returns [h2.ErrNotReady], because this platform cannot check
-// for data without blocking.
+// readReady always returns [h2.ErrWouldBlock], because this platform cannot
+// check for data without blocking.
 func (s *socket) readReady([]byte) (int, error) { return 0, h2.ErrWouldBlock }
 
 func (s *socket) minRTT() time.Duration { return 0 }

@@ -313,8 +313,8 @@ func TestDrainLetsStreamsFinish(t *testing.T) {
 }
 
 // TestDrainServesNewConnsDuringGrace verifies that a client that connects
-// during a drain, or just before it, is served normally until NewConnGrace has
-// passed.
+// during a drain, or just before it, is served normally until
+// NewConnGoAwayDelay has passed.
 func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) })
 	const grace = 4 * time.Second

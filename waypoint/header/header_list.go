@@ -84,7 +84,7 @@ func (f *Fields) Append(name, value string) {
 	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
 }
 
-// AppendID adds a well-known header at the end of f.
+// AppendByID adds a well-known header at the end of f.
 func (f *Fields) AppendByID(id ID, value string) {
 	f.presentIDs.add(id)
 	f.list = append(f.list, Field{Name: namesByID[id], Value: value, ID: id})
@@ -103,8 +103,8 @@ func (f *Fields) Value(id ID) string {
 	return ""
 }
 
-// First is like [Fields.Value], but also reports whether the header is present,
-// because a value may be empty.
+// LookupFirstValue is like [Fields.Value], but also reports whether the header
+// is present, because a value may be empty.
 func (f *Fields) LookupFirstValue(id ID) (value string, ok bool) {
 	return f.Value(id), f.presentIDs.Has(id)
 }
@@ -116,8 +116,8 @@ func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
 // the given set.
 func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
 
-// Take removes all values of a well-known header and returns the first, or ""
-// if the header is absent.
+// RemoveAndGetFirst removes all values of a well-known header and returns the
+// first, or "" if the header is absent.
 func (f *Fields) RemoveAndGetFirst(id ID) string {
 	v := f.Value(id)
 	f.Del(id)
@@ -138,8 +138,8 @@ func (f *Fields) Count(id ID) int {
 	return n
 }
 
-// Nth returns the i-th value (counting from 0) of the named header. name must
-// be lower-case.
+// NthValue returns the i-th value (counting from 0) of the named header. name
+// must be lower-case.
 func (f *Fields) NthValue(name string, i int) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {
@@ -185,7 +185,7 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.NthValue(na
 // Set appends it.
 func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
-// SetName is like [Fields.Set], but accepts any lower-case name.
+// SetByName is like [Fields.Set], but accepts any lower-case name.
 func (f *Fields) SetByName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {
@@ -216,7 +216,7 @@ func (f *Fields) Del(id ID) {
 	}
 }
 
-// DelName removes all values of the named header. name must be lower-case.
+// DelByName removes all values of the named header. name must be lower-case.
 func (f *Fields) DelByName(name string) {
 	if id := Lookup(name); id != Other {
 		f.Del(id)

@@ -26,7 +26,7 @@ func MergeReports(reports []Report) *Report {
 	return merged
 }
 
-// addPoints adds the points of two time series that end at the same time.
+// sumTimeSeries adds the points of two time series that end at the same time.
 func sumTimeSeries(a, b []Point) []Point {
 	if len(a) < len(b) {
 		a, b = b, a
@@ -42,8 +42,9 @@ func sumTimeSeries(a, b []Point) []Point {
 	return sum
 }
 
-// mergeChanges returns the sorted union of two lists of configuration change
-// times. Changes less than [SampleInterval] apart count as the same push.
+// mergeConfigChangeTimes returns the sorted union of two lists of configuration
+// change times. Changes less than [SampleInterval] apart count as the same
+// push.
 func mergeConfigChangeTimes(a, b []time.Time) []time.Time {
 	var merged []time.Time
 	for _, at := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), time.Time.Compare) {

@@ -25,7 +25,7 @@ type ServiceHandle struct {
 // serviceCounters holds the current counters and the past points of one
 // Service. The Recorder's mutex guards the fields that are not atomic.
 type serviceCounters struct {
-	// dropped is set when the Recorder drops the Service.
+	// evictedFromRecorder is set when the Recorder drops the Service.
 	evictedFromRecorder atomic.Bool
 
 	// Each record increments exactly one counter. The first index is 1 for

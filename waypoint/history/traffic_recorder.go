@@ -35,19 +35,20 @@ type Point struct {
 	Requests uint32 `json:"requests,omitempty"`
 	Errors   uint32 `json:"errors,omitempty"`
 	Denied   uint32 `json:"denied,omitempty"`
-	// P99 is the 99th percentile of the duration in microseconds, or 0 if no
-	// request was allowed. It is up to 25% too high. It excludes denied
-	// requests and TCP sessions.
+	// P99LatencyMicros is the 99th percentile of the duration in microseconds,
+	// or 0 if no request was allowed. It is up to 25% too high. It excludes
+	// denied requests and TCP sessions.
 	P99LatencyMicros uint32 `json:"p99_us,omitempty"`
 }
 
 // A Series holds the recent traffic statistics of one Service, with one point
 // per [SampleInterval], and the times of its configuration changes.
 type Series struct {
-	// Points are in chronological order, and the last one ends at [Report.End].
+	// Points are in chronological order, and the last one ends at
+	// [Report.EndTime].
 	Points []Point `json:"points"`
-	// Changes are the times at which the Service's routes, policies or
-	// endpoints changed, at most one per step.
+	// ConfigChangeTimes are the times at which the Service's routes, policies
+	// or endpoints changed, at most one per step.
 	ConfigChangeTimes []time.Time `json:"changes,omitempty"`
 }
 
@@ -56,8 +57,8 @@ type Series struct {
 type Report struct {
 	EndTime     time.Time `json:"end,omitzero"`
 	StepSeconds float64   `json:"step_seconds"`
-	// Changes are the times at which any configuration changed, at most one per
-	// step.
+	// ConfigChangeTimes are the times at which any configuration changed, at
+	// most one per step.
 	ConfigChangeTimes []time.Time `json:"changes,omitempty"`
 	// Services omits the Services without traffic in the last 15 minutes.
 	Services map[string]Series `json:"services"`
@@ -173,8 +174,8 @@ func appendChangeTime(changes []time.Time, now time.Time) []time.Time {
 	return append(recentConfigChangeTimes(changes, now), now)
 }
 
-// recentChanges returns a copy of the configuration change times that fall
-// within the retained history.
+// recentConfigChangeTimes returns a copy of the configuration change times that
+// fall within the retained history.
 func recentConfigChangeTimes(changes []time.Time, now time.Time) []time.Time {
 	var out []time.Time
 	for _, at := range changes {

@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	// caMaxAttempts, caInitialBackoff and caJitter match Istio's CA client. It
-	// makes five attempts, with a delay that starts at 100 ms and doubles, with
-	// 10% jitter.
+	// caMaxAttempts, caInitialBackoff and caBackoffJitterFraction match Istio's
+	// CA client. It makes five attempts, with a delay that starts at 100 ms and
+	// doubles, with 10% jitter.
 	caMaxAttempts           = 5
 	caInitialBackoff        = 100 * time.Millisecond
 	caBackoffJitterFraction = 0.1
@@ -37,8 +37,8 @@ const (
 	// keepalive detects an unreachable CA sooner, so this timeout only covers a
 	// CA that has lost the request.
 	caTimeout = 10 * time.Minute
-	// caSlowLogDelay is how long a call to the CA may take before the proxy
-	// logs that it is still waiting.
+	// caSlowRequestLogThreshold is how long a call to the CA may take before
+	// the proxy logs that it is still waiting.
 	caSlowRequestLogThreshold = 15 * time.Second
 	// caPlaintextPort is the port on which istiod serves without TLS. It is
 	// used only if CA_ADDR specifies it.

@@ -45,7 +45,7 @@ type SourceConfig struct {
 	RootDir string
 	Log     *slog.Logger // if nil, logs are discarded
 
-	// FileMounted (FILE_MOUNTED_CERTS) specifies that the certificates are
+	// FileMountedCerts (FILE_MOUNTED_CERTS) specifies that the certificates are
 	// mounted in ./etc/certs. The CA is not called, even if the files do not
 	// exist yet.
 	FileMountedCerts bool

@@ -18,9 +18,9 @@ type ConnectionOptions struct {
 	// SNI, if not empty, overrides the context's sni field. It implements
 	// auto_sni of the HTTP protocol options.
 	SNI string
-	// VerifyHosts, if not empty, requires the server's certificate to be valid
-	// for one of these hosts, in addition to the context's own checks. It
-	// implements auto_san_validation of the HTTP protocol options.
+	// ExpectedServerNames, if not empty, requires the server's certificate to
+	// be valid for one of these hosts, in addition to the context's own checks.
+	// It implements auto_san_validation of the HTTP protocol options.
 	ExpectedServerNames []string
 }
 

@@ -17,8 +17,8 @@ type commonTLSContext struct {
 	store  *Store
 	params tlsParams
 	alpn   []string
-	// certs holds the local certificates. An inline certificate gets an entry
-	// that belongs to no store.
+	// certificateSecrets holds the local certificates. An inline certificate
+	// gets an entry that belongs to no store.
 	certificateSecrets []*secretEntry
 	peerVerifierSource *verifierSource // nil if peers are not verified
 }

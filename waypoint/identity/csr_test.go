@@ -147,8 +147,8 @@ func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	return runSourceUntilTestEnds(t, testutil.Must(NewSource(cfg)), store)
 }
 
-// runUntilCleanup runs the certificate source src in the background until the
-// test ends. It returns the given Store, which src keeps updated.
+// runSourceUntilTestEnds runs the certificate source src in the background
+// until the test ends. It returns the given Store, which src keeps updated.
 func runSourceUntilTestEnds(t *testing.T, src Source, store *Store) *Store {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -15,20 +15,20 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// StageSANMatch is the [VerifyError.Stage] for a valid certificate that does
-// not have an expected subject alternative name.
+// FailedCheckSANMatch is the [VerifyError.FailedCheck] for a valid certificate
+// that does not have an expected subject alternative name.
 const FailedCheckSANMatch = "subject alternative names"
 
 // A VerifyError describes why a peer's certificate was rejected. Its stages
 // follow the steps of Envoy's validator, so that the logs of both proxies can
 // be compared.
 type VerifyError struct {
-	// Stage is the check that failed: "no certificate", "chain", "subject
+	// FailedCheck is the check that failed: "no certificate", "chain", "subject
 	// alternative names", "pinned certificate" or "identity". Revocation errors
 	// are reported as "chain".
 	FailedCheck string
-	// Peer is the identity that the certificate claims. It is not authenticated
-	// if Stage is "chain".
+	// ClaimedPeerIdentity is the identity that the certificate claims. It is
+	// not authenticated if Stage is "chain".
 	ClaimedPeerIdentity string
 	Err                 error
 }
@@ -43,8 +43,8 @@ func (e *VerifyError) Unwrap() error { return e.Err }
 // A peerVerifier is a compiled Envoy CertificateValidationContext. It is
 // immutable except for its cache of verified chains.
 type peerVerifier struct {
-	// anchors is nil if the context has no trusted CA. The chain is then not
-	// verified.
+	// trustedRootPool is nil if the context has no trusted CA. The chain is
+	// then not verified.
 	trustedRootPool  *x509.CertPool
 	trustedRootCerts []*x509.Certificate
 	domainRoots      trustDomainRoots // nil if all anchors apply to all domains

@@ -22,7 +22,7 @@ const maxRegexSize = 8 << 10
 // given type that fits a pattern.
 type sanMatcher struct {
 	sanTypes []tlsv3.SubjectAltNameMatcher_SanType
-	// exact is set for exact matchers. DNS names are compared with it using
+	// exactName is set for exact matchers. DNS names are compared with it using
 	// wildcard rules.
 	exactName   string
 	pattern     authz.Pattern
@@ -123,8 +123,8 @@ func dnsNameMatch(hostName, certName string) bool {
 	return ok && label != "" && tail == rest
 }
 
-// hostMatches reports whether c is valid for host, which is a DNS name or an IP
-// address. It implements auto_sni_san_validation and auto_san_validation.
+// certMatchesHost reports whether c is valid for host, which is a DNS name or
+// an IP address. It implements auto_sni_san_validation and auto_san_validation.
 func certMatchesHost(c *x509.Certificate, host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return slices.ContainsFunc(c.IPAddresses, ip.Equal)

@@ -76,8 +76,8 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 	return ctx.Err()
 }
 
-// addSDSHint adds troubleshooting advice to err if it is one of the errors that
-// the SPIRE agent returns for an unregistered workload.
+// addSPIRETroubleshootingHint adds troubleshooting advice to err if it is one
+// of the errors that the SPIRE agent returns for an unregistered workload.
 func addSPIRETroubleshootingHint(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:

@@ -33,8 +33,8 @@ func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryRes
 }
 
 // A flakySDSServer ends each successive stream for the workload certificate
-// with the next code in endCodes. For codes.OK, it sends the certificate first.
-// All other streams stay open without a response.
+// with the next code in streamEndCodes. For codes.OK, it sends the certificate
+// first. All other streams stay open without a response.
 type flakySDSServer struct {
 	secretv3.UnimplementedSecretDiscoveryServiceServer
 	certificate    *tlsv3.Secret

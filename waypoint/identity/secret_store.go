@@ -25,9 +25,10 @@ type StoreOptions struct {
 	// Log receives messages about reloads and failures. If it is nil, they are
 	// discarded.
 	Log *slog.Logger
-	// Debounce is how long watched files must stay unchanged before they are
-	// reloaded, because a certificate and its key are rarely replaced in one
-	// step. Zero means 100 ms, the default of Istio's FILE_DEBOUNCE_DURATION.
+	// FileReloadDebounce is how long watched files must stay unchanged before
+	// they are reloaded, because a certificate and its key are rarely replaced
+	// in one step. Zero means 100 ms, the default of Istio's
+	// FILE_DEBOUNCE_DURATION.
 	FileReloadDebounce time.Duration
 	// Now returns the current time. The default is [time.Now]. Tests set it to
 	// simulate expiry.
@@ -211,7 +212,7 @@ func (s *Store) RetainXDSSecrets(names []string) {
 	}
 }
 
-// announceSecretVersion notifies the store's subscribers that sec is the new
+// notifySecretUpdated notifies the store's subscribers that sec is the new
 // version of a secret. It also logs any root certificates in sec that could not
 // be parsed. The caller must not hold s.mu.
 func (s *Store) notifySecretUpdated(sec *secret) {

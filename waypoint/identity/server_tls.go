@@ -105,9 +105,9 @@ func (c *ServerContext) VerifySettings() VerifySettings {
 	return VerifySettings{c, v}
 }
 
-// VerifyEstablished checks an open connection, whose TLS state is cs, against
-// the current settings and trust bundle of c. It returns an error if c would
-// now reject that client. Certificate validity is checked as of the given
+// ReverifyOpenConnection checks an open connection, whose TLS state is cs,
+// against the current settings and trust bundle of c. It returns an error if c
+// would now reject that client. Certificate validity is checked as of the given
 // handshake time, because a connection may outlive its certificate.
 func (c *ServerContext) ReverifyOpenConnection(cs tls.ConnectionState, handshake time.Time) error {
 	switch {

@@ -141,8 +141,8 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 	}
 }
 
-// newPollingStore returns a store for use in simulated time. It does not use
-// inotify, and reloads its files every fileResyncInterval.
+// newFilePollingStore returns a store for use in simulated time. It does not
+// use inotify, and reloads its files every fileResyncInterval.
 func newFilePollingStore(t testing.TB, root string, log *logBuffer) *Store {
 	s := NewStore(StoreOptions{RootDir: root, Log: log.logger()})
 	s.watcher.started = true
@@ -158,8 +158,8 @@ func advanceTime(d time.Duration) {
 	synctest.Wait()
 }
 
-// listedStatus returns the entry for name in s.Secrets, or the zero value if
-// the name is not listed.
+// findListedSecretStatus returns the entry for name in s.Secrets, or the zero
+// value if the name is not listed.
 func findListedSecretStatus(s *Store, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {

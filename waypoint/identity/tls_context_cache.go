@@ -29,14 +29,14 @@ func (c *ContextCache) Server(key string, m *tlsv3.DownstreamTlsContext) (*Serve
 	return c.serverContexts.getOrCompile(key, func() (*ServerContext, error) { return c.Store.ServerTLS(m) })
 }
 
-// secretsTimeout is how long a handshake waits for certificates that arrive
+// secretWaitTimeout is how long a handshake waits for certificates that arrive
 // later than the configuration that refers to them. ztunnel allows 10 seconds
 // in total.
 const secretWaitTimeout = 5 * time.Second
 
-// WaitForSecrets waits up to secretsTimeout for the secrets of ctx, and returns
-// an error if they are still missing. Without the wait, crypto/tls would fail
-// the handshake with an "internal error" alert.
+// WaitForSecrets waits up to secretWaitTimeout for the secrets of ctx, and
+// returns an error if they are still missing. Without the wait, crypto/tls
+// would fail the handshake with an "internal error" alert.
 func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	if ctx.Ready() == nil {
 		return nil

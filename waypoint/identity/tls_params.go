@@ -16,8 +16,8 @@ type tlsParams struct {
 	// are not configurable.
 	cipherSuites []uint16
 	curves       []tls.CurveID
-	// allowedSuites, if set, lists the suites that may be negotiated. A
-	// connection with any other suite is closed.
+	// complianceAllowedSuites, if set, lists the suites that may be negotiated.
+	// A connection with any other suite is closed.
 	complianceAllowedSuites []uint16
 }
 
@@ -103,9 +103,9 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	return out, nil
 }
 
-// lookupSupported looks up each of the given cipher suite or curve names in a
-// map of supported values, and returns the values found. Unsupported names are
-// skipped, so they are not offered in handshakes.
+// lookupSupportedByName looks up each of the given cipher suite or curve names
+// in a map of supported values, and returns the values found. Unsupported names
+// are skipped, so they are not offered in handshakes.
 func lookupSupportedByName[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {
@@ -161,9 +161,9 @@ func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 	}
 }
 
-// checkNegotiated returns an error if cs uses a cipher suite that the
-// compliance policy forbids. crypto/tls cannot be configured to avoid all such
-// suites.
+// checkNegotiatedCipherSuite returns an error if cs uses a cipher suite that
+// the compliance policy forbids. crypto/tls cannot be configured to avoid all
+// such suites.
 func (o *tlsParams) checkNegotiatedCipherSuite(cs *tls.ConnectionState) error {
 	if len(o.complianceAllowedSuites) > 0 && !slices.Contains(o.complianceAllowedSuites, cs.CipherSuite) {
 		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",

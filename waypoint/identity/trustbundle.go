@@ -14,13 +14,13 @@ import (
 // trustBundleInputs holds the inputs from which the trust bundle ROOTCA is
 // built.
 type trustBundleInputs struct {
-	// anchors holds the issuer's roots, or the roots of all trust domains, in
-	// PEM form.
+	// issuerRootsPEM holds the issuer's roots, or the roots of all trust
+	// domains, in PEM form.
 	issuerRootsPEM     string
 	meshConfigRootsPEM []string // roots added by the mesh configuration
 	crl                []byte
 	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
-	// domainVersionHashInputs holds the name and the roots of each trust
+	// trustDomainNamesAndRoots holds the name and the roots of each trust
 	// domain. It is hashed into the bundle's version, to distinguish bundles
 	// that assign the same roots to different domains.
 	trustDomainNamesAndRoots [][]byte
@@ -40,10 +40,10 @@ func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 	return d[id.Host]
 }
 
-// SetAnchors replaces the PEM root certificates that the issuer of the workload
-// certificate has provided. The trust bundle "ROOTCA" consists of these roots
-// and those set with [Store.SetExtraAnchors]. On error, the previous bundle is
-// kept.
+// SetTrustAnchors replaces the PEM root certificates that the issuer of the
+// workload certificate has provided. The trust bundle "ROOTCA" consists of
+// these roots and those set with [Store.SetExtraTrustAnchors]. On error, the
+// previous bundle is kept.
 func (s *Store) SetTrustAnchors(pem []byte) error {
 	// updateTrustBundle would treat empty data as roots that have not arrived
 	// yet.
@@ -55,7 +55,7 @@ func (s *Store) SetTrustAnchors(pem []byte) error {
 	})
 }
 
-// SetTrustDomains is like [Store.SetAnchors] for a mesh with several trust
+// SetTrustDomains is like [Store.SetTrustAnchors] for a mesh with several trust
 // domains. roots maps each domain to its PEM roots, which are valid only for
 // the identities of that domain. The extra anchors are not used, because they
 // belong to no domain.
@@ -83,7 +83,7 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 	})
 }
 
-// SetExtraAnchors replaces the roots that the mesh configuration adds
+// SetExtraTrustAnchors replaces the roots that the mesh configuration adds
 // (ProxyConfig.caCertificatesPem). It validates them immediately. If an invalid
 // root were detected only when the issuer's roots arrive, it would cause those
 // to be rejected too.

@@ -29,24 +29,25 @@ type Reclaimer struct {
 }
 
 const (
-	// parkedTunnelThreshold is the number of parked tunnels that triggers a
+	// idleTunnelsBeforeRelease is the number of parked tunnels that triggers a
 	// release. Their stacks add up to several megabytes, which justifies a
 	// collection of a few milliseconds on one core.
 	idleTunnelsBeforeRelease = 500
-	// The time between two releases is releaseDelayFactor times the duration of
-	// the last one, but at most maxReleaseDelay. This limits the cost under a
-	// fluctuating load. With 10,000 tunnels, the delay is one or two seconds.
+	// The time between two releases is releaseDelayToDurationRatio times the
+	// duration of the last one, but at most maxReleaseDelay. This limits the
+	// cost under a fluctuating load. With 10,000 tunnels, the delay is one or
+	// two seconds.
 	releaseDelayToDurationRatio = 20
 	maxReleaseDelay             = 10 * time.Second
 	// minReleaseDelay leaves time for related events to follow the first one,
 	// such as more tunnels parking or the next part of a configuration.
 	minReleaseDelay = time.Second
-	// heavyCompileTime is the compile time from which a configuration update
-	// leaves enough garbage, tens of megabytes, to justify a collection.
+	// slowCompileThreshold is the compile time from which a configuration
+	// update leaves enough garbage, tens of megabytes, to justify a collection.
 	slowCompileThreshold = 100 * time.Millisecond
-	// heavyUpdateBytes is the size of received xDS resources that justifies a
-	// collection even if little had to be compiled, as when one service is
-	// added to thousands.
+	// largeUpdateThresholdBytes is the size of received xDS resources that
+	// justifies a collection even if little had to be compiled, as when one
+	// service is added to thousands.
 	largeUpdateThresholdBytes = 8 << 20
 	// postUpdateGCDelay is the delay before the collection that follows a heavy
 	// update. It is shorter than the time between most pushes, and long enough

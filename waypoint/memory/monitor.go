@@ -30,14 +30,14 @@ import (
 
 // Options configures a [Monitor].
 type Options struct {
-	// Limit is the memory limit in bytes, or 0 for no limit. If it is set, the
-	// Monitor also sets the garbage collector's limit with
+	// LimitBytes is the memory limit in bytes, or 0 for no limit. If it is set,
+	// the Monitor also sets the garbage collector's limit with
 	// debug.SetMemoryLimit.
 	LimitBytes int64
-	// OnWorkChange, if non-nil, is called with the total amount of in-flight
-	// work of all kinds. It need not be called again until the total exceeds
-	// upTo. If usual is true, it need not be called when the total falls
-	// either.
+	// OnInFlightCountChange, if non-nil, is called with the total amount of
+	// in-flight work of all kinds. It need not be called again until the total
+	// exceeds upTo. If usual is true, it need not be called when the total
+	// falls either.
 	OnInFlightCountChange func(work int64) (upTo int64, usual bool)
 	// FairShare resets tunnels of the busiest clients when memory is exhausted.
 	// If it is nil, no tunnels are reset.
@@ -67,7 +67,7 @@ type Monitor struct {
 	lastGCDuration            time.Duration // of the last forced collection
 	forcedGCRunning           bool          // a forced collection is running
 	isSheddingLoad            bool
-	inFlightCallbackScheduled bool // OnWorkChange will be called again soon
+	inFlightCallbackScheduled bool // OnInFlightCountChange will be called again soon
 
 	gcLimit   atomic.Int64 // the garbage collector's memory limit
 	gcLimitMu sync.Mutex   // held while gcLimit is applied
@@ -84,9 +84,9 @@ const (
 	// If more memory is live anyway, the collector's limit is raised to the
 	// full memory limit.
 	maxLiveMemoryFraction = 0.72
-	// guaranteedWorkBytes determines the minimum concurrency. Up to Limit /
-	// guaranteedWorkBytes units of work are never rejected or shed, regardless
-	// of other memory use.
+	// guaranteedBytesPerInFlightUnit determines the minimum concurrency. Up to
+	// Limit / guaranteedBytesPerInFlightUnit units of work are never rejected
+	// or shed, regardless of other memory use.
 	guaranteedBytesPerInFlightUnit = 96 << 10
 )
 
@@ -102,11 +102,12 @@ type WorkKind struct {
 	olderInFlightSample, newerInFlightSample int64
 	sampledAt                                time.Time
 	maxInFlight                              atomic.Int64 // the most that fits in memory
-	// remeasureThreshold is the in-flight count, halfway to maxInFlight, at
-	// which memory is measured again. It is guarded by the Monitor's lock.
+	// inFlightCountToRemeasure is the in-flight count, halfway to maxInFlight,
+	// at which memory is measured again. It is guarded by the Monitor's lock.
 	inFlightCountToRemeasure int64
-	// fastPathLimit is the in-flight count up to which work is admitted without
-	// measuring memory or calling Options.OnWorkChange.
+	// maxInFlightWithoutMeasuring is the in-flight count up to which work is
+	// admitted without measuring memory or calling
+	// Options.OnInFlightCountChange.
 	maxInFlightWithoutMeasuring atomic.Int64
 }
 
@@ -125,8 +126,8 @@ func NewMonitor(o Options) *Monitor {
 	return m
 }
 
-// SetLimit changes [Options.Limit], for example when the container is resized.
-// The garbage collector uses the new limit from now on. In-flight work
+// SetLimit changes [Options.LimitBytes], for example when the container is
+// resized. The garbage collector uses the new limit from now on. In-flight work
 // continues as far as it fits.
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
@@ -261,14 +262,15 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}()
 }
 
-// workRecheckInterval is how often Options.OnWorkChange is called while that
-// callback is waiting for the number of in-flight requests and sessions to
-// fall.
+// inFlightRecheckInterval is how often Options.OnInFlightCountChange is called
+// while that callback is waiting for the number of in-flight requests and
+// sessions to fall.
 const inFlightRecheckInterval = time.Second
 
-// notifyWorkLocked passes the total number of in-flight requests and sessions
-// to Options.OnWorkChange. For each [WorkKind], it also updates the count up to
-// which work is admitted without measuring memory. The caller must hold m.mu.
+// reportInFlightCountLocked passes the total number of in-flight requests and
+// sessions to Options.OnInFlightCountChange. For each [WorkKind], it also
+// updates the count up to which work is admitted without measuring memory. The
+// caller must hold m.mu.
 func (m *Monitor) reportInFlightCountLocked() {
 	work := int64(0)
 	for _, k := range m.workKinds {

@@ -48,10 +48,10 @@ func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 	return Chunk{Bytes: (*buf)[:n], pooledBuf: buf}, err
 }
 
-// ReadBlockChunk waits for up to limit bytes from the given reader and returns
-// them as a Chunk, without copying. It returns false if the reader is nil,
-// cannot provide the bytes without copying, or fails. The caller must then use
-// Read, which also reports the error.
+// ReadChunkZeroCopy waits for up to limit bytes from the given reader and
+// returns them as a Chunk, without copying. It returns false if the reader is
+// nil, cannot provide the bytes without copying, or fails. The caller must then
+// use Read, which also reports the error.
 func ReadChunkZeroCopy(from BlockReader, limit int64) (Chunk, bool) {
 	if from != nil {
 		if b, err := from.ReadBlock(limit); err == nil && b != nil {

@@ -47,8 +47,9 @@ type Head struct {
 	Upgrade string
 	Status  int
 
-	// Connection is the Connection header of an HTTP/1.1 upgrade request, so
-	// that filters and routes can match it. It is empty for all other messages.
+	// ConnectionHeader is the Connection header of an HTTP/1.1 upgrade request,
+	// so that filters and routes can match it. It is empty for all other
+	// messages.
 	ConnectionHeader string
 
 	// Chunked reports that a response arrived with Transfer-Encoding: chunked.
@@ -79,8 +80,8 @@ func (h *Head) CopyFrom(src *Head) {
 	h.Fields = fields
 }
 
-// Nth returns the i-th value (counting from 0) of the named header or
-// pseudo-header. The supported pseudo-headers are ":method", ":path",
+// NthHeaderValue returns the i-th value (counting from 0) of the named header
+// or pseudo-header. The supported pseudo-headers are ":method", ":path",
 // ":authority", ":scheme" and ":protocol", but not ":status". As in Envoy,
 // "host" is an alias of ":authority".
 //
@@ -94,8 +95,8 @@ func (h *Head) NthHeaderValue(name string, i int) (string, bool) {
 	return h.Fields.NthValue(name, i)
 }
 
-// Joined returns all values of the named header joined by commas, or the value
-// of the named pseudo-header.
+// JoinedHeaderValues returns all values of the named header joined by commas,
+// or the value of the named pseudo-header.
 func (h *Head) JoinedHeaderValues(name string) (string, bool) {
 	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != ""
@@ -124,7 +125,7 @@ func (h *Head) pseudoHeader(name string) (v string, isPseudo bool) {
 }
 
 // Get returns the first value of the named header or pseudo-header; see
-// [Head.Nth].
+// [Head.NthHeaderValue].
 func (h *Head) Get(name string) (string, bool) { return h.NthHeaderValue(name, 0) }
 
 // IsInformational reports whether h is a 1xx response other than 101, which
@@ -213,8 +214,8 @@ const (
 // A ResetError reports that a stream was aborted before it was complete.
 type ResetError struct {
 	Code ResetCode
-	// Remote is true if the peer reset the stream with RST_STREAM. If neither
-	// Remote nor ConnLost is true, the stream was reset locally.
+	// ResetByPeer is true if the peer reset the stream with RST_STREAM. If
+	// neither Remote nor ConnLost is true, the stream was reset locally.
 	ResetByPeer bool
 	// ConnLost is true if the underlying connection was closed or failed.
 	ConnLost bool

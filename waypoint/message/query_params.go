@@ -10,9 +10,9 @@ import (
 // result reports whether the parameter has further values, and the third
 // whether it is present.
 //
-// Names and values are decoded with the given function, which is [NoDecode] or
-// [PercentDecode]. Envoy's routes compare the raw query, while its filters
-// compare the decoded query.
+// Names and values are decoded with the given function, which is
+// [IdentityDecode] or [PercentDecode]. Envoy's routes compare the raw query,
+// while its filters compare the decoded query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {
@@ -46,7 +46,7 @@ func (h *Head) DelQueryParam(name string) {
 	h.Path = out.String()
 }
 
-// NoDecode returns s unchanged. It is a decoder for [Head.QueryParam].
+// IdentityDecode returns s unchanged. It is a decoder for [Head.QueryParam].
 func IdentityDecode(s string) string { return s }
 
 // PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,

@@ -21,14 +21,14 @@ type CertificateMonitor struct {
 	ProxyStartTime time.Time // when the waypoint started
 }
 
-// renewalWarningDivisor determines when a certificate that has not been renewed
-// is first reported as a problem. That happens when its remaining validity
-// falls to its lifetime divided by this number.
+// renewalWarningLifetimeDivisor determines when a certificate that has not been
+// renewed is first reported as a problem. That happens when its remaining
+// validity falls to its lifetime divided by this number.
 const renewalWarningLifetimeDivisor = 4
 
-// unreadyBeforeExpiry is how long before its certificate expires a pod reports
-// that it is not ready. Kubernetes takes a minute to notice, because Istio's
-// waypoint template probes every 15 s and requires four failures. For a
+// notReadyLeadTimeBeforeExpiry is how long before its certificate expires a pod
+// reports that it is not ready. Kubernetes takes a minute to notice, because
+// Istio's waypoint template probes every 15 s and requires four failures. For a
 // short-lived certificate, a tenth of the lifetime is used instead.
 const notReadyLeadTimeBeforeExpiry = 75 * time.Second
 
@@ -41,8 +41,8 @@ type validityPeriod struct{ notBefore, notAfter time.Time }
 
 func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notBefore) }
 
-// unreadyAt returns the time at which the pod stops being ready unless the
-// certificate is renewed.
+// podNotReadyTime returns the time at which the pod stops being ready unless
+// the certificate is renewed.
 func (v *validityPeriod) podNotReadyTime() time.Time {
 	return v.notAfter.Add(-min(notReadyLeadTimeBeforeExpiry, v.lifetime()/10))
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// controlPlaneGrace is how long the control plane may take to serve a new pod,
-// or to accept a reconnection, before a problem is reported.
+// istiodUnreachableGracePeriod is how long the control plane may take to serve
+// a new pod, or to accept a reconnection, before a problem is reported.
 const istiodUnreachableGracePeriod = 5 * time.Second
 
 // IstiodSource returns a [Source] that reports a problem while the given xDS

@@ -72,23 +72,23 @@ type Problem struct {
 	// Error is the most recent error message, if any. It may change while
 	// Reason stays the same.
 	Error string `json:"error,omitempty"`
-	// Affects names the affected clients or part of the configuration. It is
-	// empty if the whole waypoint is affected.
+	// AffectedScope names the affected clients or part of the configuration. It
+	// is empty if the whole waypoint is affected.
 	AffectedScope string       `json:"affects,omitempty"`
 	ServingState  ServingState `json:"serves"`
 	// Since is the time at which the problem began. If a source leaves it zero,
 	// the [List] fills it in.
 	Since time.Time `json:"since"`
-	// ActiveAt is the time at which the condition becomes a problem if it
-	// persists. It is not reported before then. The zero value means
+	// BecomesProblemAt is the time at which the condition becomes a problem if
+	// it persists. It is not reported before then. The zero value means
 	// immediately.
 	BecomesProblemAt time.Time `json:"-"`
 }
 
 // A Source is a function that checks one component of the waypoint and returns
 // its current problems. It also returns conditions that will become problems if
-// they persist (see [Problem.ActiveAt]). If any other event starts a problem,
-// the component must signal the [Notifier] of the [List].
+// they persist (see [Problem.BecomesProblemAt]). If any other event starts a
+// problem, the component must signal the [Notifier] of the [List].
 type Source func() []Problem
 
 // A List tracks the waypoint's ongoing problems, such as an unreachable istiod,

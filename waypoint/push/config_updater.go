@@ -2,7 +2,7 @@
 // sends.
 //
 //   - config_updater.go compiles each update and passes the result to
-//     [Options.Activate].
+//     [Options.ActivateConfig].
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
 //   - emptyconfig.go delays a push that removes every listener or every
@@ -43,9 +43,9 @@ type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
 	// ApplyWorkloads handles workload discovery (WDS) updates.
 	ApplyWorkloads func(*xdsclient.Update) []xdsclient.Rejection
-	// Activate makes p the active Config. clusters names the clusters that may
-	// differ from the previous Config. The returned error identifies a port
-	// that could not be bound.
+	// ActivateConfig makes p the active Config. clusters names the clusters
+	// that may differ from the previous Config. The returned error identifies a
+	// port that could not be bound.
 	ActivateConfig  func(p *compiled.Config, clusters iter.Seq[string]) error
 	MemoryReclaimer *memory.Reclaimer
 	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
@@ -81,12 +81,12 @@ type Updater struct {
 	recompiledClusters map[string]bool
 	forceCompile       atomic.Bool // set when a secret changes or a wait times out
 
-	// activeReport holds the faults of the active Config, as of the last
-	// activeConfigReport call while that Config was the newest.
+	// unsupportedConfigReport holds the faults of the active Config, as of the
+	// last activeConfigReport call while that Config was the newest.
 	unsupportedConfigReport *config.Report
 
-	// pendingClusters holds the clusters that may differ from the active Config
-	// or have been removed. Only Run uses it.
+	// changedSinceActivation holds the clusters that may differ from the active
+	// Config or have been removed. Only Run uses it.
 	changedSinceActivation map[string]bool
 	emptyConfigGuard       emptyConfigGuard
 	receivedBytes          atomic.Int64 // since the last activation
@@ -179,9 +179,9 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// FiltersChanged schedules a recompilation because something that a filter was
-// waiting for, such as a Wasm module, has changed. It may be called from any
-// goroutine.
+// RecompileForFilterChange schedules a recompilation because something that a
+// filter was waiting for, such as a Wasm module, has changed. It may be called
+// from any goroutine.
 func (u *Updater) RecompileForFilterChange() {
 	u.mu.Lock()
 	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
@@ -350,8 +350,8 @@ func (u *Updater) BindError() error {
 	return nil
 }
 
-// Report returns the unsupported-configuration report for the most recently
-// compiled configuration.
+// UnsupportedConfigReport returns the unsupported-configuration report for the
+// most recently compiled configuration.
 func (u *Updater) UnsupportedConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -79,7 +79,7 @@ func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 	})
 }
 
-// push delivers one resource, waits until Run is idle and returns the
+// pushResource delivers one resource, waits until Run is idle and returns the
 // rejections.
 func (u *testUpdater) pushResource(typeURL, name, text string) []xdsclient.Rejection {
 	u.t.Helper()

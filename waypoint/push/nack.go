@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// maxPartsPerRejection limits how many parts of the configuration a NACK lists
-// by name if they were rejected for the same reason.
+// maxConfigPartsListedInNACK limits how many parts of the configuration a NACK
+// lists by name if they were rejected for the same reason.
 const maxConfigPartsListedInNACK = 5
 
 // Behind implements [xdsclient.PartialHandler]. It returns the errors to report

@@ -18,9 +18,9 @@ type FilterPlan struct {
 	rbacFilters    []rbacPolicy
 }
 
-// A filterStage is a filter that can reject a request or change its attributes.
-// Unlike an RBAC filter, it cannot be run again on a request that is already in
-// flight.
+// A nonRBACFilter is a filter that can reject a request or change its
+// attributes. Unlike an RBAC filter, it cannot be run again on a request that
+// is already in flight.
 type nonRBACFilter struct {
 	configKey FilterConfigKey
 	// canReject is true if the filter can reject a request, or if its output
@@ -31,7 +31,7 @@ type nonRBACFilter struct {
 type rbacPolicy struct {
 	configKey FilterConfigKey
 	filter    filter.Policy
-	// precedingStages is the number of stages that run before the policy.
+	// precedingFilterCount is the number of stages that run before the policy.
 	precedingFilterCount int
 }
 
@@ -54,7 +54,7 @@ func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
 	p.rbacFilters = append(p.rbacFilters, rbacPolicy{key, f, len(p.nonRBACFilters)})
 }
 
-// SameNonPolicyFilters reports whether two plans have the same rejecting and
+// HaveSameNonRBACFilters reports whether two plans have the same rejecting and
 // mutating filters in the same order. It ignores RBAC filters.
 func HaveSameNonRBACFilters(a, b *FilterPlan) bool {
 	return slices.Equal(a.orEmpty().nonRBACFilters, b.orEmpty().nonRBACFilters)
@@ -82,10 +82,10 @@ func CheckConnection(old, current *FilterPlan, c *filter.Conn) Result {
 // the new configuration's filters might have produced other attributes.
 type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
-// comparePlans decides whether a request or connection that the old filters
-// allowed is kept, drained or denied under the current filters. It matches each
-// non-RBAC filter of the current plan with one of the old plan, in order, and
-// uses the callback to evaluate RBAC filters.
+// recheckAgainstNewFilters decides whether a request or connection that the old
+// filters allowed is kept, drained or denied under the current filters. It
+// matches each non-RBAC filter of the current plan with one of the old plan, in
+// order, and uses the callback to evaluate RBAC filters.
 func recheckAgainstNewFilters(old, current *FilterPlan, evaluate policyEvaluator) (result Result) {
 	if old == current {
 		return result

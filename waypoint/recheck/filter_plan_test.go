@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// pathPolicy denies one path. headerPolicy denies one value of the header
-// x-user, and so depends on the filters before it.
+// denyPathPolicy denies one path. denyUserHeaderPolicy denies one value of the
+// header x-user, and so depends on the filters before it.
 type (
 	denyPathPolicy       string
 	denyUserHeaderPolicy string
@@ -34,10 +34,11 @@ func denyIf(denied bool) *filter.Denial {
 	return nil
 }
 
-// buildPlanAndAdmit builds the [FilterPlan] for a list of filters, and passes a
-// request for /a with "x-user: ann" through them. In the list, guard:NAME is a
-// filter that can reject requests, user:VALUE and path:VALUE modify the
-// request, and deny-user:VALUE and deny-path:VALUE are RBAC policies.
+// buildPlanAndRunRequest builds the [FilterPlan] for a list of filters, and
+// passes a request for /a with "x-user: ann" through them. In the list,
+// guard:NAME is a filter that can reject requests, user:VALUE and path:VALUE
+// modify the request, and deny-user:VALUE and deny-path:VALUE are RBAC
+// policies.
 func buildPlanAndRunRequest(filters string) (*FilterPlan, *RequestSnapshots) {
 	plan, snapshots := new(FilterPlan), new(RequestSnapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}

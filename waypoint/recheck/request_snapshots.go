@@ -105,7 +105,8 @@ func sameHead(a, b *message.Head) bool {
 	return sameRequestTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
 }
 
-// FixedAttributes holds the attributes of a request that no filter changes.
+// ImmutableRequestAttributes holds the attributes of a request that no filter
+// changes.
 type ImmutableRequestAttributes struct {
 	Conn *filter.Conn
 	// Remote and DirectRemote are the DownstreamRemote and

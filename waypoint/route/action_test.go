@@ -16,8 +16,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// compileRouteWithNotes compiles a single route like [compileOneRoute], but
-// does not fail the test on warnings about unsupported fields.
+// compileRouteAllowingWarnings compiles a single route like [compileOneRoute],
+// but does not fail the test on warnings about unsupported fields.
 func compileRouteAllowingWarnings(t testing.TB, action string) *Route {
 	t.Helper()
 	cfg, _, err := compileYAML(t,

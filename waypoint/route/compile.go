@@ -61,9 +61,9 @@ type compiler struct {
 	config                  *routev3.RouteConfiguration
 	ignoredFieldWarnings    []string
 	seenWarnings            map[string]bool
-	// routeErr is the reason why the current route fails closed. It accumulates
-	// the errors found so far in the route, its virtual host and the route
-	// configuration.
+	// routeFailClosedErr is the reason why the current route fails closed. It
+	// accumulates the errors found so far in the route, its virtual host and
+	// the route configuration.
 	routeFailClosedErr error
 }
 
@@ -80,7 +80,7 @@ func (c *compiler) failRouteClosed(err error) {
 	c.routeFailClosedErr = errors.Join(c.routeFailClosedErr, err)
 }
 
-// addIgnoredFieldNote records a warning that the given field is ignored, unless
+// warnIgnoredField records a warning that the given field is ignored, unless
 // the same warning has already been recorded.
 func (c *compiler) warnIgnoredField(field, reason string) {
 	if n := field + ": " + reason; !c.seenWarnings[n] {

@@ -21,8 +21,8 @@ import (
 // timeout, usually 0s.
 const defaultTimeout = 15 * time.Second
 
-// compileForward compiles the RouteAction of a route, given the route's match m
-// and its virtual host v.
+// compileRouteAction compiles the RouteAction of a route, given the route's
+// match m and its virtual host v.
 func (c *compiler) compileRouteAction(
 	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
 ) (f *Forward, err error) {

@@ -54,9 +54,9 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 	return errors.Join(errs[:]...)
 }
 
-// compileConditions compiles a repeated field of a RouteMatch. An unsupported
-// condition is omitted and makes the route fail closed. Other errors are
-// returned.
+// compileMatchConditions compiles a repeated field of a RouteMatch. An
+// unsupported condition is omitted and makes the route fail closed. Other
+// errors are returned.
 func compileMatchConditions[M, C any](
 	c *compiler, path, field string, list []M, compile func(M) (C, error),
 ) (out []C, fatal error) {

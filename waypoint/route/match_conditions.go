@@ -102,7 +102,7 @@ func (m *HeaderMatch) matchesValue(v string) bool {
 // values as they were sent, without decoding.
 type QueryMatch struct {
 	Name string
-	// value is nil if the parameter only has to be present. As in Envoy,
+	// valueMatcher is nil if the parameter only has to be present. As in Envoy,
 	// present_match: false also requires it to be present.
 	valueMatcher *stringMatcher
 }

@@ -70,7 +70,7 @@ type VirtualHost struct {
 	// tlsRedirect is the route for requests that did not arrive over TLS
 	// (require_tls). It is nil if TLS is not required.
 	tlsRedirect *Route
-	// tlsExternalOnly restricts tlsRedirect to external requests.
+	// requireTLSExternalOnly restricts tlsRedirect to external requests.
 	requireTLSExternalOnly bool
 }
 

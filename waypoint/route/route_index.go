@@ -23,8 +23,8 @@ type routeIndex struct {
 }
 
 const (
-	// minIndexedRoutes is the number of routes from which an index is faster
-	// than a linear search.
+	// minRoutesForIndexing is the number of routes from which an index is
+	// faster than a linear search.
 	minRoutesForIndexing = 16
 	// maxIndexedAttributes limits the number of attributes looked up for each
 	// request. Routes that would need a further attribute are left unindexed.

@@ -13,9 +13,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// newDirectService compiles a google_grpc service. As in Envoy, such a service
-// is dialed directly by its address like an ordinary gRPC client would. The
-// call bypasses the mesh and does not use the waypoint's identity.
+// newGoogleGRPCService compiles a google_grpc service. As in Envoy, such a
+// service is dialed directly by its address like an ordinary gRPC client would.
+// The call bypasses the mesh and does not use the waypoint's identity.
 func newGoogleGRPCService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	switch {
 	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:

@@ -38,7 +38,8 @@ const maxMessageSize = 4 << 20
 type Service struct {
 	Cluster   string // only a name for logs if Direct is set
 	Authority string
-	// Direct is set if the service is configured by address (google_grpc).
+	// DirectTarget is set if the service is configured by address
+	// (google_grpc).
 	DirectTarget *cluster.GoogleGRPCTarget
 	// Metadata holds the headers that are sent with each call, as alternating
 	// names and values.

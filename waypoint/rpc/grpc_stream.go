@@ -97,8 +97,9 @@ func (s *Stream) Receive(m proto.Message) error {
 	return wrapCallError(s.pooledStream.ctx, s.cluster, err)
 }
 
-// Head waits for the response headers and returns them. It fails in the same
-// cases as [Stream.Receive], which also waits for the headers.
+// WaitForResponseHeaders waits for the response headers and returns them. It
+// fails in the same cases as [Stream.Receive], which also waits for the
+// headers.
 func (s *Stream) WaitForResponseHeaders() (*message.Head, error) {
 	if s.responseHeaders != nil {
 		return s.responseHeaders, nil

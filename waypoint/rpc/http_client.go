@@ -30,8 +30,8 @@ type BodyLimit struct {
 	// MaxBytes is the maximum size. A larger body results in
 	// ErrResponseTooLarge.
 	MaxBytes int
-	// Reserve, if not nil, is called before the buffer grows by n bytes. If it
-	// returns false, the call fails with ErrNoMemory.
+	// ReserveMemory, if not nil, is called before the buffer grows by n bytes.
+	// If it returns false, the call fails with ErrNoMemory.
 	ReserveMemory func(n int) bool
 }
 

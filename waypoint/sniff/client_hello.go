@@ -212,8 +212,8 @@ func (f *tlsCursor) take(n int) tlsCursor {
 	return part
 }
 
-// takeVector consumes a vector whose length is given by a prefix of size bytes,
-// and returns its contents.
+// takeLengthPrefixed consumes a vector whose length is given by a prefix of
+// size bytes, and returns its contents.
 func (f *tlsCursor) takeLengthPrefixed(size int) tlsCursor {
 	n := 0
 	for _, c := range f.take(size) {

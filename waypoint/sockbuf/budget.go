@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// bytesBeforeFirstCheck is the number of bytes that a socket transfers
+	// bytesBeforeFirstSizeCheck is the number of bytes that a socket transfers
 	// before its buffer counts against the budget. Sockets that carry only
 	// small messages never cost a system call.
 	bytesBeforeFirstSizeCheck = 16 << 10
-	// maxBytesBetweenChecks is the maximum number of bytes transferred between
-	// two checks of a buffer. The kernel at most doubles a buffer per round
-	// trip, so it cannot grow far in that time.
+	// maxBytesBetweenSizeChecks is the maximum number of bytes transferred
+	// between two checks of a buffer. The kernel at most doubles a buffer per
+	// round trip, so it cannot grow far in that time.
 	maxBytesBetweenSizeChecks = 256 << 10
 	// minBufferSize is the smallest size to which a buffer is shrunk. It holds
 	// about ten Ethernet segments.

@@ -42,9 +42,9 @@ func (s *Session) Recheck() {
 	}
 }
 
-// compareChainLocked decides whether the session is kept, drained or denied
-// under the given filter chain, by comparing that chain with the one that
-// originally allowed the session. It also returns the reason to log if the
+// recheckAgainstChainLocked decides whether the session is kept, drained or
+// denied under the given filter chain, by comparing that chain with the one
+// that originally allowed the session. It also returns the reason to log if the
 // session is still open after the drain time.
 func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
 	if d := validateTCPChain(chain); d != nil {

@@ -211,7 +211,7 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 	}
 }
 
-// exhaustedMemoryAdmission returns a [memory.WorkKind] that rejects every
+// newOutOfMemoryAdmission returns a [memory.WorkKind] that rejects every
 // session for lack of memory, as long as the simulated clock does not advance.
 func newOutOfMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit

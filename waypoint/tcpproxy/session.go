@@ -59,7 +59,7 @@ type Env struct {
 	// RouteMetrics counts sessions while the counts are being watched. It may
 	// be nil.
 	RouteMetrics *metrics.Routes
-	// History records the traffic of each Service. It may be nil.
+	// TrafficHistory records the traffic of each Service. It may be nil.
 	TrafficHistory *history.Recorder
 	// FailureLog receives the sessions that fail. It may be nil.
 	FailureLog *diagnosis.Log
@@ -213,9 +213,10 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	return nil
 }
 
-// runExternalChecks calls the external services, such as ext_authz, that the
-// network filters of chain require. If they all allow the session, it marks the
-// session as allowed by chain and returns nil. Otherwise it returns the denial.
+// runExternalAuthzChecks calls the external services, such as ext_authz, that
+// the network filters of chain require. If they all allow the session, it marks
+// the session as allowed by chain and returns nil. Otherwise it returns the
+// denial.
 func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
 	checks := s.connInfo.PendingExternalChecks
 	if len(checks) > 0 {

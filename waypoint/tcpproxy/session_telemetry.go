@@ -103,7 +103,7 @@ func (s *Session) fillTelemetryRecord(r *telemetry.Record) {
 	}
 }
 
-// emitFinalRecord completes the session's telemetry record, and passes it to
+// emitFinalTelemetry completes the session's telemetry record, and passes it to
 // the reporting filters, the route metrics, the tap and the access logs.
 func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 	r := &s.telemetryRecord

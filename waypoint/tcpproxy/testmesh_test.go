@@ -249,8 +249,9 @@ func (m *testMesh) startSession() {
 	synctest.Wait()
 }
 
-// checkState verifies the data that the client and the server have received so
-// far, and the access log entry, which is empty while the session is open.
+// checkTranscriptsAndAccessLog verifies the data that the client and the server
+// have received so far, and the access log entry, which is empty while the
+// session is open.
 func (m *testMesh) checkTranscriptsAndAccessLog(client, server, log string) {
 	m.t.Helper()
 	synctest.Wait()

@@ -39,9 +39,9 @@ type tunnelConfigView struct {
 
 	// The following fields concern new HTTP requests in the tunnel.
 
-	// closed is true if the tunnel accepts no more requests.
+	// rejectsNewRequests is true if the tunnel accepts no more requests.
 	rejectsNewRequests bool
-	// needsNetworkFilterRun is true if the tunnel must first pass a network
+	// mustRerunNetworkFilters is true if the tunnel must first pass a network
 	// filter that was added or changed.
 	mustRerunNetworkFilters bool
 	// drainDeadline, if not nil, is when the tunnel stops accepting requests
@@ -100,9 +100,9 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	return v
 }
 
-// compareChainsLocked determines whether the tunnel must be drained or closed,
-// and stores the result in v. It compares the filter chains in v with the
-// filters that originally allowed the tunnel.
+// recheckAgainstChainsLocked determines whether the tunnel must be drained or
+// closed, and stores the result in v. It compares the filter chains in v with
+// the filters that originally allowed the tunnel.
 func (c *tunneledConn) recheckAgainstChainsLocked(v *tunnelConfigView) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
 		v.recheckResult, v.rejectsNewRequests = recheck.Result{Action: recheck.Drain}, true

@@ -83,8 +83,8 @@ func (p *listenerPort) h2Options() h2.Options {
 type hboneClient struct {
 	filter.Conn
 	connectedAt time.Time
-	// verifiedSettings identifies the TLS settings that the client was last
-	// verified against after a push. It is guarded by Server.recheckMu.
+	// lastVerifiedTLSSettings identifies the TLS settings that the client was
+	// last verified against after a push. It is guarded by Server.recheckMu.
 	lastVerifiedTLSSettings identity.VerifySettings
 }
 
@@ -150,9 +150,9 @@ func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
 	return p.ForNewRequest(), recheck.Result{}
 }
 
-// shouldShed reports whether to reject a new tunnel on c while the proxy has
-// reached its memory limit for data that was received but not yet read. It is
-// the waypoint's closest equivalent to Envoy's overload manager.
+// shouldRejectTunnel reports whether to reject a new tunnel on c while the
+// proxy has reached its memory limit for data that was received but not yet
+// read. It is the waypoint's closest equivalent to Envoy's overload manager.
 //
 // If the client has few tunnels, a tunnel of another client is evicted instead.
 // A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that

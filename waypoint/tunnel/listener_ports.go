@@ -24,7 +24,7 @@ type listenerPort struct {
 	addr     netip.AddrPort
 	listener net.Listener
 	acceptor *hbone.Acceptor
-	// lastListener is the most recent listener for the address. After the
+	// lastListenerConfig is the most recent listener for the address. After the
 	// listener has been removed, the remaining connections drain with this
 	// configuration.
 	lastListenerConfig atomic.Pointer[compiled.Listener]

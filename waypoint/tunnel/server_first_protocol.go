@@ -23,8 +23,8 @@ import (
 // servers send nothing.
 type serverFirstDetector struct {
 	mu sync.Mutex
-	// lastProbe maps a filter chain name to the time of its last probe. A time
-	// in the future marks a server-first service.
+	// lastProbeTimeByChain maps a filter chain name to the time of its last
+	// probe. A time in the future marks a server-first service.
 	lastProbeTimeByChain map[string]time.Time
 }
 
@@ -32,7 +32,8 @@ const (
 	// clientSilenceThreshold is how long a client must be silent before it is
 	// suspected of waiting for the server.
 	clientSilenceThreshold = 2 * time.Second
-	// greetingTimeout is how long a probe waits for the server's greeting.
+	// serverGreetingTimeout is how long a probe waits for the server's
+	// greeting.
 	serverGreetingTimeout = 2 * time.Second
 	// reprobeInterval is how long a negative probe result is valid. A
 	// server-first service is never probed again, because some servers count

@@ -46,7 +46,7 @@ import (
 // Options holds the dependencies and settings of a [Server].
 type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
-	// Exchange serves all HTTP requests, including CONNECT. New sets its
+	// HTTPEnv serves all HTTP requests, including CONNECT. New sets its
 	// NewTunnelHandler field.
 	HTTPEnv         *exchange.Env
 	TCPProxyEnv     *tcpproxy.Env
@@ -63,8 +63,8 @@ type Options struct {
 	// ConnLifetime limits the lifetime of HBONE connections whose listener sets
 	// no limit.
 	ConnLifetime compiled.ConnectionLifetime
-	// NewConnGrace is how long newly accepted connections are served before
-	// they receive a GOAWAY, after their listener has been removed.
+	// NewConnGoAwayDelay is how long newly accepted connections are served
+	// before they receive a GOAWAY, after their listener has been removed.
 	NewConnGoAwayDelay time.Duration
 	// DrainTime is how long connections and tunnels may continue after a push
 	// has removed their listener, rejected their client or changed one of their
@@ -78,8 +78,8 @@ type Server struct {
 	Options
 	// FairShare evicts tunnels in favor of clients that have fewer of them.
 	FairShare *memory.FairShare
-	// ShedTunnels counts the tunnels that were rejected because no other tunnel
-	// could be evicted.
+	// OverloadRejectedTunnels counts the tunnels that were rejected because no
+	// other tunnel could be evicted.
 	OverloadRejectedTunnels atomic.Uint64
 	ConnLimit               hbone.ConnLimit          // shared by all ports
 	PendingConns            hbone.PendingConnLimiter // connections without a stream, on all ports

@@ -25,11 +25,11 @@ type SupportClass uint8
 const (
 	// Supported means that the field has its documented effect.
 	Supported SupportClass = iota
-	// Inert means that the field has no observable effect in gowaypoint.
-	// fields.txt gives the reason.
+	// IgnoredWithoutEffect means that the field has no observable effect in
+	// gowaypoint. fields.txt gives the reason.
 	IgnoredWithoutEffect
-	// Reported means that the field is unsupported, and is ignored and
-	// reported. Ignoring it does not affect security.
+	// IgnoredAndReported means that the field is unsupported, and is ignored
+	// and reported. Ignoring it does not affect security.
 	IgnoredAndReported
 	// FailClosed means that the field is unsupported and unsafe to ignore. The
 	// chain or cluster that contains it serves no traffic.
@@ -62,7 +62,7 @@ type Rule struct {
 	Path   string
 	Class  SupportClass
 	Reason string
-	// EnforcedElsewhere is true if the code that compiles the field fails
+	// FailsClosedInCompiler is true if the code that compiles the field fails
 	// closed for it, possibly for less than the whole chain.
 	FailsClosedInCompiler bool
 	// CoversSubfields is true if the code that supports the field also handles
@@ -76,7 +76,7 @@ type Rule struct {
 // the parsed content of fields.txt and must not be modified.
 type Table struct {
 	Rules map[string]*Rule // by path
-	// TypeRules holds the rules that apply to an entire extension, by
+	// ExtensionTypeRules holds the rules that apply to an entire extension, by
 	// configuration type.
 	ExtensionTypeRules map[string]*Rule
 	// ListedMessages holds the names of the messages that have a section in
@@ -219,9 +219,9 @@ func (t *Table) addRule(r *Rule) error {
 	return nil
 }
 
-// UnlistedRule returns the default rule for a path that fields.txt does not
-// list. Its class is FailClosed if message is security sensitive, and Reported
-// otherwise.
+// DefaultRuleForUnlistedField returns the default rule for a path that
+// fields.txt does not list. Its class is FailClosed if message is security
+// sensitive, and Reported otherwise.
 func (t *Table) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.failClosedPrefixes {
 		if strings.HasPrefix(string(message), p) {

@@ -28,9 +28,9 @@ import (
 // after its language.
 var namedCodeBlockPattern = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
 
-// createGuideModule extracts the example files from the Markdown guide to the
-// authz library and writes them to a new Go module that depends on this
-// checkout. It returns the module's directory.
+// createModuleFromGuideExamples extracts the example files from the Markdown
+// guide to the authz library and writes them to a new Go module that depends on
+// this checkout. It returns the module's directory.
 func createModuleFromGuideExamples(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("../../..")

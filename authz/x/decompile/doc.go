@@ -1,7 +1,7 @@
 // Package decompile recovers AuthorizationPolicy objects from the RBAC filters
 // that istiod generated from them.
 //
-//	for _, p := range decompile.Policies(filters) {
+//	for _, p := range decompile.RecoverPolicies(filters) {
 //		// Use p.Spec, or report p.DecompileProblem and p.RBAC.
 //	}
 //

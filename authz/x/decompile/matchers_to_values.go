@@ -165,11 +165,11 @@ func policyValuesFromPrincipal(p *rbacv3.Principal) valueByConditionKey {
 	return nil
 }
 
-// identityValues recovers the AuthorizationPolicy value from a string matcher
-// that istiod generated for a principal, namespace, service account or trust
-// domain. Whether names are regexp-quoted depends on the istiod version. The
-// quoting is always removed, and the recovered policy is later recompiled to
-// confirm the result.
+// policyValuesFromIdentityMatcher recovers the AuthorizationPolicy value from a
+// string matcher that istiod generated for a principal, namespace, service
+// account or trust domain. Whether names are regexp-quoted depends on the
+// istiod version. The quoting is always removed, and the recovered policy is
+// later recompiled to confirm the result.
 func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) valueByConditionKey {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
@@ -242,8 +242,9 @@ func requestPrincipalValues(ids []*rbacv3.Principal) valueByConditionKey {
 	return valueByConditionKey{key: iss + "/" + sub}
 }
 
-// claimValues decodes a condition on a JWT claim, for which istiod puts all
-// values in one matcher. It returns an empty key if m is not such a condition.
+// policyValuesFromClaimMatcher decodes a condition on a JWT claim, for which
+// istiod puts all values in one matcher. It returns an empty key if m is not
+// such a condition.
 func policyValuesFromClaimMatcher(m *matcherv3.MetadataMatcher) (key string, list []string) {
 	path := metadataPath(m)
 	if m.GetFilter() != jwtFilter || m.GetInvert() || len(path) < 2 {

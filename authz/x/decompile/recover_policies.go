@@ -19,10 +19,10 @@ import (
 // A Filter holds the enforced and shadow rule sets of an RBAC filter.
 type Filter struct {
 	Rules, ShadowRules *rbacv3.RBAC
-	// Custom is true for the filter that precedes an ext_authz filter. Its
-	// shadow rules are policies with action CUSTOM.
+	// IsCustomAction is true for the filter that precedes an ext_authz filter.
+	// Its shadow rules are policies with action CUSTOM.
 	IsCustomAction bool
-	// TCP is true for a network filter.
+	// IsNetworkFilter is true for a network filter.
 	IsNetworkFilter bool
 }
 
@@ -33,15 +33,16 @@ type Policy struct {
 	// DecompileProblem explains why the rules could not be recovered, in which
 	// case Spec has none. It is empty if compiling Spec produces the same RBAC.
 	DecompileProblem string
-	// RBAC holds the original RBAC rules of the policy, keyed by name.
+	// OriginalRBACPolicies holds the original RBAC rules of the policy, keyed
+	// by name.
 	OriginalRBACPolicies map[string]*rbacv3.Policy
-	// TCP is true if the policy was recovered from a network filter, which
-	// omits HTTP attributes.
+	// FromNetworkFilter is true if the policy was recovered from a network
+	// filter, which omits HTTP attributes.
 	FromNetworkFilter bool
 }
 
-// Policies recovers the policies from the filters of one chain, ordered by
-// filter and name. RBAC rules whose names do not follow istiod's scheme are
+// RecoverPolicies recovers the policies from the filters of one chain, ordered
+// by filter and name. RBAC rules whose names do not follow istiod's scheme are
 // returned as policies without a namespace.
 func RecoverPolicies(filters []Filter) []Policy {
 	var out []Policy

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// An andOperand is one operand of an RBAC "and". It requires an attribute to
+// A rbacAndOperand is one operand of an RBAC "and". It requires an attribute to
 // match one of several values or, if negated, none of them. The values are
 // stored per policy key, because different keys can produce the same RBAC.
 type rbacAndOperand struct {
@@ -169,10 +169,10 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (rbacAndOperand, er
 	return it, err
 }
 
-// mergeIntoOperand combines the values recovered from the alternatives of one
-// RBAC "or" into a single andOperand. It keeps only the AuthorizationPolicy
-// attributes (condition keys) that could have produced every alternative. It
-// returns an error if there is no such attribute.
+// mergeOrValuesIntoOperand combines the values recovered from the alternatives
+// of one RBAC "or" into a single rbacAndOperand. It keeps only the
+// AuthorizationPolicy attributes (condition keys) that could have produced
+// every alternative. It returns an error if there is no such attribute.
 func mergeOrValuesIntoOperand(matcherValues []valueByConditionKey, not bool) (rbacAndOperand, bool, error) {
 	out := rbacAndOperand{map[string][]string{}, not}
 	if len(matcherValues) > 0 {

@@ -47,14 +47,14 @@ type RuleAlternative struct {
 // A Constraint restricts one attribute of a request. The attribute must match
 // one of Values, unless Values is empty, and must match none of NotValues.
 type Constraint struct {
-	// Name is the name used in the AuthorizationPolicy API: either the positive
-	// form of a source or operation field, such as "principals", or the key of
-	// a condition.
+	// FieldOrConditionName is the name used in the AuthorizationPolicy API:
+	// either the positive form of a source or operation field, such as
+	// "principals", or the key of a condition.
 	FieldOrConditionName string
 	// Attribute is the request attribute that the constraint restricts.
 	Attribute RequestAttribute
-	// FieldPath and NotFieldPath are the paths of Values and NotValues in the
-	// policy, such as spec.rules[0].from[0].source.principals.
+	// FieldPath and NotValuesFieldPath are the paths of Values and NotValues in
+	// the policy, such as spec.rules[0].from[0].source.principals.
 	FieldPath, NotValuesFieldPath string
 	Values, NotValues             []string
 	// HTTPOnly is true if TCP connections do not have the attribute.

@@ -208,8 +208,8 @@ func (r *Rule) describeToken() string {
 	return fmt.Sprintf("a token from issuer %q", r.Issuer)
 }
 
-// RulesFor returns the JWT rules of the RequestAuthentications that apply to
-// target.
+// JWTRulesForTarget returns the JWT rules of the RequestAuthentications that
+// apply to target.
 func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []Rule {
 	var out []Rule
 	for _, a := range set.AuthenticationsFor(target) {

@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A patternIndex finds, among thousands of policy values, those that may match
-// everything that a given value matches. For example, "/api/*" covers
+// A coveringPatternIndex finds, among thousands of policy values, those that
+// may match everything that a given value matches. For example, "/api/*" covers
 // "/api/v1".
 //
 // Each value is keyed by its literal part: the whole string, the part before or
@@ -16,8 +16,8 @@ import (
 // a few possible keys: a prefix, suffix or wider range of the covered value,
 // with a length that occurs in the index.
 type coveringPatternIndex struct {
-	// keyLengths holds each key that was added, with its literal field cleared
-	// so that only the length remains.
+	// seenKeysWithoutLiteral holds each key that was added, with its literal
+	// field cleared so that only the length remains.
 	seenKeysWithoutLiteral map[policyValueIndexKey]bool
 }
 
@@ -65,9 +65,9 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
 }
 
-// forEachCoveringKey calls f with the lookup key of each pattern that could
-// match everything that v matches, such as a shorter prefix or a wider CIDR
-// range. The string v is a policy value for the request attribute d.
+// forEachBroaderPatternKey calls f with the lookup key of each pattern that
+// could match everything that v matches, such as a shorter prefix or a wider
+// CIDR range. The string v is a policy value for the request attribute d.
 func (k *coveringPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
 	own, ok := indexKeyForPolicyValue(d, v)
 	if !ok {

@@ -13,9 +13,10 @@ import (
 // alternatives, each of which combines one "from" and one "to" entry of a rule.
 //
 // A covering alternative must match each value of the covered one, so it can be
-// looked up by those values (see patternIndex). Each alternative is stored
-// under the values of its most distinctive constraint. Even with thousands of
-// alternatives for one target, each is then compared with only a few others.
+// looked up by those values (see coveringPatternIndex). Each alternative is
+// stored under the values of its most distinctive constraint. Even with
+// thousands of alternatives for one target, each is then compared with only a
+// few others.
 type coveringRuleIndex struct {
 	coveringPatternIndex
 	candidatesByKey     map[policyValueIndexKey][]coveringRuleCandidate
@@ -71,9 +72,9 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 	return c
 }
 
-// keysPerConstraint returns the keys under which the rule alternative a can be
-// indexed, with one list for each request attribute that a restricts. It omits
-// a restriction that contains a value without a key; see keyForValue.
+// indexKeysPerConstraint returns the keys under which the rule alternative a
+// can be indexed, with one list for each request attribute that a restricts. It
+// omits a restriction that contains a value without a key; see keyForValue.
 func (c *coveringRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]policyValueIndexKey {
 	var out [][]policyValueIndexKey
 	for i := range a.Constraints {
@@ -147,9 +148,9 @@ func (c *coveringRuleIndex) keyForValue(
 	return c.add(t.Attribute, v)
 }
 
-// parseClientValue parses v, a value of the policy field t that identifies
-// clients, such as a principal. It returns the namespace of the matching
-// clients, and their service account if v names one.
+// parseClientIdentityValue parses v, a value of the policy field t that
+// identifies clients, such as a principal. It returns the namespace of the
+// matching clients, and their service account if v names one.
 func parseClientIdentityValue(
 	a *dnf.RuleAlternative, t *dnf.Constraint, v string,
 ) (namespace, account string, ok bool) {

@@ -64,8 +64,8 @@ type Finding struct {
 	Edit *Edit `json:"edit,omitempty"`
 }
 
-// Remedy returns the finding's fix prefixed with "fix: " or, if there is no
-// fix, its hint prefixed with "hint: ".
+// FixOrHintText returns the finding's fix prefixed with "fix: " or, if there is
+// no fix, its hint prefixed with "hint: ".
 func (f Finding) FixOrHintText() string {
 	if f.Fix != "" {
 		return "fix: " + f.Fix
@@ -104,9 +104,9 @@ func EscapeControlChars(text string) string {
 type Options struct {
 	// DisabledRules lists the IDs of lint rules to skip.
 	DisabledRules []string
-	// SeparateExamples indicates that the set is one variant of an input that
-	// has several, such as a repository of examples. Policies in different
-	// directories are then not assumed to be applied together.
+	// InputHasSeparateExamples indicates that the set is one variant of an
+	// input that has several, such as a repository of examples. Policies in
+	// different directories are then not assumed to be applied together.
 	InputHasSeparateExamples bool
 }
 

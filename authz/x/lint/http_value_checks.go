@@ -163,8 +163,8 @@ func (l *linter) checkHost(x policyFieldValue) {
 	}
 }
 
-// checkConstraint runs the lint checks that inspect all values of the policy
-// field t together, as opposed to one value at a time.
+// checkFieldValuesTogether runs the lint checks that inspect all values of the
+// policy field t together, as opposed to one value at a time.
 func (l *linter) checkFieldValuesTogether(p *lintedPolicy, t dnf.Constraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
@@ -249,12 +249,12 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 		p, field, with...)
 }
 
-// A pathVariant is another spelling of a path that some servers treat as the
-// same path.
+// An equivalentPathSpelling is another spelling of a path that some servers
+// treat as the same path.
 type equivalentPathSpelling struct{ path, description string }
 
-// pathVariants returns other spellings of the path p. Only the last segment is
-// varied, because the preceding segments may have to match exactly.
+// equivalentPathSpellings returns other spellings of the path p. Only the last
+// segment is varied, because the preceding segments may have to match exactly.
 func equivalentPathSpellings(p string) []equivalentPathSpelling {
 	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
 	head, last := p[:at], p[at:]

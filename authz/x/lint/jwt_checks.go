@@ -190,14 +190,14 @@ func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]b
 	return policies, demanded
 }
 
-// mayCrossNamespaces reports whether the given object can apply to targets
-// outside its own namespace.
+// mayApplyToOtherNamespaces reports whether the given object can apply to
+// targets outside its own namespace.
 func (l *linter) mayApplyToOtherNamespaces(kind, namespace, name string, refs []istio.Object) bool {
 	return namespace == l.manifests.RootNamespace() || l.manifests.HasObjectWithoutNamespace(kind, name) ||
 		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }
 
-// reportOptionalToken reports a RequestAuthentication whose tokens no policy
+// reportJWTNotRequired reports a RequestAuthentication whose tokens no policy
 // depends on, unless one of its own JWT rules requires a token.
 func (l *linter) reportJWTNotRequired(ra *manifest.RequestAuthentication) {
 	rules := ra.Spec.GetJwtRules()

@@ -22,8 +22,8 @@ type linter struct {
 	severityByRule    map[string]Severity // enabled rules, by ID
 	pathNormalization pathnorm.Options
 	findings          []Finding
-	// findingObjects holds the object of each finding, so that line numbers can
-	// be looked up at the end.
+	// objectByFindingIndex holds the object of each finding, so that line
+	// numbers can be looked up at the end.
 	objectByFindingIndex      []fieldLocator
 	policyGroups              map[policyGroupKey]*sameScopePolicyGroup
 	gatewayServiceAccounts    map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
@@ -32,14 +32,14 @@ type linter struct {
 	// indexes of their policies. An entry is nil if no sample can be generated
 	// for the policies.
 	requestSampleCache  map[string]*requestSample
-	requestSampleCount  int // samples requested; see maxSampleSearches
+	requestSampleCount  int // samples requested; see maxRequestSampleSearches
 	proposedEdits       []proposedEdit
 	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
 	// Last argument of policyConstraints.
 	policyOfCachedConstraints *lintedPolicy
 	cachedConstraints         []dnf.Constraint
 	isVerifyingSuggestedFix   bool // suppresses further proposed edits
-	inputHasSeparateExamples  bool // from Options.SeparateExamples
+	inputHasSeparateExamples  bool // from Options.InputHasSeparateExamples
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
@@ -53,8 +53,8 @@ type lintedPolicy struct {
 	hasErrorFinding         bool // an Error finding was reported
 	dryRun                  bool
 	actionDryRunProviderKey string
-	// targets lists the targets that the policy is certain to apply to,
-	// regardless of the rest of the mesh.
+	// guaranteedTargets lists the targets that the policy is certain to apply
+	// to, regardless of the rest of the mesh.
 	guaranteedTargets []manifest.Target
 }
 
@@ -96,7 +96,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	return l
 }
 
-// targetForCompiling returns a stand-in proxy description that the linter
+// placeholderCompileTarget returns a stand-in proxy description that the linter
 // passes to package istio when it compiles individual policy rules and values.
 // Only its trust domains affect the result.
 func (l *linter) placeholderCompileTarget() istio.Target {
@@ -146,7 +146,7 @@ func (l *linter) reportAuthenticationFinding(ra *manifest.RequestAuthentication,
 	}
 }
 
-// locateFindings sets the file position of every finding. It processes the
+// setFindingLocations sets the file position of every finding. It processes the
 // findings grouped by object, because each object has to be parsed again to
 // find its line numbers.
 func (l *linter) setFindingLocations() {

@@ -112,8 +112,8 @@ func (l *linter) hasGatewayPods(namespace string) bool {
 		slices.ContainsFunc(l.manifests.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
-// hasUnknownEnforcer reports whether waypoints ignore p and the input does not
-// show which proxies enforce it. It returns false if p selects on a gateway
+// isEnforcingProxyUnknown reports whether waypoints ignore p and the input does
+// not show which proxies enforce it. It returns false if p selects on a gateway
 // label, because the policy is then evidently meant for a gateway.
 func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) bool {
 	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
@@ -131,9 +131,9 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 	return true
 }
 
-// reportUnknownEnforcers reports all policies with an unknown enforcer in a
-// single finding. One finding per policy would flood the output for a directory
-// of sidecar policies.
+// reportUnknownEnforcingProxies reports all policies with an unknown enforcer
+// in a single finding. One finding per policy would flood the output for a
+// directory of sidecar policies.
 func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
 	if len(unplaced) == 0 {
 		return
@@ -258,7 +258,7 @@ func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string
 	}
 }
 
-// mayBeDefinedElsewhere reports whether o, a targetRef target that is missing
+// targetMayBeOutsideInput reports whether o, a targetRef target that is missing
 // from the manifests, is probably defined in another repository rather than
 // misspelled. That is the case if the manifests describe only part of a mesh
 // and no name in the list existing resembles the name of o.
@@ -302,9 +302,10 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
 }
 
-// mayShareNamespace reports whether the policy with the given kind and name
-// could end up in the same namespace as its target o. An object without
-// metadata.namespace is created in the namespace that is passed to kubectl.
+// mayShareNamespaceWithTarget reports whether the policy with the given kind
+// and name could end up in the same namespace as its target o. An object
+// without metadata.namespace is created in the namespace that is passed to
+// kubectl.
 func (l *linter) mayShareNamespaceWithTarget(kind, policy string, o istio.Object) bool {
 	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
 }
@@ -362,8 +363,8 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 	}
 }
 
-// servicePortFor returns the port of s that routes to podPort. It returns "" if
-// that port is unknown or ambiguous.
+// servicePortForPodPort returns the port of s that routes to podPort. It
+// returns "" if that port is unknown or ambiguous.
 func (l *linter) servicePortForPodPort(s *istio.Service, podPort string) string {
 	out := ""
 	for _, port := range s.Ports {

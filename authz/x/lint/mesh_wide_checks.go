@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// meshWideAllowAllRule returns the index of a rule with which p allows every
-// request in the whole mesh or at all waypoints. It returns -1 if there is no
-// such rule.
+// meshWideAllowAllRuleIndex returns the index of a rule with which p allows
+// every request in the whole mesh or at all waypoints. It returns -1 if there
+// is no such rule.
 func (l *linter) meshWideAllowAllRuleIndex(p *lintedPolicy) int {
 	forClass := slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
 		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
@@ -30,7 +30,7 @@ func (l *linter) meshWideAllowAllRuleIndex(p *lintedPolicy) int {
 	return -1
 }
 
-// restrictsRequests reports whether the policy field t excludes at least one
+// excludesSomeRequests reports whether the policy field t excludes at least one
 // possible HTTP request, as opposed to matching all of them.
 func excludesSomeRequests(t dnf.Constraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||

@@ -6,8 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A policyGroup holds, in input order, the policies that are attached to the
-// same scope and have the same action, dry-run flag and provider.
+// A sameScopePolicyGroup holds, in input order, the policies that are attached
+// to the same scope and have the same action, dry-run flag and provider.
 type sameScopePolicyGroup struct {
 	policies []*lintedPolicy
 	index    *coveringRuleIndex // built on first use
@@ -18,11 +18,11 @@ type policyGroupKey struct {
 	actionDryRunProviderKey string
 }
 
-// enclosingPolicyGroups returns groups of policies that together contain every
-// policy that applies to all targets of p and has the action, dry-run flag and
-// provider encoded in actionKey (see actionKeyOf). That includes p itself if
-// its key matches. The groups can contain other policies too; use
-// isWithinScopeOf to filter them.
+// policyGroupsCoveringTargets returns groups of policies that together contain
+// every policy that applies to all targets of p and has the action, dry-run
+// flag and provider encoded in actionKey (see actionDryRunProviderKeyOf). That
+// includes p itself if its key matches. The groups can contain other policies
+// too; use isWithinScopeOf to filter them.
 func (l *linter) policyGroupsCoveringTargets(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
 	if len(p.guaranteedTargets) == 0 {
 		return nil
@@ -62,12 +62,14 @@ func (p *lintedPolicy) isWithinScopeOf(o *lintedPolicy) bool {
 	return len(p.guaranteedTargets) > 0
 }
 
-// actionKeyOf returns a key made of p's action, dry-run flag and provider. A
-// policy can make another one redundant only if their keys are equal.
+// actionDryRunProviderKeyOf returns a key made of p's action, dry-run flag and
+// provider. A policy can make another one redundant only if their keys are
+// equal.
 func actionDryRunProviderKeyOf(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
-// denyActionKey is the value that actionKeyOf returns for a DENY policy that is
-// not a dry run. Such policies take precedence over ALLOW policies.
+// enforcedDenyGroupKey is the value that actionDryRunProviderKeyOf returns for
+// a DENY policy that is not a dry run. Such policies take precedence over ALLOW
+// policies.
 const enforcedDenyGroupKey = "DENY false "

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A ruleRelationProver proves facts about pairs of policy rules or values
+// A ruleOverlapAnalyzer proves facts about pairs of policy rules or values
 // without trying all requests. For example, it proves that one rule matches
 // every request that another matches, or that no request matches both. A false
 // result always means "not proved", not "disproved".
@@ -31,8 +31,8 @@ func newRuleOverlapAnalyzer(t istio.Target) ruleOverlapAnalyzer {
 	return ruleOverlapAnalyzer{t, map[string]dnf.Matcher{}}
 }
 
-// coversAlternative reports whether every request that matches the alternative
-// b also matches the alternative a.
+// ruleSubsumes reports whether every request that matches the alternative b
+// also matches the alternative a.
 func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
 	for i := range a.Constraints {
 		if !pr.isConstraintImplied(&a.Constraints[i], a, b) {
@@ -77,7 +77,7 @@ func (pr ruleOverlapAnalyzer) anyConstraintSatisfies(
 	return false
 }
 
-// anyValueCovers reports whether the values of the policy field t match every
+// anyValueSubsumes reports whether the values of the policy field t match every
 // request that the single value v matches. The field t belongs to the rule
 // alternative a. The value v is from the field o of the rule alternative b.
 func (pr ruleOverlapAnalyzer) anyValueSubsumes(
@@ -122,10 +122,10 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 	return a.Policy().Namespace
 }
 
-// avoidsNegatedValue reports whether the policy values v and n provably have no
-// matching request in common. The value n is excluded by the field t of the
-// rule alternative a, as in notPaths. The value v is required by the field o of
-// the rule alternative b.
+// isDisjointFromNotValue reports whether the policy values v and n provably
+// have no matching request in common. The value n is excluded by the field t of
+// the rule alternative a, as in notPaths. The value v is required by the field
+// o of the rule alternative b.
 func (pr ruleOverlapAnalyzer) isDisjointFromNotValue(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
 ) bool {
@@ -182,9 +182,9 @@ func canonicalFieldName(t *dnf.Constraint) string {
 	return t.FieldOrConditionName
 }
 
-// sameValueSyntax reports whether the same string would match the same requests
-// in the policy fields t and o, so that their values can be compared as text.
-// The fields belong to the rule alternatives a and b, respectively.
+// fieldsShareValueSyntax reports whether the same string would match the same
+// requests in the policy fields t and o, so that their values can be compared
+// as text. The fields belong to the rule alternatives a and b, respectively.
 func fieldsShareValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -197,8 +197,8 @@ func fieldsShareValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) boo
 	return true
 }
 
-// isSingleValued reports whether a request has at most one value for d. For
-// example, a header can be repeated and a claim can be a list.
+// isSingleValuedAttribute reports whether a request has at most one value for
+// d. For example, a header can be repeated and a claim can be a list.
 func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 	switch d.Kind {
 	case dnf.Header, dnf.Claim, dnf.Metadata, dnf.Unknown:
@@ -248,8 +248,9 @@ func (pr ruleOverlapAnalyzer) requestsForExactValue(t *dnf.Constraint, v string)
 	return out
 }
 
-// principalAliases returns the principal v in each of the mesh's trust domains.
-// Like istiod, it expands only principals that have five segments.
+// principalInEachTrustDomain returns the principal v in each of the mesh's
+// trust domains. Like istiod, it expands only principals that have five
+// segments.
 func (pr ruleOverlapAnalyzer) principalInEachTrustDomain(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
@@ -266,8 +267,8 @@ func (pr ruleOverlapAnalyzer) principalInEachTrustDomain(v string) []string {
 	return out
 }
 
-// qualifiedValues returns the fully qualified values that v, a value of t,
-// represents in a policy in namespace.
+// fullyQualifiedPolicyValues returns the fully qualified values that v, a value
+// of t, represents in a policy in namespace.
 func (pr ruleOverlapAnalyzer) fullyQualifiedPolicyValues(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
 	case "principals":
@@ -280,9 +281,9 @@ func (pr ruleOverlapAnalyzer) fullyQualifiedPolicyValues(t *dnf.Constraint, v, n
 	return []string{v}
 }
 
-// valueCovers reports whether the value x of the policy field t matches every
+// valueSubsumes reports whether the value x of the policy field t matches every
 // request that the value y of the field o matches. Strings must have the same
-// meaning in both fields; see sameValueSyntax.
+// meaning in both fields; see fieldsShareValueSyntax.
 func (pr ruleOverlapAnalyzer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.fullyQualifiedPolicyValues(o, y, namespace), func(w string) bool {
 		return anyMatch(pr.fullyQualifiedPolicyValues(t, x, namespace), func(v string) bool {
@@ -293,7 +294,7 @@ func (pr ruleOverlapAnalyzer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.
 
 // valuesDisjoint reports whether no request matches both the value x of the
 // policy field t and the value y of the field o. Strings must have the same
-// meaning in both fields; see sameValueSyntax.
+// meaning in both fields; see fieldsShareValueSyntax.
 func (pr ruleOverlapAnalyzer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.fullyQualifiedPolicyValues(o, y, namespace), func(w string) bool {
 		return allMatch(pr.fullyQualifiedPolicyValues(t, x, namespace), func(v string) bool {
@@ -302,7 +303,7 @@ func (pr ruleOverlapAnalyzer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf
 	})
 }
 
-// patternCovers reports whether the pattern a matches every value of the
+// patternSubsumes reports whether the pattern a matches every value of the
 // attribute d that the pattern b matches.
 func patternSubsumes(d dnf.RequestAttribute, a, b string) bool {
 	switch d.Kind {

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// TestProverIsSound verifies that ruleRelationProver never claims a false
+// TestProverIsSound verifies that ruleOverlapAnalyzer never claims a false
 // relation between two random policy rules. It evaluates requests that are
 // generated from the values in the rules. If one rule is said to cover another,
 // it must match every request that the other matches. A rule that is said to be

@@ -71,9 +71,9 @@ func (p *lintedPolicy) nameImpliesDeny() bool {
 			"unauthenticated unauthorized unauthorised anonymous unknown"))
 }
 
-// checkSplitRules reports a rule that an extra YAML dash has probably split in
-// two. The symptom is a pair of adjacent rules that have none of the sections
-// from, to and when in common.
+// checkAccidentallySplitRules reports a rule that an extra YAML dash has
+// probably split in two. The symptom is a pair of adjacent rules that have none
+// of the sections from, to and when in common.
 func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
@@ -137,9 +137,9 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	})
 }
 
-// describePartialRule returns the part of a lint message that states what an
-// incomplete rule of p does to requests. The argument parts lists the sections
-// that the rule has, out of "from", "to" and "when".
+// describeIncompleteRuleEffect returns the part of a lint message that states
+// what an incomplete rule of p does to requests. The argument parts lists the
+// sections that the rule has, out of "from", "to" and "when".
 func (p *lintedPolicy) describeIncompleteRuleEffect(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
@@ -159,8 +159,8 @@ func (p *lintedPolicy) describeIncompleteRuleEffect(parts string) string {
 		"checking the conditions of the other rule"
 }
 
-// ruleSections returns which of "from", "to" and "when" r has, separated by
-// spaces.
+// presentRuleSectionNames returns which of "from", "to" and "when" r has,
+// separated by spaces.
 func presentRuleSectionNames(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
@@ -210,7 +210,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	}
 }
 
-// matchesNotValuesElsewhere reports whether every value that the field t
+// notValuesAppearInPositiveField reports whether every value that the field t
 // excludes, such as an entry of notPaths, is also listed in a positive field
 // elsewhere in the policy p. If so, the author has considered both cases.
 func (p *lintedPolicy) notValuesAppearInPositiveField(t *dnf.Constraint) bool {
@@ -223,8 +223,8 @@ func (p *lintedPolicy) notValuesAppearInPositiveField(t *dnf.Constraint) bool {
 	})
 }
 
-// checkContradictions reports the rule alternatives of policy p that no request
-// can match.
+// checkUnmatchableRules reports the rule alternatives of policy p that no
+// request can match.
 func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
 	for i := range p.expandedRules {
@@ -388,7 +388,7 @@ func (l *linter) checkSplitAllowPolicies() {
 	}
 }
 
-// onlyFromOrToSection returns "from" or "to" if every rule of p has only that
+// soleRuleSectionName returns "from" or "to" if every rule of p has only that
 // section. Otherwise it returns "".
 func (p *lintedPolicy) soleRuleSectionName() string {
 	out := ""

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// checkShadowing reports policy rules that can never affect a decision, because
-// other rules already match all of their requests.
+// checkShadowedRules reports policy rules that can never affect a decision,
+// because other rules already match all of their requests.
 func (l *linter) checkShadowedRules() {
 	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
 	type ruleRef struct {
@@ -125,8 +125,8 @@ func (l *linter) checkShadowedRule(
 // that are not necessarily applied together.
 const ifBothAppliedMessagePrefix = "If both policies are applied: "
 
-// inSeparateExamples reports whether the policies p and o are from different
-// examples in a repository of sample manifests. Such policies are not
+// areInDifferentExampleManifests reports whether the policies p and o are from
+// different examples in a repository of sample manifests. Such policies are not
 // necessarily applied to the same cluster.
 func (l *linter) areInDifferentExampleManifests(p, o *lintedPolicy) bool {
 	return l.inputHasSeparateExamples &&
@@ -174,12 +174,12 @@ const (
 	quickRequestSampleSize      = 60   // requests; enough for most rules
 	fullRequestSampleSize       = 3000 // requests
 	maxComparedRuleAlternatives = 300  // per group of compared policies
-	// maxSampleSearches limits the number of request samples that are
+	// maxRequestSampleSearches limits the number of request samples that are
 	// generated, at tens of milliseconds each. Rules that would need further
 	// samples are not checked.
 	maxRequestSampleSearches = 150
-	// maxCachedSamples limits the number of cached request samples. It is
-	// enough for one namespace, whose policies are adjacent in the input.
+	// maxCachedRequestSamples limits the number of cached request samples. It
+	// is enough for one namespace, whose policies are adjacent in the input.
 	maxCachedRequestSamples = 24
 )
 
@@ -192,10 +192,10 @@ type requestSample struct {
 	ruleMatchers []ruleMatcher
 }
 
-// findCoveringCandidates returns, in input order, the rule alternatives that
+// findRulesThatMayShadow returns, in input order, the rule alternatives that
 // may match every request that the alternative a of policy p matches. It
 // considers the policies that apply wherever p does and whose action key (see
-// actionKeyOf) equals the argument kind.
+// actionDryRunProviderKeyOf) equals the argument kind.
 func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []coveringRuleCandidate {
 	var out []coveringRuleCandidate
 	for _, peers := range l.policyGroupsCoveringTargets(p, kind) {
@@ -256,10 +256,10 @@ func (l *linter) checkPossiblyShadowed(
 	}
 }
 
-// findExclusiveMatch reports whether some generated test request in c matches
-// the given rule of p and no other rule, which proves that the rule has an
-// effect. If there is no such request, the second result is the number of test
-// requests that the rule matches.
+// findRequestMatchingOnlyRule reports whether some generated test request in c
+// matches the given rule of p and no other rule, which proves that the rule has
+// an effect. If there is no such request, the second result is the number of
+// test requests that the rule matches.
 func (c *requestSample) findRequestMatchingOnlyRule(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
@@ -330,9 +330,9 @@ func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bo
 	return false
 }
 
-// comparablePolicies returns the policies that have the same action as p and
-// apply wherever p does, including p. It returns nil if they have fewer than
-// two alternatives in total, or too many to compare.
+// policiesWithSameActionAndScope returns the policies that have the same action
+// as p and apply wherever p does, including p. It returns nil if they have
+// fewer than two alternatives in total, or too many to compare.
 func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
@@ -360,7 +360,7 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 // paths and principals, in the given policies. It also compiles a matcher for
 // each rule alternative of those policies. It returns nil if the policies do
 // not compile or if the linter has already requested more than
-// maxSampleSearches samples.
+// maxRequestSampleSearches samples.
 func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSample {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy

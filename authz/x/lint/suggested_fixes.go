@@ -23,12 +23,12 @@ import (
 
 // An Edit is a machine-readable change to a policy that fixes a finding.
 type Edit struct {
-	// Field is the path of the value or rule to change, such as
+	// FieldPath is the path of the value or rule to change, such as
 	// spec.rules[0].to[0].operation.paths[1].
 	FieldPath string `json:"field"`
-	// Values replace the value at Field. If Values is empty, the value or rule
-	// is removed. If Field names a list without an index, Values are appended
-	// to the list.
+	// ReplacementValues replace the value at Field. If Values is empty, the
+	// value or rule is removed. If Field names a list without an index, Values
+	// are appended to the list.
 	ReplacementValues []string `json:"values"`
 }
 
@@ -120,7 +120,7 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 	return after[rule] < before[rule]
 }
 
-// countFindingsInIsolation lints p by itself, with spec in place of its own,
+// countFindingsForPolicyAlone lints p by itself, with spec in place of its own,
 // and returns the number of findings per lint rule. Findings of severity Info
 // are not counted, except those of duplicate-value.
 func (l *linter) countFindingsForPolicyAlone(
@@ -289,7 +289,7 @@ func parseRuleIndex(field string) (int, bool) {
 	return i, ok && closed && err == nil
 }
 
-// isolateRule returns a shallow copy of s that contains only rule i.
+// specWithOnlyRule returns a shallow copy of s that contains only rule i.
 func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
@@ -297,11 +297,11 @@ func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1
 	}
 }
 
-// isolateValue returns a copy of the policy spec s that is reduced to the value
-// at the given field path. Each list on that path keeps only the entry that
-// leads to the value. The exception is "when", which keeps all its conditions
-// because all of them must match. The second result is the value's field path
-// in the copy.
+// specWithOnlyValue returns a copy of the policy spec s that is reduced to the
+// value at the given field path. Each list on that path keeps only the entry
+// that leads to the value. The exception is "when", which keeps all its
+// conditions because all of them must match. The second result is the value's
+// field path in the copy.
 func specWithOnlyValue(
 	s *securityv1beta1.AuthorizationPolicy, field string,
 ) (*securityv1beta1.AuthorizationPolicy, string) {

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// An observedTrafficIndex holds the Pod addresses, ServiceEntry hosts and
+// A podAndHostLookupIndex holds the Pod addresses, ServiceEntry hosts and
 // CronJobs from the manifests, which are needed to identify the clients and
 // destinations of observed traffic.
 type podAndHostLookupIndex struct {

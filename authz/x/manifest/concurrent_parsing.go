@@ -16,7 +16,7 @@ type parseQueue struct {
 	queuedReaderCallbacks []func(*manifestReader)
 }
 
-// parseAheadLimit returns how many manifest files may be parsed in the
+// maxFilesParsedAhead returns how many manifest files may be parsed in the
 // background before the manifestReader processes them. The limit keeps all CPUs
 // busy while a large file is being parsed, and keeps memory use low.
 func maxFilesParsedAhead() int { return 16 * runtime.GOMAXPROCS(0) }

@@ -55,10 +55,10 @@ func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode)
 	})
 }
 
-// mayAffectDecisions reports whether omitting the invalid object n could change
-// authorization decisions. That is the case if n is a policy, possibly with a
-// misspelled kind, or contains a MeshConfig that a cluster could accept.
-// firstErr is the object's first error.
+// omissionMayAffectAuthorization reports whether omitting the invalid object n
+// could change authorization decisions. That is the case if n is a policy,
+// possibly with a misspelled kind, or contains a MeshConfig that a cluster
+// could accept. firstErr is the object's first error.
 func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 	kind, spec := n.stringField("kind"), n.memberValue("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||

@@ -89,7 +89,8 @@ func (n *documentNode) lineOfPath(path string) int {
 	return line
 }
 
-// findLine is like lineOfPath but also reports whether the whole path exists.
+// findLineOfPath is like lineOfPath but also reports whether the whole path
+// exists.
 func (n *documentNode) findLineOfPath(path string) (line int, exists bool) {
 	line = n.line
 	for n != nil && path != "" {

@@ -19,8 +19,9 @@ import (
 // it is unknown which one is applied.
 //
 // For policies, Gateways and MeshConfig this is an error, because every
-// decision depends on them. Other conflicts are listed in Set.Conflicts and
-// cause an error only if the caller chooses the object as a target.
+// decision depends on them. Other conflicts are listed in
+// Set.DefinitionConflicts and cause an error only if the caller chooses the
+// object as a target.
 
 // A DefinitionConflict describes an object that has several definitions in the
 // input which differ in a way that is relevant to authorization.
@@ -29,7 +30,7 @@ type DefinitionConflict struct {
 	// Pod or pod controller has the kind Workload.
 	Object                            istio.Object
 	FirstDefinition, SecondDefinition SourceLocation
-	// Consequence describes how the conflict is handled.
+	// HandlingDescription describes how the conflict is handled.
 	HandlingDescription string
 }
 
@@ -38,7 +39,7 @@ func (t DefinitionConflict) String() string {
 		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
 }
 
-// An objectDefinition records where an object was first defined.
+// A firstObjectDefinition records where an object was first defined.
 type firstObjectDefinition struct {
 	SourceLocation
 	indexInSet int // in the Set's list; policies and Gateways only
@@ -89,8 +90,8 @@ func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 		(&Set{MeshConfig: a}).PathNormalization() == (&Set{MeshConfig: b}).PathNormalization()
 }
 
-// meshLabels returns the labels of a Namespace that determine how it takes part
-// in the mesh.
+// meshRelevantNamespaceLabels returns the labels of a Namespace that determine
+// how it takes part in the mesh.
 func meshRelevantNamespaceLabels(all labels) labels {
 	out := maps.Clone(all)
 	maps.DeleteFunc(out, func(name, _ string) bool { return !strings.HasPrefix(name, "istio") })

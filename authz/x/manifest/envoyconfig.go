@@ -32,7 +32,7 @@ type FilterChain struct {
 	// PathOptions holds the path normalization settings of the HTTP connection
 	// manager.
 	PathOptions pathnorm.Options
-	// Place is the location of the chain in the input.
+	// Location is the location of the chain in the input.
 	Location SourceLocation
 }
 
@@ -45,7 +45,8 @@ type Filter struct {
 	HTTPRBAC    *httpv3.RBAC
 	NetworkRBAC *networkv3.RBAC
 	Location    SourceLocation
-	// config is the filter's typed configuration, not yet decoded.
+	// undecodedTypedConfig is the filter's typed configuration, not yet
+	// decoded.
 	undecodedTypedConfig *documentNode
 }
 
@@ -148,8 +149,8 @@ func isListener(n *documentNode) bool {
 		n.memberByProtoName("listener_filters") != nil || n.memberByProtoName("default_filter_chain") != nil)
 }
 
-// protoField returns the member with the given snake_case name or its camelCase
-// JSON equivalent. Envoy writes the former and istioctl the latter.
+// memberByProtoName returns the member with the given snake_case name or its
+// camelCase JSON equivalent. Envoy writes the former and istioctl the latter.
 func (n *documentNode) memberByProtoName(name string) *documentNode {
 	if v := n.memberValue(name); v != nil {
 		return v
@@ -175,8 +176,8 @@ func (n *documentNode) stringByProtoName(name string) string {
 	return ""
 }
 
-// containsType reports whether n contains, at any depth, a message of the named
-// protobuf type.
+// containsProtobufType reports whether n contains, at any depth, a message of
+// the named protobuf type.
 func (n *documentNode) containsProtobufType(name string) bool {
 	if n == nil {
 		return false

@@ -15,7 +15,7 @@ import (
 
 const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
-// A fluxTarget is a directory that Flux applies, together with its
+// A fluxKustomizationDir is a directory that Flux applies, together with its
 // targetNamespace.
 type fluxKustomizationDir struct{ dir, namespace string }
 
@@ -39,9 +39,10 @@ func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 	return false
 }
 
-// followReferences adds to the input all files and directories that are
-// referenced by the kustomizations and Flux Kustomizations found so far. The
-// lists w.foundFiles and w.unbuiltKustomizationDirs grow while it runs.
+// followKustomizeAndFluxReferences adds to the input all files and directories
+// that are referenced by the kustomizations and Flux Kustomizations found so
+// far. The lists w.foundFiles and w.unbuiltKustomizationDirs grow while it
+// runs.
 func (w *inputFileWalker) followKustomizeAndFluxReferences(root string) {
 	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
 		if files < len(w.foundFiles) {
@@ -233,8 +234,8 @@ func withNamespace(n *documentNode, namespace string) *documentNode {
 		copyWithMember(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
 }
 
-// withMember returns a copy of the object n in which the named member is set to
-// value.
+// copyWithMember returns a copy of the object n in which the named member is
+// set to value.
 func copyWithMember(n *documentNode, name string, value *documentNode) *documentNode {
 	out := *n
 	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers),

@@ -23,10 +23,10 @@ var (
 	helmValuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
 )
 
-// templatePolicyScopes returns the namespace, action and target Services of the
-// policies in an unrendered Helm template, as far as they are literal values.
-// It parses the template with its {{ }} actions removed, and returns nil if
-// that fails.
+// policyScopesInHelmTemplate returns the namespace, action and target Services
+// of the policies in an unrendered Helm template, as far as they are literal
+// values. It parses the template with its {{ }} actions removed, and returns
+// nil if that fails.
 func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []skippedPolicyScope {
 	if yttTemplatePattern.Match(text) {
 		return nil
@@ -165,9 +165,9 @@ func isNonIstiodChartValues(file string, n *documentNode) bool {
 // example in extraObjects.
 var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio\.io`)
 
-// skipEmbeddedPolicies looks for policies in the values that the Helm release o
-// passes to its chart. Such policies are not evaluated, so it adds them to
-// Set.SkippedInputs.
+// skipPoliciesInHelmValues looks for policies in the values that the Helm
+// release o passes to its chart. Such policies are not evaluated, so it adds
+// them to Set.SkippedInputs.
 func (r *manifestReader) skipPoliciesInHelmValues(o *kubeObject) {
 	if o.Spec == nil || !r.options.SkipUnreadableInput {
 		return

@@ -13,12 +13,12 @@ import (
 // loaded into a separate Set, together with all objects that do not conflict
 // with it.
 
-// An InputVariant is a subset of the input manifests that has only one
+// A ManifestVariant is a subset of the input manifests that has only one
 // definition of each object, such as one overlay or environment of a
 // repository.
 type ManifestVariant struct {
-	// Dir is the directory or file that identifies the variant. It is empty if
-	// the input has no conflicting definitions.
+	// OverlayPath is the directory or file that identifies the variant. It is
+	// empty if the input has no conflicting definitions.
 	OverlayPath string
 	// IsBuiltOverlay is true if the variant is the output of the kustomization
 	// in Dir.
@@ -26,7 +26,7 @@ type ManifestVariant struct {
 	*Set
 }
 
-// maxVariants limits how many overlays or environments of a repository
+// maxLoadedOverlays limits how many overlays or environments of a repository
 // LoadVariants loads. Each of them requires reading the manifests again.
 const maxLoadedOverlays = 30
 
@@ -199,8 +199,8 @@ func (v *variantLoader) recordConflicts(err error) bool {
 	return true
 }
 
-// divergingPrefixes returns the paths a and b up to and including the first
-// element in which they differ.
+// pathsUpToFirstDifference returns the paths a and b up to and including the
+// first element in which they differ.
 func pathsUpToFirstDifference(a, b string) (string, string) {
 	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
 		strings.Split(filepath.Clean(b), string(filepath.Separator))

@@ -221,8 +221,8 @@ func (o *kubeObject) readNameAndFormatObject(n *documentNode) string {
 	return o.String()
 }
 
-// handlerOf returns the handler for o's kind, or false if o is not read as one
-// of the supported kinds. A supported kind with a misspelled name or an
+// kindHandlerFor returns the handler for o's kind, or false if o is not read as
+// one of the supported kinds. A supported kind with a misspelled name or an
 // unsupported version is reported as an error instead of being ignored.
 func (r *manifestReader) kindHandlerFor(o *kubeObject) (kindHandler, bool) {
 	group, version, ok := strings.Cut(o.APIVersion, "/")

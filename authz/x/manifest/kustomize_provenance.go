@@ -16,8 +16,8 @@ import (
 type kustomizeSources struct {
 	objectsByKindAndName map[string][]*parsedDocument // by kind/name
 	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
-	// opaquePatches holds the locations of policy patches that are inline in a
-	// kustomization or are lists of JSON patch operations.
+	// nonMergePatchLocations holds the locations of policy patches that are
+	// inline in a kustomization or are lists of JSON patch operations.
 	nonMergePatchLocations []SourceLocation
 	visitedDirs            map[string]bool
 }
@@ -79,8 +79,9 @@ func policiesInFile(path string) []*parsedDocument {
 	return out
 }
 
-// policyPatches returns the policy patches of the kustomization in dir: the
-// documents of its merge patch files, and the locations of all other patches.
+// readKustomizationPolicyPatches returns the policy patches of the
+// kustomization in dir: the documents of its merge patch files, and the
+// locations of all other patches.
 func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, others []SourceLocation) {
 	n, file := findKustomization(dir)
 	for _, field := range kustomizationPatchFields {
@@ -171,8 +172,8 @@ func (d *parsedDocument) fieldLocation(field string) SourceLocation {
 	return p
 }
 
-// sameValue reports whether a and b are equal, ignoring the order of object
-// members, which kustomize sorts.
+// documentNodesEqual reports whether a and b are equal, ignoring the order of
+// object members, which kustomize sorts.
 func documentNodesEqual(a, b *documentNode) bool {
 	switch {
 	case a == nil || b == nil || a.kind != b.kind:

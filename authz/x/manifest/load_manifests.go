@@ -30,9 +30,9 @@ type Options struct {
 	// Exclude lists files and directories that Load skips. Each entry is a
 	// path, a base name, or a [path.Match] pattern for either.
 	Exclude []string
-	// Kustomize builds the kustomization in a directory that was passed to
-	// Load. If Kustomize is nil or returns an error, the directory's files are
-	// read unmodified.
+	// BuildKustomization builds the kustomization in a directory that was
+	// passed to Load. If Kustomize is nil or returns an error, the directory's
+	// files are read unmodified.
 	BuildKustomization func(folder string) ([]byte, error)
 	// SkipUnreadableInput makes Load skip unreadable input that it finds in
 	// directories, even if that input could change a decision. Such input is
@@ -59,8 +59,8 @@ const msgInputTooLarge = "the input exceeds 256 MB: specify only the relevant fi
 type SourceFile struct {
 	Name string // used in messages
 	Data []byte // retained; must not be modified
-	// FromDirectory indicates that the file was found in a directory and not
-	// named explicitly, so it may be unrelated to policies.
+	// FoundByDirectoryWalk indicates that the file was found in a directory and
+	// not named explicitly, so it may be unrelated to policies.
 	FoundByDirectoryWalk bool
 }
 
@@ -232,8 +232,8 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 	w.foundFiles, w.unbuiltKustomizationDirs = nil, nil
 }
 
-// reserveInputBytes adds the size of a manifest file to the total size of all
-// files, before the file is read. It returns false if the total exceeds
+// countTowardInputSizeLimit adds the size of a manifest file to the total size
+// of all files, before the file is read. It returns false if the total exceeds
 // maxInputBytes, and records an error the first time that happens.
 func (w *inputFileWalker) countTowardInputSizeLimit(file string, size int64) bool {
 	before := w.totalBytes
@@ -331,8 +331,8 @@ type manifestReader struct {
 	kindHandlers map[string]kindHandler
 	resultSet    Set
 	errors       Errors
-	// fromDirectory is true if the current file was found in a directory, so it
-	// may be unrelated to policies.
+	// fileFoundByDirectoryWalk is true if the current file was found in a
+	// directory, so it may be unrelated to policies.
 	fileFoundByDirectoryWalk bool
 	firstDefinitionByObject  map[string]firstObjectDefinition // by kind, namespace and name
 	meshConfigLocation       SourceLocation
@@ -382,9 +382,10 @@ func (r *manifestReader) recordIgnoredInput(at SourceLocation, subject, reason s
 	r.resultSet.IgnoredInputs = append(r.resultSet.IgnoredInputs, IgnoredInput{at, subject, reason})
 }
 
-// recordOmittedInput records a file or document that was found in a directory
-// but cannot be read as a manifest, such as the configuration of another tool.
-// It adds an entry to Set.IgnoredInputs and increments Set.OmittedInputCount.
+// recordNonManifestInput records a file or document that was found in a
+// directory but cannot be read as a manifest, such as the configuration of
+// another tool. It adds an entry to Set.IgnoredInputs and increments
+// Set.NonManifestInputCount.
 func (r *manifestReader) recordNonManifestInput(at SourceLocation, subject, reason string) {
 	r.resultSet.NonManifestInputCount++
 	r.recordIgnoredInput(at, subject, reason)

@@ -234,7 +234,7 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 }
 
 // TestConflictingMeshConfigsBecomeVariants verifies that LoadVariants returns a
-// separate InputVariant for each of the conflicting MeshConfigs in a
+// separate ManifestVariant for each of the conflicting MeshConfigs in a
 // repository. It also verifies that unknown MeshConfig fields from other Istio
 // releases are ignored unless they affect authorization.
 func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
@@ -260,8 +260,8 @@ func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 }
 
 // TestKustomizationIsBuilt verifies that a kustomization is built if it
-// modifies objects and Options.Kustomize is set. One that only lists files is
-// not built, because reading the files preserves their locations.
+// modifies objects and Options.BuildKustomization is set. One that only lists
+// files is not built, because reading the files preserves their locations.
 func TestKustomizationIsBuilt(t *testing.T) {
 	built := 0
 	o := Options{BuildKustomization: func(string) ([]byte, error) { built++; return []byte(policyNamed("built")), nil }}

@@ -26,7 +26,7 @@ type Set struct {
 	FilterChains []FilterChain
 	// IgnoredInputs lists the files and objects that were not used.
 	IgnoredInputs []IgnoredInput
-	// OmittedInputCount is the number of entries in IgnoredInputs that were
+	// NonManifestInputCount is the number of entries in IgnoredInputs that were
 	// found in a directory but are not usable Kubernetes objects, such as Helm
 	// templates and the files of other tools.
 	NonManifestInputCount int
@@ -36,17 +36,18 @@ type Set struct {
 	// workloads that were found in directories and omitted because they are
 	// invalid. No policy refers to these objects.
 	InvalidObjects Errors
-	// Conflicts lists the Namespaces, Services and workloads that have
-	// conflicting definitions in the input.
+	// DefinitionConflicts lists the Namespaces, Services and workloads that
+	// have conflicting definitions in the input.
 	DefinitionConflicts []DefinitionConflict
-	// MatchedExcludes lists the entries of Options.Exclude that matched a file
-	// or directory.
+	// MatchedExcludePatterns lists the entries of Options.Exclude that matched
+	// a file or directory.
 	MatchedExcludePatterns []string
 	// UnbuiltKustomizations lists the directories whose kustomization modifies
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
 	UnbuiltKustomizations []string
-	// policyOverlays lists the unbuilt kustomizations that patch policies.
+	// unbuiltOverlaysPatchingPolicies lists the unbuilt kustomizations that
+	// patch policies.
 	unbuiltOverlaysPatchingPolicies []string
 
 	peerAuthentications map[string][]peerAuthentication // by namespace
@@ -89,8 +90,8 @@ type objectOrigin struct {
 	location           SourceLocation
 	sourceSpan         sourceSpan
 	lineNumberReparser *sourceReparser // nil if the object was not read from input
-	// provenance identifies the source files of the object if a kustomization
-	// built it. Otherwise it is nil.
+	// kustomizeProvenance identifies the source files of the object if a
+	// kustomization built it. Otherwise it is nil.
 	kustomizeProvenance *kustomizeProvenance
 }
 
@@ -128,8 +129,8 @@ func (o objectOrigin) HasField(field string) bool {
 	return exists
 }
 
-// HasComment reports whether a comment directly precedes a list item, such as
-// spec.rules[1].
+// HasCommentBeforeItem reports whether a comment directly precedes a list item,
+// such as spec.rules[1].
 func (o objectOrigin) HasCommentBeforeItem(field string) bool {
 	if o.lineNumberReparser == nil {
 		return false
@@ -160,8 +161,8 @@ func (s *Set) IstioAuthentications() []istio.RequestAuthentication {
 	return out
 }
 
-// LocateErrors converts an error from package istio to [Errors], adding the
-// locations of the fields that it names.
+// AddSourceLocationsToErrors converts an error from package istio to [Errors],
+// adding the locations of the fields that it names.
 func (s *Set) AddSourceLocationsToErrors(err error) error {
 	var out Errors
 	for _, one := range flattenErrors(err) {

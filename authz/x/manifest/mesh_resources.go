@@ -27,18 +27,18 @@ const (
 
 type labels = map[string]string
 
-// A meshState holds the Namespaces, Services and workloads that have been read
-// from the manifests. They are kept here until the labels of all namespaces are
-// known, because a Namespace may appear after its contents. It also keeps the
-// details for which istio.Mesh has no fields.
+// A parsedMeshResources holds the Namespaces, Services and workloads that have
+// been read from the manifests. They are kept here until the labels of all
+// namespaces are known, because a Namespace may appear after its contents. It
+// also keeps the details for which istio.Mesh has no fields.
 type parsedMeshResources struct {
 	namespaceLabels       map[string]labels
 	conflictingNamespaces map[string]bool // defined with different labels
 	services              []parsedService
 	workloads             []parsedWorkload
 	portMappings          map[objectPortKey]string
-	// ingressUseWaypoint holds the value of the istio.io/ingress-use-waypoint
-	// label of each Service that has it.
+	// ingressUseWaypointLabels holds the value of the
+	// istio.io/ingress-use-waypoint label of each Service that has it.
 	ingressUseWaypointLabels map[istio.Object]string
 	serviceAddresses         map[istio.Object]netip.Addr
 	istioGatewaySelectors    []labels                         // pod labels of classic gateways
@@ -50,9 +50,9 @@ type parsedMeshResources struct {
 	gatewayPodLabels     map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
-// A portKey identifies a named container port of a workload or a numbered port
-// of a Service. In meshState.portMappings it maps to a port number or, for a
-// Service, possibly to the name of a container port.
+// An objectPortKey identifies a named container port of a workload or a
+// numbered port of a Service. In parsedMeshResources.portMappings it maps to a
+// port number or, for a Service, possibly to the name of a container port.
 type objectPortKey struct {
 	workloadOrService istio.Object
 	portNameOrNumber  string

@@ -83,9 +83,9 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 	return modes
 }
 
-// possibleModes returns the mutual TLS modes that may be in effect on the given
-// port under the PeerAuthentication p. The argument inherited holds the modes
-// from the enclosing namespace-wide or mesh-wide setting.
+// possibleMTLSModes returns the mutual TLS modes that may be in effect on the
+// given port under the PeerAuthentication p. The argument inherited holds the
+// modes from the enclosing namespace-wide or mesh-wide setting.
 func (p *peerAuthentication) possibleMTLSModes(port uint16, inherited []MTLSSetting) []MTLSSetting {
 	resolve := func(mode string, inherited []MTLSSetting) []MTLSSetting {
 		switch mode {

@@ -9,8 +9,8 @@ type sourceSpan struct {
 	lineOffset      int  // lines in the file before data
 	isJSON          bool // data is a JSON stream, not YAML
 	jsonStreamIndex int  // index in the JSON stream
-	// itemNumber is the object's 1-based position in a List, or 0 if the object
-	// is the document itself.
+	// listItemNumber is the object's 1-based position in a List, or 0 if the
+	// object is the document itself.
 	listItemNumber int
 }
 

@@ -42,7 +42,8 @@ type Target struct {
 	istio.Target
 	// Object is the Service, ServiceEntry or Gateway.
 	Object istio.Object
-	// Notes describes the assumptions that were made to resolve the target.
+	// AssumptionNotes describes the assumptions that were made to resolve the
+	// target.
 	AssumptionNotes []string
 }
 
@@ -232,9 +233,9 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 	return o, nil
 }
 
-// targetSuggestion returns a message suffix that suggests a valid target for
-// the invalid name. It interprets name as a Service's namespace and name, its
-// host name, or only its name.
+// didYouMeanTargetSuffix returns a message suffix that suggests a valid target
+// for the invalid name. It interprets name as a Service's namespace and name,
+// its host name, or only its name.
 func didYouMeanTargetSuffix(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
@@ -296,7 +297,7 @@ func (s *Set) IsInTargetRefs(o istio.Object) bool {
 	return s.index().policiesByScope[AttachmentScope{Object: o}] != nil
 }
 
-// An AttachmentSpec is the spec of an AuthorizationPolicy or
+// A PolicyAttachmentSpec is the spec of an AuthorizationPolicy or
 // RequestAuthentication, reduced to the fields that select its targets.
 type PolicyAttachmentSpec interface {
 	GetSelector() *typev1beta1.WorkloadSelector

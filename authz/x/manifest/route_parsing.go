@@ -18,8 +18,8 @@ var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n
 	"gateway.networking.k8s.io/HTTPRoute": (*manifestReader).readHTTPRoute,
 }
 
-// readClassicGateway reads an Istio Gateway object, which selects gateway pods
-// by label.
+// readIstioGateway reads an Istio Gateway object, which selects gateway pods by
+// label.
 func (r *manifestReader) readIstioGateway(_ SourceLocation, n *documentNode) {
 	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
 		r.resultSet.meshDetails.istioGatewaySelectors = append(r.resultSet.meshDetails.istioGatewaySelectors,

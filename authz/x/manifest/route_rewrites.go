@@ -29,7 +29,7 @@ type RewriteRoute struct {
 	matches       []routeMatch // at least one must match
 	rewrite       pathRewrite
 	rewrittenHost string // "" keeps the original host
-	// competingMatches holds the matches of all rules among which the proxy
+	// siblingRouteMatches holds the matches of all rules among which the proxy
 	// chooses, including rules that rewrite nothing.
 	siblingRouteMatches *[]routeMatch
 }
@@ -103,10 +103,10 @@ func (t *stringMatch) matches(s string) bool {
 }
 
 // A pathRewrite describes how a route rewrites the path. At most one of prefix,
-// fullPath and pattern is used.
+// fullPathReplacement and pattern is used.
 type pathRewrite struct {
-	// prefix replaces the matched part of the path. fullPath replaces the whole
-	// path.
+	// prefixReplacement replaces the matched part of the path.
+	// fullPathReplacement replaces the whole path.
 	prefixReplacement, fullPathReplacement string
 	pattern                                *regexp.Regexp
 	substitution                           string
@@ -165,9 +165,9 @@ func (m *routeMatch) precedes(other *routeMatch) bool {
 	return slices.Compare(m.precedenceRank[:], other.precedenceRank[:]) < 0
 }
 
-// GuessPreRewriteRequests inverts the route's rewrite. It returns requests that
-// a client might send so that the destination receives q. They are guesses,
-// which the caller must verify.
+// GuessRequestsBeforeRewrite inverts the route's rewrite. It returns requests
+// that a client might send so that the destination receives q. They are
+// guesses, which the caller must verify.
 func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
@@ -198,7 +198,7 @@ func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
 	return out
 }
 
-// Digest returns a string that is equal for routes with the same behavior,
+// BehaviorKey returns a string that is equal for routes with the same behavior,
 // regardless of where they are defined.
 func (r *RewriteRoute) BehaviorKey() string {
 	var b strings.Builder

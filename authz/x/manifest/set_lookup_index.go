@@ -30,9 +30,9 @@ type manifestSetIndex struct {
 // A labelKey identifies a label name and value within a namespace.
 type labelKey struct{ namespace, name, value string }
 
-// smallestLabelMatchList looks up each of the given labels in indexesByLabel
-// and returns the shortest resulting list of object indexes. Every object that
-// has all of the labels is in that list.
+// shortestIndexListForLabels looks up each of the given labels in
+// indexesByLabel and returns the shortest resulting list of object indexes.
+// Every object that has all of the labels is in that list.
 func shortestIndexListForLabels(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
@@ -201,9 +201,9 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 		})
 }
 
-// namespacedGatewayRefsSince is Istio 1.25, the first release in which a policy
-// that targets a Gateway must be in the Gateway's namespace. Older releases
-// match the Gateway by name only.
+// minVersionForNamespacedGatewayRefs is Istio 1.25, the first release in which
+// a policy that targets a Gateway must be in the Gateway's namespace. Older
+// releases match the Gateway by name only.
 const minVersionForNamespacedGatewayRefs istio.Version = 25 << 8
 
 // PoliciesFor returns the policies that may apply to t, in input order. These

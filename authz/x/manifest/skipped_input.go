@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A SkipImpact classifies a manifest that could not be evaluated, such as a
-// Helm template, by how it could change authorization decisions.
+// A SkippedInputImpact classifies a manifest that could not be evaluated, such
+// as a Helm template, by how it could change authorization decisions.
 type SkippedInputImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
@@ -44,11 +44,11 @@ type SkippedInput struct {
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
 
-	// scopes has one entry per skipped policy. If it is empty, the policies can
-	// apply to any target.
+	// policyScopes has one entry per skipped policy. If it is empty, the
+	// policies can apply to any target.
 	policyScopes []skippedPolicyScope
-	// objects lists the Services, Gateways and Namespaces that the skipped
-	// input may define.
+	// possiblyDefinedObjects lists the Services, Gateways and Namespaces that
+	// the skipped input may define.
 	possiblyDefinedObjects []istio.Object
 	// placeholderNames lists the names of the ${...} placeholders in the
 	// skipped input.
@@ -69,8 +69,8 @@ type skippedPolicyScope struct {
 // Location returns the location of the skipped input.
 func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k.File, Line: k.Line} }
 
-// OnlyDenies reports whether the manifest that could not be evaluated can only
-// cause more requests to be denied, and never more to be allowed.
+// CanOnlyDenyMore reports whether the manifest that could not be evaluated can
+// only cause more requests to be denied, and never more to be allowed.
 func (k *SkippedInput) CanOnlyDenyMore() bool {
 	return len(k.policyScopes) > 0 && !slices.ContainsFunc(k.policyScopes, func(s skippedPolicyScope) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
@@ -114,7 +114,7 @@ func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint
 	})
 }
 
-// literalOrEmpty returns text, or "" if text contains a placeholder.
+// textUnlessPlaceholder returns text, or "" if text contains a placeholder.
 func textUnlessPlaceholder(text string) string {
 	if placeholderPattern.MatchString(text) {
 		return ""
@@ -207,8 +207,8 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	r.recordSkippedInput(k, append(chartHelpersAndValues(file, text), text...))
 }
 
-// mentionedObjects returns the Services, Gateways and Namespaces that unparsed
-// text may define.
+// objectsInUnparsedText returns the Services, Gateways and Namespaces that
+// unparsed text may define.
 func objectsInUnparsedText(text []byte) []istio.Object {
 	var objects []istio.Object
 	documents, _ := SplitDocuments(text)

@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// fastPathCases maps YAML streams to whether parseStreamFast accepts them. For
-// an accepted stream, its result must equal that of parseEachDocument.
+// fastParserAcceptanceByYAML maps YAML streams to whether parseStreamFast
+// accepts them. For an accepted stream, its result must equal that of
+// parseEachDocument.
 var fastParserAcceptanceByYAML = map[string]bool{
 	"a: 1\n---\nb: [x, y]\n":                        true,
 	"# first\n---\n---\n\n# none\n---\na: 1\n---\n": true,

@@ -20,8 +20,8 @@ type migrationState struct {
 	oldResourcesDeleted bool // Plan.ReplacedResources has been deleted
 }
 
-// meshInState returns the manifests of the mesh as they would be after the
-// migration steps that s marks as completed. It parses the plan's generated
+// meshAtMigrationState returns the manifests of the mesh as they would be after
+// the migration steps that s marks as completed. It parses the plan's generated
 // files, so the result contains exactly the manifests that the user applies.
 func (p *Plan) meshAtMigrationState(s migrationState) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
@@ -82,7 +82,7 @@ type DecisionDifference struct {
 	Target  string                      `json:"target"`
 	TCP     bool                        `json:"tcp"`
 	Changes []policydiff.DecisionChange `json:"changes"`
-	// Truncated is true if the search for changes reached its limit.
+	// SearchLimitReached is true if the search for changes reached its limit.
 	SearchLimitReached bool `json:"truncated,omitempty"`
 }
 
@@ -140,8 +140,8 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 	return differences, nil
 }
 
-// targets returns the Services, workloads and Gateways in the namespace that a
-// client can call.
+// callableTargets returns the Services, workloads and Gateways in the namespace
+// that a client can call.
 func (p *Plan) callableTargets() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {

@@ -41,8 +41,9 @@ func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
 		slices.ContainsFunc(r.GetWhen(), conditionNeedsHTTP)
 }
 
-// widenToL4 removes the conditions of a DENY rule that ztunnel cannot evaluate,
-// so that it matches every connection on which it could have matched a request.
+// stripL7Conditions removes the conditions of a DENY rule that ztunnel cannot
+// evaluate, so that it matches every connection on which it could have matched
+// a request.
 func stripL7Conditions(r *securityv1beta1.Rule) {
 	for _, f := range r.From {
 		f.Source = l4Source(f.GetSource())
@@ -54,7 +55,7 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 	dropMatchAllFromAndTo(r)
 }
 
-// dropMatchAllLists removes from r a "from" or "to" list that has an empty
+// dropMatchAllFromAndTo removes from r a "from" or "to" list that has an empty
 // entry. Such a list is meant to match everything, but Istio rejects it.
 func dropMatchAllFromAndTo(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {

@@ -77,8 +77,8 @@ const (
 type migratedService struct {
 	*istio.Service
 	workloads []*istio.Workload
-	// workloadAssumed is true if the input has no workload for the Service, so
-	// that only the labels of the Service's selector are known.
+	// workloadMissingFromInput is true if the input has no workload for the
+	// Service, so that only the labels of the Service's selector are known.
 	workloadMissingFromInput bool
 	// usesWaypoint is true if the Service will use the waypoint.
 	usesWaypoint bool
@@ -102,7 +102,7 @@ func (s sidecarPolicyResource) needsHTTP() bool {
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
 }
 
-// A planner holds the state of one call to [New].
+// A migrationPlanner holds the state of one call to [New].
 type migrationPlanner struct {
 	*Plan
 	services        []*migratedService
@@ -140,9 +140,10 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 	return p.Plan, nil
 }
 
-// withSidecars returns set, or a copy in which the pods of namespace are
-// assumed to have sidecars if the input does not show their data plane mode. It
-// returns an error if the input shows that there are no sidecars.
+// assumeSidecarsInNamespace returns set, or a copy in which the pods of
+// namespace are assumed to have sidecars if the input does not show their data
+// plane mode. It returns an error if the input shows that there are no
+// sidecars.
 func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	mode := set.NamespaceMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
@@ -224,8 +225,8 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 	return sources
 }
 
-// A podCoverage indicates whether a selector matches none, some or all of a
-// Service's pods.
+// A selectorPodCoverage indicates whether a selector matches none, some or all
+// of a Service's pods.
 type selectorPodCoverage int
 
 const (

@@ -4,8 +4,8 @@
 // decide them.
 //
 //	target := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}}
-//	before := policydiff.ComparisonSide{Set: oldSet, Options: target}
-//	after := policydiff.ComparisonSide{Set: newSet, Options: target}
+//	before := policydiff.PolicyRevision{Set: oldSet, Options: target}
+//	after := policydiff.PolicyRevision{Set: newSet, Options: target}
 //	report, err := policydiff.Compare(before, after, policydiff.Options{})
 //	for _, c := range report.Changes {
 //		fmt.Println(c)
@@ -33,7 +33,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// A ComparisonSide is one of the two policy sets to compare, together with the
+// A PolicyRevision is one of the two policy sets to compare, together with the
 // target to compare them for. Both sides must have the same target.
 type PolicyRevision struct {
 	Manifests   *manifest.Set
@@ -49,20 +49,20 @@ type Options struct {
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// possible.
 	Ports []uint16
-	// ExtraClients lists additional client identities to try because their
-	// requests may pass through different proxies. See
-	// proxypath.ClientsWithDistinctPaths.
+	// ExtraClientIdentities lists additional client identities to try because
+	// their requests may pass through different proxies. See
+	// proxypath.ClientsWithDistinctProxyPaths.
 	ExtraClientIdentities []string
 	// MaxRequests is the maximum number of requests to generate. Zero means
-	// witness.DefaultLimit.
+	// witness.DefaultMaxRequests.
 	MaxRequests int
 }
 
 // A Report lists the decision changes for one target.
 type Report struct {
 	Changes []DecisionChange `json:"changes"`
-	// Edits lists the policies that were added, removed or changed and that
-	// apply to the target on either side.
+	// PolicyEdits lists the policies that were added, removed or changed and
+	// that apply to the target on either side.
 	PolicyEdits []PolicyEdit     `json:"edits"`
 	Coverage    witness.Coverage `json:"coverage"`
 }
@@ -75,7 +75,7 @@ type DecisionChange struct {
 	After  Decision `json:"after"`
 	// ExampleRequest is the simplest request in the group.
 	ExampleRequest query.Query `json:"-"`
-	// ReproductionFlags are the "waypoint authz check" arguments that reproduce
+	// CheckCommandArgs are the "waypoint authz check" arguments that reproduce
 	// ExampleRequest.
 	CheckCommandArgs []string `json:"flags"`
 	// RequestCount is the number of generated requests in the group.
@@ -113,8 +113,8 @@ type PolicyEdit struct {
 	Namespace  string `json:"namespace"`
 	Name       string `json:"name"`
 	ChangeType string `json:"what"` // "added", "removed" or "changed"
-	// HasEffect is true if at least one of the reported changes depends on this
-	// edit.
+	// ChangesDecisions is true if at least one of the reported changes depends
+	// on this edit.
 	ChangesDecisions bool `json:"effect"`
 }
 
@@ -222,9 +222,9 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	return report, nil
 }
 
-// preRewriteRequests returns client requests that routes would rewrite to the
-// given requests. They are needed because the constants in policies describe a
-// request as the proxy sees it, not as the client sends it.
+// requestsBeforeRouteRewrite returns client requests that routes would rewrite
+// to the given requests. They are needed because the constants in policies
+// describe a request as the proxy sees it, not as the client sends it.
 func requestsBeforeRouteRewrite(all []query.Query, sides ...*revisionEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
@@ -260,10 +260,10 @@ const maxSamplesPerChange = 50
 // limit.
 const maxRequestsPerClient = 5000
 
-// markEffectiveEdit sets e.HasEffect if the policy edit e contributes to a
-// reported decision change. It applies only this edit to the old policies, and
-// reverts only this edit in the new ones. The edit has an effect if either step
-// alters the decision for one of the sampled requests.
+// markIfEditChangesDecisions sets e.HasEffect if the policy edit e contributes
+// to a reported decision change. It applies only this edit to the old policies,
+// and reverts only this edit in the new ones. The edit has an effect if either
+// step alters the decision for one of the sampled requests.
 func (r *Report) markIfEditChangesDecisions(e *PolicyEdit, was, is *revisionEvaluator) error {
 	for _, side := range [][2]*revisionEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)

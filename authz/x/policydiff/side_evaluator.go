@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A sideEvaluator evaluates requests against one of the two policy sets that
-// are being compared: the one before the change or the one after it.
+// A revisionEvaluator evaluates requests against one of the two policy sets
+// that are being compared: the one before the change or the one after it.
 type revisionEvaluator struct {
 	proxypath.Evaluator
 	options       proxypath.Options
@@ -94,9 +94,9 @@ func (j *revisionEvaluator) decisionEquivalenceKey() string {
 	return j.proxyPathPlanCacheKey(j.proxyPathPlan) + j.rewriteRoutesCacheKey()
 }
 
-// routesKey returns a summary of the routes that rewrite requests before they
-// reach the destination. Two evaluators have equal keys if their routes perform
-// the same rewrites.
+// rewriteRoutesCacheKey returns a summary of the routes that rewrite requests
+// before they reach the destination. Two evaluators have equal keys if their
+// routes perform the same rewrites.
 func (j *revisionEvaluator) rewriteRoutesCacheKey() string {
 	var all []string
 	for _, r := range j.Manifests.RewriteRoutesTo(j.proxyPathPlan.Destination) {
@@ -132,9 +132,9 @@ func (j *revisionEvaluator) proxyPathPlanCacheKey(plan *proxypath.Plan) string {
 	return b.String()
 }
 
-// clientPathKey returns a string that is equal for clients whose requests are
-// evaluated by the same proxies. It returns "" if client takes the same path as
-// an unknown client.
+// clientProxyPathCacheKey returns a string that is equal for clients whose
+// requests are evaluated by the same proxies. It returns "" if client takes the
+// same path as an unknown client.
 func (j *revisionEvaluator) clientProxyPathCacheKey(client string) string {
 	o := j.options
 	o.Client = client
@@ -163,8 +163,8 @@ func (j *revisionEvaluator) requestGenerationTarget() istio.Target {
 	return t
 }
 
-// withPolicyFrom returns a copy of j in which one policy, identified by e, is
-// replaced with its version from the manifest set passed as the second
+// withOnePolicyReplaced returns a copy of j in which one policy, identified by
+// e, is replaced with its version from the manifest set passed as the second
 // argument. If that set does not have the policy, the copy omits it.
 func (j *revisionEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest.Set) *revisionEvaluator {
 	out := *j

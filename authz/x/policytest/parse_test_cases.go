@@ -120,8 +120,8 @@ type testTableParser struct {
 	yamlMergeKeyCount    int
 }
 
-// A clientOrOperation is a client or an operation of a case, together with the
-// name that it has in reports.
+// A fromOrToEntry is a client or an operation of a case, together with the name
+// that it has in reports.
 type fromOrToEntry struct {
 	name                string
 	requestFieldSetters requestFieldSetters
@@ -292,9 +292,9 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 	return v, ok
 }
 
-// parseEntries parses the "from" or "to" value n of a test case, which is a
-// single entry or a list. It calls the function read for each entry. If n is
-// nil, it returns one entry without fields.
+// parseFromOrToEntries parses the "from" or "to" value n of a test case, which
+// is a single entry or a list. It calls the function read for each entry. If n
+// is nil, it returns one entry without fields.
 func (p *testTableParser) parseFromOrToEntries(
 	n *yaml.Node, at string, read func(*yaml.Node, string) fromOrToEntry,
 ) []fromOrToEntry {

@@ -13,19 +13,19 @@ import (
 // request that matches it and reaches its action. For example, a request that a
 // DENY policy denies never reaches an ALLOW policy.
 type Coverage struct {
-	// AlternativeCount is the number of alternatives in the policies that
+	// RuleAlternativeCount is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
 	RuleAlternativeCount    int `json:"alternatives"`
 	CoveredAlternativeCount int `json:"hit"`
-	// Missed lists the alternatives that no case hits.
+	// UncoveredAlternatives lists the alternatives that no case hits.
 	UncoveredAlternatives []UncoveredRuleAlternative `json:"missed,omitempty"`
 	// ExcludedPolicies lists the policies without targetRefs whose pods no case
 	// targets. They do not count toward coverage.
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
 }
 
-// A MissedAlternative is a combination of a policy rule's "from" and "to"
-// entries that no test case exercises.
+// A UncoveredRuleAlternative is a combination of a policy rule's "from" and
+// "to" entries that no test case exercises.
 type UncoveredRuleAlternative struct {
 	Policy           string `json:"policy"` // namespace/name
 	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
@@ -50,8 +50,8 @@ func (c Coverage) Percent() float64 {
 type coverageTracker struct {
 	ruleAlternatives          []dnf.RuleAlternative
 	coveredByAlternativeIndex []bool
-	// policyApplied records, for each policy, whether some case has a target
-	// that the policy applies to or hits the policy at a later proxy.
+	// appliedByPolicyIndex records, for each policy, whether some case has a
+	// target that the policy applies to or hits the policy at a later proxy.
 	appliedByPolicyIndex []bool
 	policies             []istio.Policy
 	alternativesByPolicy [][]int // indexes into alternatives
@@ -71,9 +71,9 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 	}
 }
 
-// A coverageProbe detects the test requests that exercise one combination of a
-// rule's "from" and "to" entries. It holds the combination's matcher, compiled
-// for one proxy, and pointers to its flags in the coverageTracker.
+// A ruleCoverageProbe detects the test requests that exercise one combination
+// of a rule's "from" and "to" entries. It holds the combination's matcher,
+// compiled for one proxy, and pointers to its flags in the coverageTracker.
 type ruleCoverageProbe struct {
 	matcher               dnf.Matcher
 	actionEvaluationOrder int // see actionOrder
@@ -107,9 +107,9 @@ func decidingAction(v *authz.Verdict) string {
 	return v.Action.String()
 }
 
-// probesFor returns the coverage probes for the policies that have the given
-// indexes and apply to the proxy t. There is one probe for each combination of
-// a rule's "from" and "to" entries.
+// probesForPolicies returns the coverage probes for the policies that have the
+// given indexes and apply to the proxy t. There is one probe for each
+// combination of a rule's "from" and "to" entries.
 func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ruleCoverageProbe, error) {
 	var out []ruleCoverageProbe
 	for _, i := range indexes {

@@ -31,8 +31,8 @@ type CaseOutcome struct {
 	// that made it.
 	ActualDecision Decision
 	DecidedBy      string
-	// Reasons explains a failure by the rules that matched or should have
-	// matched. It is empty if the case passed.
+	// FailureReasons explains a failure by the rules that matched or should
+	// have matched. It is empty if the case passed.
 	FailureReasons []string
 	Passed         bool
 }
@@ -48,7 +48,7 @@ func (r *Result) FailedCount() int {
 	return n
 }
 
-// A runner holds the state of one call to [Environment.Run].
+// A policyTestRunner holds the state of one call to [Environment.Run].
 type policyTestRunner struct {
 	*Environment
 	evaluator             proxypath.Evaluator

@@ -25,13 +25,13 @@ type clientProfile struct {
 	// gatewayName is the namespace/name of the client's Gateway. It is empty
 	// for a classic gateway, whose routes cannot be identified.
 	gatewayName string
-	// excludedPorts lists the destination ports that bypass the client's
-	// sidecar.
+	// sidecarExcludedOutboundPorts lists the destination ports that bypass the
+	// client's sidecar.
 	sidecarExcludedOutboundPorts string
 }
 
-// pathKey returns a cache key that differs for clients whose requests pass
-// through different proxies. It is "" for a client about which nothing is
+// proxyPathCacheKey returns a cache key that differs for clients whose requests
+// pass through different proxies. It is "" for a client about which nothing is
 // known.
 func (c clientProfile) proxyPathCacheKey() string {
 	if c == (clientProfile{}) {
@@ -99,10 +99,10 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	return clientProfile{}
 }
 
-// ClientsWithDistinctPaths returns client identities from the manifests whose
-// requests may pass through different proxies than those of an unknown client.
-// The result includes the gateways, one client with a sidecar, and one client
-// outside the mesh.
+// ClientsWithDistinctProxyPaths returns client identities from the manifests
+// whose requests may pass through different proxies than those of an unknown
+// client. The result includes the gateways, one client with a sidecar, and one
+// client outside the mesh.
 func ClientsWithDistinctProxyPaths(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}

@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A podCandidate describes pods that may be the destination of a request.
+// A destinationPodCandidate describes pods that may be the destination of a
+// request.
 type destinationPodCandidate struct {
 	istio.Workload
 	object              istio.Object
@@ -148,7 +149,7 @@ func (f *pathFinder) guessPodsByName() []destinationPodCandidate {
 	})
 }
 
-// withLabelVariants returns the pods described by base, followed by
+// withHypotheticalPodLabels returns the pods described by base, followed by
 // hypothetical versions of them with additional labels. There is one version
 // for each policy selector that the pods could then match. The function
 // canHaveLabels reports whether the pods can have the labels of a selector.
@@ -198,7 +199,7 @@ func labelsConflict(labels, selector map[string]string) bool {
 	return false
 }
 
-// addPodPaths adds one sequence of proxies to the result for each of the
+// addPathsToPods adds one sequence of proxies to the result for each of the
 // possible destination pods. Each sequence starts with precedingProxies. Pods
 // that are subject to the same policies share one sequence.
 func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinationPodCandidate) {
@@ -291,9 +292,9 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.GatewayOrWorkload.Namespace, account)
 }
 
-// podProxy returns the sidecar, ztunnel or gateway that serves the candidate
-// pods c in the given data plane mode. The second result lists the policies
-// that this proxy enforces, and is "" if there are none.
+// proxyForPods returns the sidecar, ztunnel or gateway that serves the
+// candidate pods c in the given data plane mode. The second result lists the
+// policies that this proxy enforces, and is "" if there are none.
 func (f *pathFinder) proxyForPods(
 	c *destinationPodCandidate, mode istio.Mode, precedingProxies []Proxy,
 ) (p Proxy, enforced string) {

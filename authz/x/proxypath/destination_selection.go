@@ -137,18 +137,18 @@ func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 		})
 }
 
-// A selectedTarget is a destination to which policies without targetRefs apply.
-// Its enforcementKey identifies the data plane mode and the policies that are
-// enforced there.
+// A selectorPolicyTarget is a destination to which policies without targetRefs
+// apply. Its enforcementKey identifies the data plane mode and the policies
+// that are enforced there.
 type selectorPolicyTarget struct {
 	istio.Object
 	enforcementKey string
 }
 
-// uniqueSelectorTarget chooses a default destination for manifests whose
-// policies select pods instead of using targetRefs. It returns the destination
-// to which those policies apply. It returns an error if there is none, or if
-// there are several that are enforced differently.
+// defaultTargetForSelectorPolicies chooses a default destination for manifests
+// whose policies select pods instead of using targetRefs. It returns the
+// destination to which those policies apply. It returns an error if there is
+// none, or if there are several that are enforced differently.
 func (f *pathFinder) defaultTargetForSelectorPolicies() (istio.Object, error) {
 	all := f.selectorPolicyTargets(false)
 	switch {
@@ -232,10 +232,10 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 	})
 }
 
-// selectorTargets returns the Services whose pods are selected by policies
-// without targetRefs. If there are none, or if the argument all is true, it
-// also returns the workloads without a Service and the pods that are known only
-// from the selector of a policy.
+// selectorPolicyTargets returns the Services whose pods are selected by
+// policies without targetRefs. If there are none, or if the argument all is
+// true, it also returns the workloads without a Service and the pods that are
+// known only from the selector of a policy.
 func (f *pathFinder) selectorPolicyTargets(all bool) []selectorPolicyTarget {
 	var out []selectorPolicyTarget
 	known := map[istio.Object]bool{}
@@ -299,9 +299,10 @@ func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]strin
 		f.manifests.HasServiceSelecting(namespace, labels)
 }
 
-// addSelectorOnlyTargets calls add for each policy without targetRefs, with a
-// synthetic workload that has the labels of the policy's selector. A policy
-// without a selector yields a workload that represents its whole namespace.
+// addSyntheticWorkloadTargets calls add for each policy without targetRefs,
+// with a synthetic workload that has the labels of the policy's selector. A
+// policy without a selector yields a workload that represents its whole
+// namespace.
 func (f *pathFinder) addSyntheticWorkloadTargets(all bool, add func(istio.Object, istio.Workload)) {
 	for i := range f.manifests.Policies {
 		p := &f.manifests.Policies[i]

@@ -95,8 +95,8 @@ const (
 	// DelegateToProvider means that the request passes if an extension provider
 	// (action CUSTOM) allows it.
 	DelegateToProvider Decision = "ASK"
-	// DependsOnPath means that the outcome depends on facts that the input does
-	// not show, or on which pod receives the request.
+	// DependsOnProxyPath means that the outcome depends on facts that the input
+	// does not show, or on which pod receives the request.
 	DependsOnProxyPath Decision = "DEPENDS"
 )
 
@@ -228,8 +228,8 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 	return out, nil
 }
 
-// rulesKey returns a key that is equal for proxies that enforce the same rules
-// and can see the same request attributes.
+// compiledRulesCacheKey returns a key that is equal for proxies that enforce
+// the same rules and can see the same request attributes.
 func (p *Proxy) compiledRulesCacheKey() string {
 	t := &p.Target
 	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.PrecedingWaypointIdentity != "",
@@ -277,9 +277,9 @@ func (s *ProxyResult) Decision() Decision {
 
 // Decision returns the overall decision for the request. If the decision
 // differs between the possible sequences of proxies, it returns
-// [DependsOnPath]. The second result is the deciding proxy of the first
+// [DependsOnProxyPath]. The second result is the deciding proxy of the first
 // sequence that has any policy. It is nil if no proxy enforces anything or if
-// the decision is DependsOnPath.
+// the decision is DependsOnProxyPath.
 func (a *Result) Decision() (Decision, *ProxyResult) {
 	out, by := Decision(""), (*ProxyResult)(nil)
 	for _, results := range a.ProxyResults {
@@ -298,8 +298,8 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 	return out, by
 }
 
-// DescribeOutcomes explains a [DependsOnPath] decision by listing the decision
-// on each path together with the path's condition.
+// DescribeOutcomes explains a [DependsOnProxyPath] decision by listing the
+// decision on each path together with the path's condition.
 func (a *Result) DescribeOutcomes() string {
 	var parts []string
 	for i, results := range a.ProxyResults {

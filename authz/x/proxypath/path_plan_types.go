@@ -51,9 +51,9 @@ type Options struct {
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
 	// one path for each possible mode.
 	DefaultPodMode istio.Mode
-	// SkipNameCheck indicates that TargetName cannot be misspelled, for example
-	// because it was taken from a log. The destination then does not need to be
-	// in the input.
+	// SkipTargetNameCheck indicates that TargetName cannot be misspelled, for
+	// example because it was taken from a log. The destination then does not
+	// need to be in the input.
 	SkipTargetNameCheck bool
 }
 
@@ -71,20 +71,21 @@ type Plan struct {
 	// Paths has one element, unless the input leaves something unspecified or
 	// the destination's pods differ.
 	Paths []Path
-	// VariesByPod is true if the input leaves nothing unspecified, so that the
-	// path of a request depends only on which pod receives it.
+	// PathVariesByPod is true if the input leaves nothing unspecified, so that
+	// the path of a request depends only on which pod receives it.
 	PathVariesByPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
-	// Notes describes the assumptions that were made to find the paths.
+	// AssumptionNotes describes the assumptions that were made to find the
+	// paths.
 	AssumptionNotes []string
 }
 
 // A Path is the sequence of proxies that evaluate a request. It has no proxies
 // if no policy is enforced.
 type Path struct {
-	// Condition describes when a request takes this path, such as "the pods
-	// have sidecars". It is empty if the path is certain.
+	// ConditionDescription describes when a request takes this path, such as
+	// "the pods have sidecars". It is empty if the path is certain.
 	ConditionDescription string
 	Proxies              []Proxy
 }
@@ -92,14 +93,14 @@ type Path struct {
 // A Proxy is a waypoint, gateway, sidecar or ztunnel on a [Path].
 type Proxy struct {
 	Enforcer istio.Enforcer
-	// Object is the Gateway, or the workload that the sidecar or ztunnel
-	// serves.
+	// GatewayOrWorkload is the Gateway, or the workload that the sidecar or
+	// ztunnel serves.
 	GatewayOrWorkload istio.Object
 	// Target is the target for which the proxy's rules are compiled.
 	Target manifest.Target
-	// WaypointIdentity is the identity of the preceding waypoint, which the
-	// proxy sees instead of the client's. It is empty if the proxy sees the
-	// client.
+	// PrecedingWaypointIdentity is the identity of the preceding waypoint,
+	// which the proxy sees instead of the client's. It is empty if the proxy
+	// sees the client.
 	PrecedingWaypointIdentity string
 	// Port is the destination port that the proxy sees, or 0 if it is unknown.
 	Port uint16
@@ -115,9 +116,9 @@ type Proxy struct {
 	RewriteRoutes [][]*manifest.RewriteRoute
 }
 
-// ObservedQuery returns the client's request q as the proxy p sees it. Earlier
-// hops may have changed it, for example by rewriting the path or because a
-// waypoint has become the client.
+// RequestAsSeenByProxy returns the client's request q as the proxy p sees it.
+// Earlier hops may have changed it, for example by rewriting the path or
+// because a waypoint has become the client.
 func (p *Proxy) RequestAsSeenByProxy(q query.Query) query.Query {
 	q.TCP = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port

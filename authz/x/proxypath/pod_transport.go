@@ -12,8 +12,8 @@ import (
 // A podTransport describes how a connection arrives at a pod: with mutual TLS
 // or in plaintext, and through the pod's sidecar or bypassing it.
 type podTransport struct {
-	// condition describes when this transport is used. It is empty if this is
-	// the only possible transport.
+	// conditionDescription describes when this transport is used. It is empty
+	// if this is the only possible transport.
 	conditionDescription string
 	// bypassesSidecar is true if the sidecar does not intercept the port.
 	bypassesSidecar bool

@@ -11,8 +11,8 @@ import (
 // the input.
 const placeholderName = "*"
 
-// GuaranteedTargets returns destinations to which a policy certainly applies,
-// regardless of the rest of the mesh. The policy, which may be a
+// TargetsPolicyAlwaysAppliesTo returns destinations to which a policy certainly
+// applies, regardless of the rest of the mesh. The policy, which may be a
 // RequestAuthentication, is given by its namespace and spec.
 //
 // For a policy with targetRefs, the destinations are the referenced objects,
@@ -56,10 +56,10 @@ func TargetsPolicyAlwaysAppliesTo(
 	return out
 }
 
-// guaranteedSelectorTargets implements [GuaranteedTargets] for a spec without
-// targetRefs. The target is a pod in ambient mode, or a pod with a sidecar if
-// ztunnel would not enforce the policy. Sidecars enforce every policy that
-// ztunnel does.
+// guaranteedSelectorTargets implements [TargetsPolicyAlwaysAppliesTo] for a
+// spec without targetRefs. The target is a pod in ambient mode, or a pod with a
+// sidecar if ztunnel would not enforce the policy. Sidecars enforce every
+// policy that ztunnel does.
 func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.manifests.RootNamespace() {

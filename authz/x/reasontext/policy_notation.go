@@ -71,9 +71,9 @@ var (
 
 const spiffePrefix = "spiffe://"
 
-// FormatExpected converts the value that a rule expects for a request attribute
-// from matcher notation to AuthorizationPolicy notation. For example, prefix
-// "/api" becomes "/api*". The arguments are the attribute's name and the
+// FormatExpectedValue converts the value that a rule expects for a request
+// attribute from matcher notation to AuthorizationPolicy notation. For example,
+// prefix "/api" becomes "/api*". The arguments are the attribute's name and the
 // expected value, which is one pattern or several joined by "or", "and" and
 // "not".
 func FormatExpectedValue(name, text string) string {
@@ -173,8 +173,8 @@ func formatIdentityPattern(kind, value string) string {
 	return formatPattern(kind, value)
 }
 
-// FormatActual formats a request's actual value of the named attribute for an
-// explanation. As in policies, identities are shown without the spiffe://
+// FormatActualValue formats a request's actual value of the named attribute for
+// an explanation. As in policies, identities are shown without the spiffe://
 // prefix.
 func FormatActualValue(name, text string) string {
 	if value, uncertain := strings.CutSuffix(text, " (ambiguous)"); uncertain {

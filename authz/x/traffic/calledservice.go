@@ -9,7 +9,7 @@ import (
 // have fewer Services.
 const maxTrackedServices = 100_000
 
-// restoreCalledService sets e.ServiceHost to the Service that the client
+// setOriginallyCalledService sets e.ServiceHost to the Service that the client
 // called. A waypoint's log names the Service that the request was routed to.
 // That is a different Service if an HTTPRoute selects another backend, and none
 // at all if the route responds directly.

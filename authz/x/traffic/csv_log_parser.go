@@ -118,8 +118,8 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 	}
 }
 
-// readLineFromColumns looks for a whole log line in the cells of the CSV row,
-// longest cell first, and calls onEntry for the line's entries.
+// readLogLineFromCSVCells looks for a whole log line in the cells of the CSV
+// row, longest cell first, and calls onEntry for the line's entries.
 func (r *LogReader) readLogLineFromCSVCells(row []string, depth int, onEntry func(*LogEntry)) int {
 	for _, i := range columnIndexesLongestFirst(row) {
 		if strings.ContainsAny(row[i], " {/") {

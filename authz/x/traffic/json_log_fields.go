@@ -44,8 +44,8 @@ var jsonFieldNames = map[logField][]string{
 }
 
 // collectorWrapperKeys lists the keys of objects in which log collectors wrap a
-// whole entry. embeddedLineKeys lists the keys of strings that hold a whole log
-// line.
+// whole entry. embeddedLogLineKeys lists the keys of strings that hold a whole
+// log line.
 var (
 	collectorWrapperKeys = []string{
 		"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event",
@@ -73,8 +73,8 @@ type logFieldWithPriority struct {
 type jsonFieldMapper struct {
 	fieldsByName       map[string]logFieldWithPriority // by normalized key
 	fieldNameByJSONKey map[string]string               // key in the log to field name, for display
-	// longestString is the longest string value in the most recently parsed
-	// object.
+	// longestValueInLastObject is the longest string value in the most recently
+	// parsed object.
 	longestValueInLastObject string
 }
 

@@ -10,7 +10,7 @@
 // by kubectl logs --timestamps and --prefix.
 //
 // A log contains only some of the attributes that policies use.
-// [LogEntry.KnownFields] lists them, and the other attributes are never
+// [LogEntry.LoggedAttributes] lists them, and the other attributes are never
 // guessed. [Replayer] reports a request as allowed or denied only if that is
 // the decision for any value of the missing attributes. Otherwise the decision
 // is [Unknown].
@@ -71,8 +71,8 @@ func (f AttributeSet) String() string {
 // A LogEntry is one logged request or, if TCP is set, one logged connection.
 type LogEntry struct {
 	query.Query
-	// KnownFields is the set of attributes that the log contains. The other
-	// fields of Query are meaningless.
+	// LoggedAttributes is the set of attributes that the log contains. The
+	// other fields of Query are meaningless.
 	LoggedAttributes AttributeSet
 	// ServiceHost is the host name of the destination, taken from the cluster
 	// or route name. It is empty if the log does not identify the destination.
@@ -86,21 +86,21 @@ type LogEntry struct {
 	// RequestCount is the number of requests that the entry represents if it
 	// summarizes metrics. It is zero for a line of an access log.
 	RequestCount int
-	// namespace and workload describe the destination of an entry that
-	// summarizes metrics.
+	// destinationNamespace and workload describe the destination of an entry
+	// that summarizes metrics.
 	destinationNamespace string
 	destinationWorkload  istio.Object
 	// loggedAtWaypoint is true if ServiceHost was taken from a waypoint's
 	// route, which may have sent the request to a different Service than the
 	// one that was called.
 	loggedAtWaypoint bool
-	// loggedAtPods is true if the entry was logged by the destination's sidecar
-	// or ztunnel.
+	// loggedByDestinationProxy is true if the entry was logged by the
+	// destination's sidecar or ztunnel.
 	loggedByDestinationProxy bool
-	// loggedAtClient is true if the entry was logged by the client's sidecar or
-	// by a gateway. identityNotLogged is true if the log format has an identity
-	// field that is empty for this reason: a sidecar applies its pod's identity
-	// only after logging.
+	// loggedByClientProxy is true if the entry was logged by the client's
+	// sidecar or by a gateway. identityNotLogged is true if the log format has
+	// an identity field that is empty for this reason: a sidecar applies its
+	// pod's identity only after logging.
 	loggedByClientProxy, identityNotLogged bool
 	// protocolUnknown is true if the entry was logged by ztunnel, which cannot
 	// see whether the traffic is HTTP.

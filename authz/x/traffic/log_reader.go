@@ -51,7 +51,7 @@ type UnparsedLine struct {
 // access logs, including the lines that it could not parse.
 type ReadStats struct {
 	LineCount, EntryCount int
-	// ProxyLogLines counts empty lines and lines from the proxy's own
+	// ApplicationLogLineCount counts empty lines and lines from the proxy's own
 	// application log.
 	ApplicationLogLineCount int
 	// UnparsedLines counts the lines that could not be parsed. UnparsedExamples
@@ -68,8 +68,8 @@ type ReadStats struct {
 	// JSONFieldNames describes which keys of a JSON log were used for which
 	// fields, such as `host is "authority"`.
 	JSONFieldNames []string
-	// Windows describe the periods covered by the output of "waypoint authz
-	// observe".
+	// ObservationWindows describe the periods covered by the output of
+	// "waypoint authz observe".
 	ObservationWindows []ObservationWindow
 }
 
@@ -80,7 +80,7 @@ type LogReader struct {
 	textLogFormats  []*TextLogFormat
 	jsonFieldMapper *jsonFieldMapper
 	servicesByIP    map[netip.Addr]string // Service host names by dialed address
-	// file and lineNumber locate the line that is being read.
+	// currentFileName and lineNumber locate the line that is being read.
 	currentFileName string
 	lineNumber      int
 	err             error // stops the current Read

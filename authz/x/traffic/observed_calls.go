@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// CallsFormat is the format identifier in each line that "waypoint authz
-// observe" writes. Fields may be added without changing it.
+// ObservedCallsFormatID is the format identifier in each line that "waypoint
+// authz observe" writes. Fields may be added without changing it.
 const ObservedCallsFormatID = "gowaypoint.calls/v1"
 
 // An ObservationWindow describes the period that the output of "waypoint authz
@@ -20,7 +20,7 @@ type ObservationWindow struct {
 	Start      time.Time `json:"start"`
 	End        time.Time `json:"end"`
 	Namespaces []string  `json:"namespaces"`
-	// Gaps are the periods without metrics.
+	// PeriodsWithoutMetrics are the periods without metrics.
 	PeriodsWithoutMetrics []Period `json:"gaps,omitempty"`
 	// Warnings lists the warnings from Prometheus that the result may be
 	// incomplete.
@@ -37,14 +37,15 @@ func (p Period) String() string {
 	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
 }
 
-// The values of [CallEdge.Reporter], which are those of Istio's reporter label.
+// The values of [ClientDestinationPair.Reporter], which are those of Istio's
+// reporter label.
 const (
 	ReporterWaypoint    = "waypoint"
 	ReporterDestination = "destination" // ztunnel or a sidecar
 )
 
-// A CallEdge is a pair of a client and a destination that the client called,
-// according to Istio's Prometheus metrics.
+// A ClientDestinationPair is a pair of a client and a destination that the
+// client called, according to Istio's Prometheus metrics.
 type ClientDestinationPair struct {
 	Reporter string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
@@ -121,9 +122,9 @@ func isObservedCallsLine(v map[string]any) bool {
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
 
-// readCallsLine reads one line of the output of "waypoint authz observe" and
-// passes its log entry, if any, to onEntry. It returns 1 if the line is valid
-// and 0 otherwise.
+// readObservedCallsLine reads one line of the output of "waypoint authz
+// observe" and passes its log entry, if any, to onEntry. It returns 1 if the
+// line is valid and 0 otherwise.
 func (r *LogReader) readObservedCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
 	if v["format"] != ObservedCallsFormatID {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.currentFileName, r.lineNumber,

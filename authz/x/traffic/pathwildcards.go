@@ -34,8 +34,8 @@ func replaceIDsWithWildcards(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// replaceIDsForPolicy is a stricter form of replaceIDsWithWildcards for
-// generated policies, in which a wildcard allows any other value of the
+// replaceIDsWithWildcardsStrictly is a stricter form of replaceIDsWithWildcards
+// for generated policies, in which a wildcard allows any other value of the
 // segment. It does not replace page names, or the only segment of a path,
 // because /{*} would allow every top-level page of the server.
 func replaceIDsWithWildcardsStrictly(path string) string {
@@ -54,15 +54,15 @@ func isSingleSegment(segments []string) bool {
 	return len(segments) == 2 || len(segments) == 3 && segments[2] == ""
 }
 
-// pageFileExtensions lists the file extensions of scripts, configuration files
-// and backups. Each such file is a distinct page, and scanners request hundreds
-// of them.
+// scriptAndConfigFileExtensions lists the file extensions of scripts,
+// configuration files and backups. Each such file is a distinct page, and
+// scanners request hundreds of them.
 const scriptAndConfigFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm " +
 	"bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
 
-// isPageSegment reports whether the path segment s names a specific file and so
-// is never a resource identifier, even if it contains digits.
+// isFileNameSegment reports whether the path segment s names a specific file
+// and so is never a resource identifier, even if it contains digits.
 func isFileNameSegment(s string) bool {
 	dot := strings.LastIndexByte(s, '.')
 	return dot >= 0 &&

@@ -19,14 +19,14 @@ type PolicyGenerator struct {
 	// Mesh is optional. If it is set, each policy is written for the proxy that
 	// will enforce it.
 	Mesh *manifest.Set
-	// MinRequests is the number of times that a request must occur to be
-	// allowed. If it is zero, a threshold is derived from the traffic, and the
-	// rare requests of identified clients are still allowed.
+	// MinOccurrencesToAllow is the number of times that a request must occur to
+	// be allowed. If it is zero, a threshold is derived from the traffic, and
+	// the rare requests of identified clients are still allowed.
 	MinOccurrencesToAllow int
 	// SkippedByReason counts, by reason, the requests for which no rule is
 	// generated.
 	SkippedByReason map[string]int
-	// IdentifiedByAddress is true if a client's identity was derived from its
+	// ClientIdentifiedByIP is true if a client's identity was derived from its
 	// address.
 	ClientIdentifiedByIP bool
 
@@ -56,7 +56,7 @@ type observedRequestKey struct {
 // maxRequestKeys limits the number of distinct combinations of destination,
 // client, method and path that a PolicyGenerator counts. At the limit, the
 // generator replaces path segments with wildcards more aggressively; see
-// siblingThresholdAtCapacity.
+// maxSegmentValuesAtKeyLimit.
 const maxRequestKeys = 200_000
 
 // The reasons for generating no rule for an entry.
@@ -155,9 +155,9 @@ func (s *PolicyGenerator) recordSkipped(reason string, e *LogEntry) {
 	s.SkippedByReason[reason] += e.effectiveRequestCount()
 }
 
-// isPolicyLiteral reports whether path is matched literally in a policy, both
-// by itself and within a path template. It accepts only the literal characters
-// of Envoy's uri_template.
+// isLiteralPolicyPath reports whether path is matched literally in a policy,
+// both by itself and within a path template. It accepts only the literal
+// characters of Envoy's uri_template.
 func isLiteralPolicyPath(path string) bool {
 	return path != "" && !strings.ContainsFunc(path, func(c rune) bool {
 		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
@@ -176,9 +176,9 @@ const (
 	firstPathSegmentLimitFactor    = 5 // multiplies the threshold
 )
 
-// collapseSiblingSegments replaces a path segment with a wildcard if it has
-// more than threshold distinct values among paths that are otherwise identical.
-// It returns the merged request counts.
+// wildcardHighCardinalitySegments replaces a path segment with a wildcard if it
+// has more than threshold distinct values among paths that are otherwise
+// identical. It returns the merged request counts.
 func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
 	for changed := true; changed; {
 		changed = false

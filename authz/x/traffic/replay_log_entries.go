@@ -34,8 +34,8 @@ type ReplayResult struct {
 	// Unknown decision depends on. It is nil if the request is allowed. It must
 	// be called while the entry is still valid.
 	Explain func() string
-	// Provider is the extension provider that must also allow the request, or
-	// "" if there is none.
+	// ExtAuthzProvider is the extension provider that must also allow the
+	// request, or "" if there is none.
 	ExtAuthzProvider string
 }
 
@@ -48,7 +48,8 @@ type Replayer struct {
 	TargetOptions  manifest.TargetOptions
 	DefaultPodMode istio.Mode // used if the input does not specify one
 	PathOptions    pathnorm.Options
-	// Notes describes the assumptions that were made during evaluation.
+	// AssumptionNotes describes the assumptions that were made during
+	// evaluation.
 	AssumptionNotes []string
 
 	evaluatorsByLoggedAttributes map[AttributeSet]*strictAndPermissiveEvaluators

@@ -47,13 +47,13 @@ type TextLogFormat struct {
 	separatorLiterals []string // before each field, and after the last
 	fields            []logField
 	fieldMaxLengths   []int // Envoy's truncation length; 0 for none
-	// freeTextIndex is the index of the field that holds a client-controlled
-	// header and so can contain anything, including quotes. It is -1 if there
-	// is no such field.
+	// clientControlledFieldIndex is the index of the field that holds a
+	// client-controlled header and so can contain anything, including quotes.
+	// It is -1 if there is no such field.
 	clientControlledFieldIndex int
-	// pattern parses a line by the syntax of its fields, which is slower than
-	// splitting it. It is needed if the separators do not show where the fields
-	// end.
+	// lineRegexp parses a line by the syntax of its fields, which is slower
+	// than splitting it. It is needed if the separators do not show where the
+	// fields end.
 	lineRegexp         *regexp.Regexp
 	needsRegexpParsing bool // separators are never sufficient
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// assumeUnknownAttributes rewrites policies for requests of which only the
-// attributes in knownFields are known. Each condition on another attribute is
-// assumed to match if unknownMatches returns true for the policy's action, and
-// not to match otherwise. The function also returns the unknown attributes that
-// the policies refer to.
+// rewritePoliciesForUnloggedAttributes rewrites policies for requests of which
+// only the attributes in knownFields are known. Each condition on another
+// attribute is assumed to match if unknownMatches returns true for the policy's
+// action, and not to match otherwise. The function also returns the unknown
+// attributes that the policies refer to.
 //
 // Rules keep their indexes, so that decisions name the rule in the original
 // file.
@@ -42,8 +42,9 @@ func rewritePoliciesForUnloggedAttributes(
 	return out, missing
 }
 
-// assumePermissive resolves unknown conditions in favor of allowing a request:
-// they match only in ALLOW policies. assumeStrict does the opposite.
+// permissiveUnknownMatches resolves unknown conditions in favor of allowing a
+// request: they match only in ALLOW policies. strictUnknownMatches does the
+// opposite.
 func permissiveUnknownMatches(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
@@ -135,9 +136,9 @@ func (a *unloggedAttributeRuleRewriter) simplifyRule(r *securityv1beta1.Rule) bo
 	return !dropped || a.assumeUnloggedConditionsMatch
 }
 
-// clearUnknownLists empties the fields of a rule's "from" or "to" entry that
-// test request attributes missing from the log. It returns false if such fields
-// are assumed not to match and the entry therefore cannot match.
+// clearUnloggedAttributeLists empties the fields of a rule's "from" or "to"
+// entry that test request attributes missing from the log. It returns false if
+// such fields are assumed not to match and the entry therefore cannot match.
 func (a *unloggedAttributeRuleRewriter) clearUnloggedAttributeLists(all []attributeValueList) bool {
 	ok := true
 	for _, l := range all {

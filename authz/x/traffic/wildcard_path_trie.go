@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// A templateTrie stores paths with wildcards by segment, so that those which
-// match a path can be found without checking each of them.
+// A pathTemplateTrie stores paths with wildcards by segment, so that those
+// which match a path can be found without checking each of them.
 type pathTemplateTrie struct {
 	children           map[string]*pathTemplateTrie
 	templateEndingHere string // the template that ends at this node
@@ -29,8 +29,8 @@ func (t *pathTemplateTrie) add(path string) {
 	t.templateEndingHere = path
 }
 
-// matching returns the stored templates that match the literal path, in sorted
-// order.
+// templatesMatchingPath returns the stored templates that match the literal
+// path, in sorted order.
 func (t *pathTemplateTrie) templatesMatchingPath(path string) []string {
 	at := []*pathTemplateTrie{t}
 	for segment := range strings.SplitSeq(path, "/") {

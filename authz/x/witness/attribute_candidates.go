@@ -79,9 +79,10 @@ func constraintValues(constraints []dnf.Constraint) []string {
 	return out
 }
 
-// patternCandidates returns strings that match the patterns in constraints,
-// followed by strings that narrowly miss those patterns. If extraVariants is
-// non-nil, it supplies further variants that are specific to the attribute.
+// matchingAndNearMissValues returns strings that match the patterns in
+// constraints, followed by strings that narrowly miss those patterns. If
+// extraVariants is non-nil, it supplies further variants that are specific to
+// the attribute.
 func matchingAndNearMissValues(constraints []dnf.Constraint, extraVariants func(string) []string) []candidateValue {
 	all := constraintValues(constraints)
 	var plain, edges []string
@@ -109,8 +110,8 @@ func matchingAndNearMissValues(constraints []dnf.Constraint, extraVariants func(
 // combined with each other.
 const maxPrefixesAndSuffixes = 20
 
-// prefixesAndSuffixes returns the literal parts of the prefix patterns and of
-// the suffix patterns among constants.
+// literalPrefixesAndSuffixes returns the literal parts of the prefix patterns
+// and of the suffix patterns among constants.
 func literalPrefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	for _, c := range constants {
 		switch {
@@ -124,8 +125,8 @@ func literalPrefixesAndSuffixes(constants []string) (prefixes, suffixes []string
 	return prefixes, suffixes
 }
 
-// matchingStrings returns example strings for the policy value c, with its
-// wildcards filled in.
+// exampleStringsForPattern returns example strings for the policy value c, with
+// its wildcards filled in.
 func exampleStringsForPattern(c string) []string {
 	switch {
 	case strings.Contains(c, "{*}") || strings.Contains(c, "{**}"):

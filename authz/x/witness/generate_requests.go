@@ -7,21 +7,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxAllowCombinations limits how many ALLOW rules the request generator
-// combines with each rule of another action before it tries near-miss values.
-// The combination is needed because a DENY rule has a visible effect only on
-// requests that are otherwise allowed. All pairs are combined later, without
-// near-miss values. The limit counts each "from" and "to" combination of a rule
-// separately.
+// maxAllowRulesCombinedPerRule limits how many ALLOW rules the request
+// generator combines with each rule of another action before it tries near-miss
+// values. The combination is needed because a DENY rule has a visible effect
+// only on requests that are otherwise allowed. All pairs are combined later,
+// without near-miss values. The limit counts each "from" and "to" combination
+// of a rule separately.
 const maxAllowRulesCombinedPerRule = 8
 
-// maxMatchChecks limits how often the request generator evaluates a candidate
-// request against a rule, so that it finishes within seconds even for thousands
-// of rules.
+// maxRuleEvaluations limits how often the request generator evaluates a
+// candidate request against a rule, so that it finishes within seconds even for
+// thousands of rules.
 const maxRuleEvaluations = 1_500_000
 
-// matchChecksPerPair is the amount that is charged against maxMatchChecks for
-// building one request that matches two rule alternatives.
+// evaluationCostPerRulePair is the amount that is charged against
+// maxRuleEvaluations for building one request that matches two rule
+// alternatives.
 const evaluationCostPerRulePair = 10
 
 // generateQueries generates the test requests that exercise the policies and
@@ -65,7 +66,7 @@ func (s *requestGenerator) generateQueries() {
 	s.addCrossRuleQueries(baseQueries)
 }
 
-// queryMatchingAll returns a query that matches all of the given rule
+// requestMatchingAllRules returns a query that matches all of the given rule
 // alternatives. It returns false if it cannot find such a query.
 func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledRuleAlternative) (query.Query, bool) {
 	q := s.defaultQuery
@@ -81,8 +82,8 @@ func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledRule
 	return q, true
 }
 
-// valuesAcceptedByAll returns the candidate values of the request attribute d
-// that all of the given rule alternatives accept. It returns nil if there are
+// valuesMatchingAllRules returns the candidate values of the request attribute
+// d that all of the given rule alternatives accept. It returns nil if there are
 // no such values or if no alternative constrains d.
 func (s *requestGenerator) valuesMatchingAllRules(
 	d dnf.RequestAttribute, alternatives []*compiledRuleAlternative,
@@ -108,7 +109,7 @@ func (s *requestGenerator) valuesMatchingAllRules(
 	return out
 }
 
-// baseQueriesFor returns requests that match the rule alternative p. The
+// baseRequestsForRule returns requests that match the rule alternative p. The
 // generator later varies them, one attribute at a time. The last result is
 // always the argument base.
 //
@@ -150,10 +151,10 @@ func (p *compiledRuleAlternative) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// avoidMatches modifies the request q so that it matches no rule alternative
-// for which shouldAvoid returns true, but still matches those in mustMatch.
-// Each change can make another alternative match, so avoidMatches returns false
-// if it has not succeeded after a few rounds.
+// mutateToAvoidRules modifies the request q so that it matches no rule
+// alternative for which shouldAvoid returns true, but still matches those in
+// mustMatch. Each change can make another alternative match, so
+// mutateToAvoidRules returns false if it has not succeeded after a few rounds.
 func (s *requestGenerator) mutateToAvoidRules(
 	q query.Query, mustMatch []*compiledRuleAlternative, shouldAvoid func(*compiledRuleAlternative) bool,
 ) (query.Query, bool) {
@@ -176,8 +177,8 @@ func (s *requestGenerator) mutateToAvoidRules(
 	return q, false
 }
 
-// countMatchCheck records that the generator is evaluating one more request
-// against a rule. It returns false if the limit maxMatchChecks has been
+// countRuleEvaluation records that the generator is evaluating one more request
+// against a rule. It returns false if the limit maxRuleEvaluations has been
 // reached.
 func (s *requestGenerator) countRuleEvaluation() bool {
 	if s.ruleEvaluationCount >= maxRuleEvaluations {
@@ -229,7 +230,7 @@ func isAlternativeIn(p *compiledRuleAlternative, list []*compiledRuleAlternative
 	return false
 }
 
-// addClauseFailureQueries generates requests that narrowly miss the rule
+// addNearMissRequests generates requests that narrowly miss the rule
 // alternative p. For each list of values in p, such as paths or notPaths, it
 // adds copies of baseQueries that violate only that list.
 func (s *requestGenerator) addNearMissRequests(p *compiledRuleAlternative, baseQueries []query.Query) {
@@ -273,7 +274,7 @@ func (s *requestGenerator) addQueryVariations(queries []query.Query, d dnf.Reque
 	}
 }
 
-// addAlternativePairQueries generates test requests for overlapping rules. For
+// addOverlappingRuleRequests generates test requests for overlapping rules. For
 // every two rule alternatives that the same request can match, it adds such a
 // request.
 func (s *requestGenerator) addOverlappingRuleRequests() {

@@ -107,8 +107,9 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	t.Log(c)
 }
 
-// TestUnmatchableAlternativesAreListed verifies that Coverage.Unmatched lists
-// contradictory alternatives, and those that use HTTP attributes on a TCP port.
+// TestUnmatchableAlternativesAreListed verifies that
+// Coverage.UnmatchedAlternatives lists contradictory alternatives, and those
+// that use HTTP attributes on a TCP port.
 func TestUnmatchableAlternativesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)

@@ -39,8 +39,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// DefaultLimit is the default maximum number of generated requests. Evaluating
-// that many against a small set of policies takes a second or two.
+// DefaultMaxRequests is the default maximum number of generated requests.
+// Evaluating that many against a small set of policies takes a second or two.
 const DefaultMaxRequests = 100_000
 
 // Options configures [Generate].
@@ -51,19 +51,20 @@ type Options struct {
 	Target istio.Target
 	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
-	// Defaults provides the request attributes that no policy constrains, such
-	// as the host and port of the service. If it lacks a method or a path, or
-	// an identity that policies need, a value is generated.
+	// DefaultRequest provides the request attributes that no policy constrains,
+	// such as the host and port of the service. If it lacks a method or a path,
+	// or an identity that policies need, a value is generated.
 	DefaultRequest query.Query
-	// Issuers lists the token issuers that the target's RequestAuthentications
-	// accept. A request with any other token is rejected before policies are
-	// evaluated. If Issuers is nil, any issuer is used.
+	// JWTIssuers lists the token issuers that the target's
+	// RequestAuthentications accept. A request with any other token is rejected
+	// before policies are evaluated. If Issuers is nil, any issuer is used.
 	JWTIssuers []string
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// used.
 	Ports []uint16
-	// Limit is the maximum number of requests. Zero means [DefaultLimit]. A
-	// matching request for each alternative, in order, is generated first.
+	// MaxRequests is the maximum number of requests. Zero means
+	// [DefaultMaxRequests]. A matching request for each alternative, in order,
+	// is generated first.
 	MaxRequests int
 }
 
@@ -76,19 +77,20 @@ type Result struct {
 // Coverage describes how much of the policies the generated requests exercise.
 type Coverage struct {
 	RuleAlternativeCount int `json:"alternatives"`
-	// Matched is the number of alternatives for which a matching request was
-	// generated.
+	// MatchedAlternativeCount is the number of alternatives for which a
+	// matching request was generated.
 	MatchedAlternativeCount int `json:"matched"`
-	// Clauses is the number of positive and negative value lists in the
+	// ClauseCount is the number of positive and negative value lists in the
 	// alternatives. Isolated is the number of clauses for which a request was
 	// generated that fails only that clause.
 	ClauseCount         int `json:"clauses"`
 	IsolatedClauseCount int `json:"isolated"`
-	// Unmatched lists the alternatives for which no matching request was found,
-	// because they are contradictory or use attributes that a TCP connection
-	// does not have.
+	// UnmatchedAlternatives lists the alternatives for which no matching
+	// request was found, because they are contradictory or use attributes that
+	// a TCP connection does not have.
 	UnmatchedAlternatives []string `json:"unmatched,omitempty"`
-	// Truncated is true if a limit was reached before the search was complete.
+	// SearchLimitReached is true if a limit was reached before the search was
+	// complete.
 	SearchLimitReached bool `json:"truncated,omitempty"`
 	RequestCount       int  `json:"requests"`
 }

@@ -14,10 +14,10 @@ func (i spiffeIdentity) String() string {
 	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.serviceAccount
 }
 
-// maxIdentityPartValues limits how many trust domains, namespaces and service
-// accounts are combined into client identities for test requests. Values beyond
-// the limit are still covered, because each rule alternative is also tried with
-// its own values.
+// maxValuesPerSPIFFEComponent limits how many trust domains, namespaces and
+// service accounts are combined into client identities for test requests.
+// Values beyond the limit are still covered, because each rule alternative is
+// also tried with its own values.
 const maxValuesPerSPIFFEComponent = 6
 
 // identityCandidates returns the client identities to try: the principals in

@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A querySearch holds the state of one call to [Generate], which searches for
-// test requests that exercise a set of policies.
+// A requestGenerator holds the state of one call to [Generate], which searches
+// for test requests that exercise a set of policies.
 type requestGenerator struct {
 	options          Options
 	ruleAlternatives []*compiledRuleAlternative
@@ -26,16 +26,16 @@ type requestGenerator struct {
 	result              Result
 	seenQueries         map[string]bool
 	attemptedQueryCount int // queries offered, including duplicates
-	ruleEvaluationCount int // see maxMatchChecks
+	ruleEvaluationCount int // see maxRuleEvaluations
 }
 
 // maxAttemptsPerQuery limits the work that is spent on duplicate test requests.
-// The generator considers at most maxAttemptsPerQuery times Options.Limit
+// The generator considers at most maxAttemptsPerQuery times Options.MaxRequests
 // requests, because combinations of many rules produce the same requests
 // repeatedly.
 const maxAttemptsPerQuery = 3
 
-// A compiledAlternative is one alternative of a policy rule in disjunctive
+// A compiledRuleAlternative is one alternative of a policy rule in disjunctive
 // normal form, together with its compiled matchers.
 type compiledRuleAlternative struct {
 	dnf.RuleAlternative

@@ -18,7 +18,8 @@ var PolicyCounts = []int{1, 1_000, 10_000}
 type Rule struct{ Name, Method, PathPrefix, Principal string }
 
 // GenerateRules returns n policies. Engines that evaluate policies sequentially
-// do so in name order, and the policy that allows [MatchingRequest] sorts last.
+// do so in name order, and the policy that allows [RequestMatchingLastPolicy]
+// sorts last.
 func GenerateRules(n int) []Rule {
 	rules := make([]Rule, 0, n)
 	for i := range n {
@@ -35,8 +36,8 @@ func GenerateRules(n int) []Rule {
 // A Request is the input to a decision, in a form common to all engines.
 type Request struct{ Method, Path, Principal string }
 
-// MatchingRequest is a request that is allowed only by the last policy of
-// [Rules] in name order.
+// RequestMatchingLastPolicy is a request that is allowed only by the last
+// policy of [Rules] in name order.
 var RequestMatchingLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // ExpectedDecisions returns a set of requests and, for each, whether every
@@ -94,7 +95,8 @@ func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 	return rules, match
 }
 
-// GetOnlyRBAC returns a policy set that allows GET requests from any client.
+// AllowGETOnlyRBAC returns a policy set that allows GET requests from any
+// client.
 func AllowGETOnlyRBAC() *rbacv3.RBAC {
 	return &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"ns[default]-policy[allow-get]-rule[0]": {
 		Permissions: []*rbacv3.Permission{allOf(anyOf(headerPermission(":method", exactMatcher("GET"))))},

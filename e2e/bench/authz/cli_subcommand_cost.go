@@ -28,15 +28,15 @@ type Subcommand struct {
 	// placeholders: DIR is the manifest directory, NEW is a copy with one
 	// policy changed, CASES is a file of test cases, and LOG is an access log.
 	Args []string
-	// TimeLimits holds the maximum run time for each of
+	// TimeLimitByPolicyCount holds the maximum run time for each of
 	// ManifestDirPolicyCounts.
 	TimeLimitByPolicyCount [2]time.Duration
-	// ExitCode is the expected exit status. It confirms that the subcommand
+	// WantExitCode is the expected exit status. It confirms that the subcommand
 	// produced the expected findings.
 	WantExitCode int
 }
 
-// lintMemoryLimit is the maximum memory that lint may use on the largest
+// lintMemoryLimitBytes is the maximum memory that lint may use on the largest
 // directory, in bytes.
 const lintMemoryLimitBytes = 500e6
 
@@ -193,7 +193,7 @@ func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 }
 
 // checkSubcommands compares the measurements with the time limits in
-// Subcommands and with lintMemoryLimit.
+// Subcommands and with lintMemoryLimitBytes.
 func (r *Report) checkSubcommands() ([]TargetResult, error) {
 	var out []TargetResult
 	for _, v := range Subcommands {

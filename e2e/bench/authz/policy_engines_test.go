@@ -23,8 +23,8 @@ func TestEnginesAgree(t *testing.T) {
 	}
 }
 
-// TestMatchingPolicyIsLast verifies that the policy that allows MatchingRequest
-// is the last one that Envoy evaluates.
+// TestMatchingPolicyIsLast verifies that the policy that allows
+// RequestMatchingLastPolicy is the last one that Envoy evaluates.
 func TestMatchingPolicyIsLast(t *testing.T) {
 	o, err := newAuthzEngine(GenerateRules(300))
 	if err != nil {

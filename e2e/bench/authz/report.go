@@ -19,14 +19,14 @@ import (
 type Report struct {
 	Machine bench.Machine
 	Command string
-	// EngineOutput is the output of go test -bench for this module.
-	// LibraryOutput is the output for packages authz and authz/rbac.
+	// EngineBenchmarkOutput is the output of go test -bench for this module.
+	// LibraryBenchmarkOutput is the output for packages authz and authz/rbac.
 	EngineBenchmarkOutput, LibraryBenchmarkOutput []byte
 	// EngineBenchstat and LibraryBenchstat are the benchstat summaries of
-	// EngineOutput and LibraryOutput.
+	// EngineBenchmarkOutput and LibraryBenchmarkOutput.
 	EngineBenchstat, LibraryBenchstat string
-	// EnvoyCosts holds the result of each round by policy count, including
-	// NoRBAC.
+	// EnvoyCPUCostsByPolicyCount holds the result of each round by policy
+	// count, including NoRBACPolicyCount.
 	EnvoyCPUCostsByPolicyCount map[int][]CPUCost
 	// SubcommandRuns holds the runs of "waypoint authz" by policy count and
 	// subcommand name.
@@ -76,8 +76,8 @@ type TargetResult struct {
 	TargetMet     bool
 }
 
-// Medians returns the median over all runs in r.EngineOutput, by benchmark name
-// and unit.
+// MedianBenchmarkResults returns the median over all runs in r.EngineOutput, by
+// benchmark name and unit.
 func (r *Report) MedianBenchmarkResults() (map[string]map[string]float64, error) {
 	all := map[string]map[string][]float64{}
 	reader := benchfmt.NewReader(bytes.NewReader(r.EngineBenchmarkOutput), "own")

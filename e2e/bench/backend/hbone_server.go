@@ -96,13 +96,15 @@ func (s *Server) Close() {
 	s.acceptor.Close()
 }
 
-// Requests returns the number of requests received inside tunnels since Start.
+// RequestCount returns the number of requests received inside tunnels since
+// Start.
 func (s *Server) RequestCount() int64 { return s.requestCount.Load() }
 
-// Tunnels returns the number of CONNECT requests that were accepted with status 200.
+// TunnelCount returns the number of CONNECT requests that were accepted with
+// status 200.
 func (s *Server) TunnelCount() int64 { return s.tunnelCount.Load() }
 
-// Connections returns the number of accepted HBONE connections.
+// ConnectionCount returns the number of accepted HBONE connections.
 func (s *Server) ConnectionCount() int64 { return s.connCount.Load() }
 
 // Err returns an error that describes the first unexpected request from the

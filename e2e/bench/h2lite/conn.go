@@ -60,7 +60,7 @@ type Conn struct {
 	remainingClientPreface string // part of the preface not yet received
 
 	readBuf                  []byte
-	bufferedReadBytes        int // readBuf[:readLen] is a partial frame
+	bufferedReadBytes        int // readBuf[:bufferedReadBytes] is a partial frame
 	writeBuf                 []byte
 	flowControlBlockedFrames []byte // frames waiting for window, in order
 	sendWindow               int64  // the peer's connection window
@@ -69,7 +69,7 @@ type Conn struct {
 	hpackDecoder             *hpack.Decoder
 	decodedHeaders           []hpack.HeaderField
 	hpackIndexedHeaderBlocks *HeaderBlocks
-	hpackIndexedBlockCount   int // number of indexedBlocks already sent
+	hpackIndexedBlockCount   int // number of hpackIndexedHeaderBlocks already sent
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
@@ -139,7 +139,7 @@ func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 }
 
 // queueFrame appends a frame to the write buffer. If the peer's window is too
-// small, the frame and all later frames are held in blockedFrames.
+// small, the frame and all later frames are held in flowControlBlockedFrames.
 func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 	switch {
 	case len(c.flowControlBlockedFrames) > 0 || typ == frameData && int64(len(p)) > c.sendWindow:

@@ -91,8 +91,8 @@ func (r *loadRun) startWorker(step func() error) {
 
 var errRunStopped = errors.New("the run has stopped")
 
-// runPhases takes the run through its warm-up and measurement periods, waits
-// for the requests still in flight, and returns the result.
+// runWarmupAndMeasurement takes the run through its warm-up and measurement
+// periods, waits for the requests still in flight, and returns the result.
 func (r *loadRun) runWarmupAndMeasurement(ctx context.Context, w MeasurementWindow) (*Result, error) {
 	err := r.wait(ctx, w.Warmup)
 	if w.OnStart != nil {
@@ -273,10 +273,10 @@ func CloseAll(conns []*Conn) {
 	}
 }
 
-// setupConcurrency is the number of requests in flight while tunnels are being
-// opened or checked. It is low because, during a burst of new tunnels, Envoy
-// opens a new upstream connection for each tunnel until one connection has
-// spare capacity. Envoy never closes those extra connections.
+// tunnelSetupConcurrency is the number of requests in flight while tunnels are
+// being opened or checked. It is low because, during a burst of new tunnels,
+// Envoy opens a new upstream connection for each tunnel until one connection
+// has spare capacity. Envoy never closes those extra connections.
 const tunnelSetupConcurrency = 4
 
 // OpenTunnels opens tunnelsPerConn tunnels on each connection in conns, a few
@@ -326,8 +326,8 @@ func SendOnEachTunnel(ctx context.Context, tunnels []*Tunnel, r *Request) error 
 	return forEachConcurrently(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
 }
 
-// forEachConcurrently calls f for each item, with at most setupConcurrency
-// concurrent calls. It stops at the first error.
+// forEachConcurrently calls f for each item, with at most
+// tunnelSetupConcurrency concurrent calls. It stops at the first error.
 func forEachConcurrently[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(tunnelSetupConcurrency)

@@ -72,10 +72,10 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 	return c, nil
 }
 
-// deferPortSelection makes the kernel choose the local port at connect time,
-// when the destination is known. Otherwise, a socket with a bound address needs
-// a port that no connection has used in the last minute, and a scenario with a
-// new connection for each request runs out of ports.
+// deferLocalPortSelection makes the kernel choose the local port at connect
+// time, when the destination is known. Otherwise, a socket with a bound address
+// needs a port that no connection has used in the last minute, and a scenario
+// with a new connection for each request runs out of ports.
 func deferLocalPortSelection(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {

@@ -21,7 +21,7 @@ func histogramBucketIndex(ns uint64) int {
 	return shift<<subBucketBits + int(ns>>shift) // less than 2^(subBucketBits+1)
 }
 
-// bucketMax returns the largest value that falls into bucket.
+// bucketUpperBound returns the largest value that falls into bucket.
 func bucketUpperBound(bucket int) uint64 {
 	shift := max(bucket>>subBucketBits-1, 0)
 	return uint64(bucket-shift<<subBucketBits+1)<<shift - 1 // never negative

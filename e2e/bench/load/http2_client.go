@@ -43,9 +43,9 @@ func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	}
 }
 
-// UnaryCall returns a unary gRPC call to method. requestBytes and responseBytes
-// are the sizes of the request message and of the expected response message,
-// excluding the gRPC prefix.
+// NewUnaryGRPCRequest returns a unary gRPC call to method. requestBytes and
+// responseBytes are the sizes of the request message and of the expected
+// response message, excluding the gRPC prefix.
 func (t Target) NewUnaryGRPCRequest(method string, requestBytes, responseBytes int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(requestBytes),
@@ -188,7 +188,7 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, countPerConn int, m *HTT
 	})
 }
 
-// RunStreamLoop generates load by sending the request m again as soon as a
+// RunHTTP2ClosedLoop generates load by sending the request m again as soon as a
 // response completes. It keeps countPerConn streams in flight on each of
 // http2Conns, and returns the results for the period w.
 func RunHTTP2ClosedLoop(

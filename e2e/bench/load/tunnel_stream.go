@@ -17,9 +17,9 @@ type tunnelStream interface {
 	Reset(code message.ResetCode)
 }
 
-// peerStream is a tunnelStream that grants HTTP/2 flow-control credit only
-// after the application has read the data, as ztunnel does. It is used if
-// [Target.GrantWindowOnRead] is set.
+// grantWindowOnReadStream is a tunnelStream that grants HTTP/2 flow-control
+// credit only after the application has read the data, as ztunnel does. It is
+// used if [Target.GrantWindowOnRead] is set.
 type grantWindowOnReadStream struct{ *hbonepeer.Stream }
 
 func (s grantWindowOnReadStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }

@@ -27,7 +27,8 @@ func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
 	return all
 }
 
-// A valueKind identifies the request attribute that a string represents.
+// A requestAttributeKind identifies the request attribute that a string
+// represents.
 type requestAttributeKind uint8
 
 const (
@@ -89,8 +90,8 @@ func (w Generator) randomWord(k requestAttributeKind) string {
 	return s
 }
 
-// nonEmptyWord is like randomWord but never returns "", which some API fields
-// do not allow.
+// randomNonEmptyWord is like randomWord but never returns "", which some API
+// fields do not allow.
 func (w Generator) randomNonEmptyWord(k requestAttributeKind) string {
 	for {
 		if s := w.randomWord(k); s != "" {

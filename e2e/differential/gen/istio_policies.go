@@ -15,10 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// IstioPolicySet generates AuthorizationPolicy objects and returns the RBAC
-// filters that istiod would build from them for a waypoint. If network is true,
-// they are network filters. It retries with new objects if the translation
-// fails, because some Istio releases reject some names.
+// RandomIstioPolicySet generates AuthorizationPolicy objects and returns the
+// RBAC filters that istiod would build from them for a waypoint. If network is
+// true, they are network filters. It retries with new objects if the
+// translation fails, because some Istio releases reject some names.
 func (w Generator) RandomIstioPolicySet(network bool) (*pair.PolicySet, error) {
 	var err error
 	for range 50 {

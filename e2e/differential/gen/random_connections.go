@@ -19,8 +19,8 @@ var loopbackAddrs = sampleAddrs[:6]
 
 var samplePorts = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
 
-// ClientPeers lists the identities of the client certificates that package
-// reference issues. The last ones have only a subject and no SANs.
+// ClientCertIdentities lists the identities of the client certificates that
+// package reference issues. The last ones have only a subject and no SANs.
 var ClientCertIdentities = []authz.Peer{
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][0]}},
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][1], sampleValuesByKind[kindPrincipal][3]}},
@@ -43,8 +43,8 @@ func mustParseAddrs(list ...string) []netip.Addr {
 
 func (w Generator) randomPort() uint16 { return pickRandom(w, samplePorts) }
 
-// randomProxyAddr returns an address and port that are valid in a PROXY header,
-// which means neither unspecified nor broadcast.
+// randomProxyProtocolAddr returns an address and port that are valid in a PROXY
+// header, which means neither unspecified nor broadcast.
 func (w Generator) randomProxyProtocolAddr(v6 bool) netip.AddrPort {
 	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
 	for {

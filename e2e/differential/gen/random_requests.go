@@ -100,9 +100,9 @@ func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name strin
 	}
 }
 
-// valueNearLiteral returns a request value that matches a policy or narrowly
-// misses it. It picks one of the given policy values or a built-in sample value
-// of kind k, and may apply small random edits.
+// randomValueNearPolicyLiteral returns a request value that matches a policy or
+// narrowly misses it. It picks one of the given policy values or a built-in
+// sample value of kind k, and may apply small random edits.
 func (w Generator) randomValueNearPolicyLiteral(constants []string, k requestAttributeKind) string {
 	if len(constants) == 0 || w.chanceOneIn(5) {
 		constants = sampleValuesByKind[k]
@@ -117,8 +117,8 @@ func (w Generator) randomRequestIdentity(c *policyLiterals) string {
 	return sanitizeHeaderValue(w.randomValueNearPolicyLiteral(c.principals, kindPrincipal))
 }
 
-// methodValue returns a request method that contains only token characters (RFC
-// 9110, Section 5.6.2).
+// randomMethod returns a request method that contains only token characters
+// (RFC 9110, Section 5.6.2).
 func (w Generator) randomMethod(c *policyLiterals) string {
 	m := pickRandom(w, sampleValuesByKind[kindMethod])
 	if from := c.headers[":method"]; len(from) > 0 && !w.chanceOneIn(4) {
@@ -148,7 +148,7 @@ func sanitizeHost(s string) string {
 	}, s)
 }
 
-// hostVariant returns another spelling of the host s, which some
+// randomHostSpelling returns another spelling of the host s, which some
 // implementations treat as equivalent and others do not.
 func (w Generator) randomHostSpelling(s string) string {
 	return pickRandom(w, []string{
@@ -157,7 +157,7 @@ func (w Generator) randomHostSpelling(s string) string {
 	})
 }
 
-// requestTarget returns a random path with an optional query.
+// randomRequestTarget returns a random path with an optional query.
 func (w Generator) randomRequestTarget(c *policyLiterals) string {
 	s := pickRandom(w, sampleValuesByKind[kindPath])
 	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.chanceOneIn(5) {

@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// RawRBACSet returns a set of RBAC protobufs that no control plane would
-// generate, with any matcher in any position and with nesting. If network is
-// true, it omits HTTP matchers, which Envoy's network filter rejects.
+// RandomRBACPolicySet returns a set of RBAC protobufs that no control plane
+// would generate, with any matcher in any position and with nesting. If network
+// is true, it omits HTTP matchers, which Envoy's network filter rejects.
 func (w Generator) RandomRBACPolicySet(network bool) *pair.PolicySet {
 	s := &pair.PolicySet{IsNetworkFilter: network}
 	r := rbacGenerator{w, network}

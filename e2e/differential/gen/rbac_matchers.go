@@ -26,7 +26,7 @@ func headerValueKind(header string) requestAttributeKind {
 	return kindHeaderValue
 }
 
-// headerMatcher returns a random header matcher, which may use current or
+// randomHeaderMatcher returns a random header matcher, which may use current or
 // deprecated fields.
 func (w rbacGenerator) randomHeaderMatcher() *routev3.HeaderMatcher {
 	name := pickRandom(w.Generator, headerNames)

@@ -12,7 +12,7 @@ import (
 // it.
 func validUTF8(s string) string { return strings.ToValidUTF8(s, "") }
 
-// stringMatcher returns a random string matcher for values of kind k.
+// randomStringMatcher returns a random string matcher for values of kind k.
 func (w Generator) randomStringMatcher(k requestAttributeKind) *matcherv3.StringMatcher {
 	m := &matcherv3.StringMatcher{IgnoreCase: w.chanceOneIn(4)}
 	switch w.IntN(6) {
@@ -31,8 +31,8 @@ func (w Generator) randomStringMatcher(k requestAttributeKind) *matcherv3.String
 	return m
 }
 
-// regexMatcher returns a random regular expression matcher. It uses only syntax
-// on which RE2 and its descendant, Go's regexp, agree.
+// randomRegexMatcher returns a random regular expression matcher. It uses only
+// syntax on which RE2 and its descendant, Go's regexp, agree.
 func (w Generator) randomRegexMatcher(k requestAttributeKind) *matcherv3.RegexMatcher {
 	m := &matcherv3.RegexMatcher{Regex: w.randomRegex(k, 2)}
 	if w.chanceOneIn(8) {

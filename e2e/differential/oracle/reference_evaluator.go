@@ -37,13 +37,13 @@ const (
 	// DeviationNoCertificate treats a TLS client without a certificate as
 	// unauthenticated.
 	DeviationNoCertificate
-	// DeviationMappedAddress lets an IPv4-mapped IPv6 address, such as
+	// DeviationIPv4MappedAddress lets an IPv4-mapped IPv6 address, such as
 	// ::ffff:10.0.0.1, possibly match as the IPv4 address too. Envoy matches it
 	// only against IPv6 ranges, although the sender of x-forwarded-for can
 	// choose either form.
 	DeviationIPv4MappedAddress
-	// DeviationHostCase ignores the case of a host wherever a possible match is
-	// sufficient, even if the matcher is case-sensitive.
+	// DeviationHostCaseInsensitive ignores the case of a host wherever a
+	// possible match is sufficient, even if the matcher is case-sensitive.
 	DeviationHostCaseInsensitive
 	// DeviationForwardedAddress makes a DENY on remote_ip also match the peer's
 	// address when x-forwarded-for names another client.

@@ -44,8 +44,8 @@ type ConnSpec struct {
 	// Source and Destination are the loopback addresses of the socket. The
 	// destination port is the listener's. Both are zero for a Unix socket.
 	Source, Destination netip.Addr
-	// ProxySource and ProxyDestination are the addresses in a version 2 PROXY
-	// header. Either both or neither are set.
+	// ProxyProtocolSource and ProxyProtocolDestination are the addresses in a
+	// version 2 PROXY header. Either both or neither are set.
 	ProxyProtocolSource, ProxyProtocolDestination netip.AddrPort
 	// ServerName is the SNI of a TLS connection. ClientCert describes the
 	// client certificate, and is nil if there is none.
@@ -53,7 +53,8 @@ type ConnSpec struct {
 	ClientCert *authz.Peer
 }
 
-// HasProxyHeader reports whether the connection begins with a PROXY header.
+// HasProxyProtocolHeader reports whether the connection begins with a PROXY
+// header.
 func (c *ConnSpec) HasProxyProtocolHeader() bool { return c.ProxyProtocolSource.IsValid() }
 
 func (c *ConnSpec) String() string {

@@ -22,7 +22,8 @@ type PolicySet struct {
 	// IsNetworkFilter reports whether the filters are network filters, which do
 	// not see HTTP attributes.
 	IsNetworkFilter bool
-	// Origin describes the generator and the seed that produced the set.
+	// GeneratorAndSeed describes the generator and the seed that produced the
+	// set.
 	GeneratorAndSeed string
 }
 
@@ -93,15 +94,15 @@ type ChainOutcome struct {
 // A FilterOutcome holds the results of one filter. A result is "allowed" or
 // "denied", or empty if the filter has no rules or was not reached. A policy is
 // empty if none matched. Values that Envoy does not expose are also empty; see
-// [ChainOutcome.ClearUnobservable].
+// [ChainOutcome.ClearFieldsEnvoyOmits].
 type FilterOutcome struct {
 	MatchedPolicy, Result      string
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearUnobservable clears the parts of the outcome that a real Envoy does not
-// expose, so that outcomes can be compared. lastFilterIndex identifies the last
-// RBAC filter that ran.
+// ClearFieldsEnvoyOmits clears the parts of the outcome that a real Envoy does
+// not expose, so that outcomes can be compared. lastFilterIndex identifies the
+// last RBAC filter that ran.
 //
 // The network filter records no result for its enforced rules. An HTTP filter
 // that denies a request records its results only after it has sent the

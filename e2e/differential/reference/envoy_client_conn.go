@@ -95,7 +95,7 @@ type proxyTLV struct {
 	value   string
 }
 
-// proxyHeader returns a PROXY protocol version 2 header.
+// proxyProtocolV2Header returns a PROXY protocol version 2 header.
 func proxyProtocolV2Header(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	var body []byte
 	family := byte(0x11) // TCP over IPv4

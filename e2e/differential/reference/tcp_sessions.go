@@ -31,9 +31,9 @@ type TCPSession struct {
 	Request *pair.Request
 }
 
-// firstSourcePort is the source port in the PROXY header that selects the first
-// policy set. The source port can be used to select a policy set because no
-// policy can match on it.
+// policySetSourcePortBase is the source port in the PROXY header that selects
+// the first policy set. The source port can be used to select a policy set
+// because no policy can match on it.
 const policySetSourcePortBase = 1000
 
 // TLV types of the PROXY header, and the metadata that the listener filter

@@ -47,7 +47,7 @@ func Shrink(
 	}
 }
 
-// smallerPairs returns the variants of p with one element removed or
+// shrunkTestCases returns the variants of p with one element removed or
 // simplified, largest changes first.
 func shrunkTestCases(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
@@ -106,9 +106,9 @@ func shrunkRBACVariants(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	return out
 }
 
-// smallerLists returns the variants of list in which one element is removed, or
-// is replaced by a simpler element that the function smaller returns. No
-// variant is empty, because the API does not allow that.
+// shrunkListVariants returns the variants of list in which one element is
+// removed, or is replaced by a simpler element that the function smaller
+// returns. No variant is empty, because the API does not allow that.
 func shrunkListVariants[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {

@@ -64,7 +64,7 @@ func startPod(t *testing.T, s *sidebyside.ProxySide, addr string) *podProcess {
 	return &podProcess{netip.MustParseAddr(addr), cmd}
 }
 
-// servePod is the main function of a pod process.
+// runPodProcess is the main function of a pod process.
 func runPodProcess() error {
 	var o podConfig
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
@@ -91,7 +91,8 @@ func runPodProcess() error {
 	return errors.New("the listener is closed")
 }
 
-// serveOK is the pod's application. It responds to every request on c with 200.
+// serveOKResponses is the pod's application. It responds to every request on c
+// with 200.
 func serveOKResponses(c *sidebyside.Conn) {
 	c.ServeHTTP1(func(*http.Request) bool {
 		_, err := io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")

@@ -59,8 +59,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// runInNamespace obtains the proxy binaries, which may require a download, and
-// then reruns the tests in a new network namespace.
+// rerunTestsInNetns obtains the proxy binaries, which may require a download,
+// and then reruns the tests in a new network namespace.
 func rerunTestsInNetns() error {
 	if os.Geteuid() != 0 {
 		const reason = "NOT RUN: making a network namespace needs root"
@@ -211,8 +211,9 @@ func newOpenLoopClients(s *sidebyside.ProxySide) *openLoopClients {
 	return l
 }
 
-// measureSlowFraction sends 200 requests per second for the given duration. It
-// returns the fraction of requests that failed or took more than a second.
+// measureSlowRequestFraction sends 200 requests per second for the given
+// duration. It returns the fraction of requests that failed or took more than a
+// second.
 func (l *openLoopClients) measureSlowRequestFraction(duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
 	n := int(duration / every)

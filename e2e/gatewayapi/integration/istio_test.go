@@ -28,7 +28,7 @@ var (
 		"the folder that gets what became of each test; empty: the run fails if one does")
 )
 
-// testBinaryEnv is the environment variable that passes the path of Istio's
+// testBinaryEnvVar is the environment variable that passes the path of Istio's
 // compiled tests to the process inside the lab.
 const testBinaryEnvVar = "GOWAYPOINT_ISTIO_TESTS"
 
@@ -74,8 +74,8 @@ func compileIstioTests(dir string) error {
 	return cmd.Run()
 }
 
-// installValues holds the Istio installation values (key=value settings) that
-// Istio's own test runs use. It is limited to the values that affect the
+// istioInstallValues holds the Istio installation values (key=value settings)
+// that Istio's own test runs use. It is limited to the values that affect the
 // ambient integration tests.
 var istioInstallValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].key=istio.io/test-exclude-namespace",

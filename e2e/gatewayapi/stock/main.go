@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-// stockEnvoyPath is the path of the stock Envoy binary in the lab's proxy
+// stockEnvoyBinaryPath is the path of the stock Envoy binary in the lab's proxy
 // image.
 const stockEnvoyBinaryPath = "/usr/local/bin/stock-envoy"
 

@@ -83,8 +83,8 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 	return b.String(), err
 }
 
-// profileRows returns one table row per conformance profile, with the number of
-// tests that each proxy passes.
+// conformanceProfileRows returns one table row per conformance profile, with
+// the number of tests that each proxy passes.
 func conformanceProfileRows(ours, envoy *proxyResults) (rows []string) {
 	for _, p := range ours.ProfileReports {
 		row := p.Name
@@ -111,8 +111,8 @@ func formatPassCount(s *confv1.Status) string {
 	return fmt.Sprintf("%d of %d", s.Passed, s.Passed+s.Failed+s.Skipped)
 }
 
-// testRows returns one table row per test, with its description and its outcome
-// for each proxy.
+// testOutcomeRows returns one table row per test, with its description and its
+// outcome for each proxy.
 func testOutcomeRows(ours, envoy *proxyResults) (rows []string) {
 	for _, t := range meshtests.MeshConformanceTests {
 		if outcome, ok := ours.outcomeByTest[t.ShortName]; ok {

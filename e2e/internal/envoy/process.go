@@ -22,7 +22,8 @@ type Config struct {
 	// Bootstrap is the bootstrap configuration in JSON. If it has no "admin"
 	// field, the admin server listens on a free port of 127.0.0.1.
 	Bootstrap []byte
-	// Runtime holds the values of a static Envoy runtime layer. It may be nil.
+	// RuntimeValues holds the values of a static Envoy runtime layer. It may be
+	// nil.
 	RuntimeValues map[string]any
 	// Binary is the path of the Envoy binary. The default is the result of the
 	// function [Binary].
@@ -35,8 +36,8 @@ type Config struct {
 	// ComponentLogLevel optionally overrides the level of individual loggers,
 	// as in "misc:error".
 	ComponentLogLevel string
-	// Dir is the directory for the bootstrap file and the log. The default is a
-	// temporary directory, which [Process.Stop] removes.
+	// WorkDir is the directory for the bootstrap file and the log. The default
+	// is a temporary directory, which [Process.Stop] removes.
 	WorkDir string
 	// StartCommand starts the Envoy command. Set it to pin the process to
 	// specific CPUs. The default is (*exec.Cmd).Start.
@@ -126,8 +127,8 @@ func (p *Process) start(c Config) error {
 	return nil
 }
 
-// completeBootstrap returns c.Bootstrap with the runtime values added, and with
-// an admin server if it has none.
+// bootstrapWithAdminAndRuntime returns c.Bootstrap with the runtime values
+// added, and with an admin server if it has none.
 func bootstrapWithAdminAndRuntime(c Config) ([]byte, error) {
 	var b map[string]any
 	if err := json.Unmarshal(c.Bootstrap, &b); err != nil {

@@ -55,10 +55,11 @@ const (
 
 // A Conn is an HBONE connection.
 type Conn struct {
-	// HeadersDelay delays the HEADERS frames of new tunnels, as on a busy node.
-	// PINGs are still acknowledged in the meantime, as in Rust's h2. This
+	// HeadersFrameDelay delays the HEADERS frames of new tunnels, as on a busy
+	// node. PINGs are still acknowledged in the meantime, as in Rust's h2. This
 	// exposes a proxy that treats a PING acknowledgment as proof that no new
-	// stream is in flight. Set HeadersDelay before opening the first tunnel.
+	// stream is in flight. Set HeadersFrameDelay before opening the first
+	// tunnel.
 	HeadersFrameDelay time.Duration
 
 	netConn       net.Conn
@@ -71,7 +72,7 @@ type Conn struct {
 	mu                   sync.Mutex
 	sendStateChanged     sync.Cond // signals changes to outBuf or send windows
 	outBuf               []byte
-	delayedHeadersFrames []byte // see HeadersDelay
+	delayedHeadersFrames []byte // see HeadersFrameDelay
 	streams              map[uint32]*Stream
 	nextStreamID         uint32
 	goAwayReceived       bool
@@ -89,8 +90,8 @@ type receiveWindow struct {
 	unacknowledgedReadBytes int64 // bytes read but not yet credited
 }
 
-// consume records that n more bytes have been read. It returns the increment to
-// send in a WINDOW_UPDATE, or 0 if none is due yet.
+// recordBytesRead records that n more bytes have been read. It returns the
+// increment to send in a WINDOW_UPDATE, or 0 if none is due yet.
 func (c *receiveWindow) recordBytesRead(n int64) uint32 {
 	if c.unacknowledgedReadBytes += n; c.unacknowledgedReadBytes == 0 ||
 		c.unacknowledgedReadBytes < c.availableBytes/2 {

@@ -38,7 +38,7 @@ type ResetError struct{ Code http2.ErrCode }
 func (e *ResetError) Error() string { return "reset by the other side: " + e.Code.String() }
 
 // ErrConnFull is returned by [Conn.Connect] and [Conn.Open] if the connection
-// already has [MaxTunnels] tunnels or has received a GOAWAY frame.
+// already has [MaxTunnelsPerConn] tunnels or has received a GOAWAY frame.
 var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 
 // newStream creates a stream with the given ID and registers it. The caller
@@ -101,7 +101,7 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 }
 
 // flushDelayedHeaders moves the HEADERS frames that were delayed by
-// [Conn.HeadersDelay] to the output buffer.
+// [Conn.HeadersFrameDelay] to the output buffer.
 func (c *Conn) flushDelayedHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

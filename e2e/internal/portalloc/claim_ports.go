@@ -19,8 +19,8 @@ import (
 	"testing"
 )
 
-// portClaims holds the sockets that reserve ports for this process. Keeping
-// them referenced prevents the garbage collector from closing them.
+// portReservationSockets holds the sockets that reserve ports for this process.
+// Keeping them referenced prevents the garbage collector from closing them.
 var portReservationSockets sync.Map
 
 // ClaimPorts returns n distinct ports that are unused on every address. They

@@ -5,7 +5,7 @@
 //
 //	Envoy     the stock binary, with a static bootstrap
 //	Waypoint  gowaypoint, configured over delta ADS
-//	NetHTTP   a baseline built from net/http, x/net/http2 and ReverseProxy
+//	NetHTTPBaseline   a baseline built from net/http, x/net/http2 and ReverseProxy
 //
 // All three get the same [testmesh.Config] and must respond identically to the
 // same requests. Each measurement begins by checking that.

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// NetHTTP returns the [ProxyKind] for a baseline proxy written with the
+// NetHTTPBaseline returns the [ProxyKind] for a baseline proxy written with the
 // standard library. The binary must be built from bench/cmd/nethttp. The
 // baseline supports one policy, one service and no telemetry.
 func NetHTTPBaseline(binary string) ProxyKind {

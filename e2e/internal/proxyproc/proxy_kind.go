@@ -60,7 +60,7 @@ type Proxy interface {
 	Stop() error
 }
 
-// A Terminator is a [Proxy] that supports graceful shutdown.
+// A GracefulTerminator is a [Proxy] that supports graceful shutdown.
 type GracefulTerminator interface {
 	// Terminate sends SIGTERM, as Kubernetes does, and waits for the process to
 	// exit. It returns an error unless the process exits cleanly. The caller
@@ -96,8 +96,9 @@ type ProxyKind struct {
 	// SupportsXDS reports whether the proxy can use [ProxySetup.ControlPlane].
 	// IsStockEnvoy reports whether it lacks Istio's extensions.
 	SupportsXDS, IsStockEnvoy bool
-	// CheckSetup returns the reason why the subject does not support a setup,
-	// or "" if it does. If CheckSetup is nil, all setups are supported.
+	// UnsupportedSetupReason returns the reason why the subject does not
+	// support a setup, or "" if it does. If UnsupportedSetupReason is nil, all
+	// setups are supported.
 	UnsupportedSetupReason func(ProxySetup) string
 }
 

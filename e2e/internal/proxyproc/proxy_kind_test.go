@@ -193,8 +193,8 @@ func (p *testProxy) sendHTTP2(target load.Target, messages ...*load.HTTP2Request
 	})
 }
 
-// checkBackendRequests verifies that the backend received exactly want requests
-// and that none was unexpected.
+// checkBackendRequestCount verifies that the backend received exactly want
+// requests and that none was unexpected.
 func (p *testProxy) checkBackendRequestCount(want int64) {
 	p.t.Helper()
 	if err := p.backend.Err(); err != nil {

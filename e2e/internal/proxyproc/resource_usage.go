@@ -115,8 +115,8 @@ func MemoryOf(pid int) (MemoryUsage, error) {
 	return m, nil
 }
 
-// ResetPeakMemory resets [MemoryUsage.Peak] of process pid to its current
-// resident size.
+// ResetPeakMemory resets [MemoryUsage.PeakResidentBytes] of process pid to its
+// current resident size.
 func ResetPeakMemory(pid int) error {
 	// 5 resets VmHWM; see proc(5).
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)

@@ -29,7 +29,8 @@ func (s *ProxySide) Client() *Client {
 	c.pool.Dial = func() (net.Conn, error) {
 		conn, err := d.Dial("tcp", s.config.HBONEAddress())
 		if err == nil {
-			c.lastLocalPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port)) // a port fits in int32
+			// A port fits in int32.
+			c.lastLocalPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port))
 		}
 		return conn, err
 	}

@@ -70,8 +70,9 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 	}
 }
 
-// ConnectionManager returns the HTTP connection manager in r that handles the
-// service's requests, after removing its tracing and access log settings.
+// ServiceConnectionManager returns the HTTP connection manager in r that
+// handles the service's requests, after removing its tracing and access log
+// settings.
 func ServiceConnectionManager(r *testmesh.Resources) map[string]any {
 	i := slices.IndexFunc(r.Listeners, func(l jsonObject) bool { return l["name"] == "main_internal" })
 	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(jsonObject)["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
@@ -84,15 +85,16 @@ func ServiceConnectionManager(r *testmesh.Resources) map[string]any {
 // through one proxy, such as the response's status and body.
 type RequestOutcome struct {
 	CaseName, Request string
-	// Values holds the values to compare, under keys such as "status", "body"
-	// or a header name.
+	// ObservedValues holds the values to compare, under keys such as "status",
+	// "body" or a header name.
 	ObservedValues map[string]string
 }
 
-// Compare fails the test if Envoy and gowaypoint have different outcomes for
-// the same request. It also compares the proxies' stats counters whose names
-// contain one of counterSubstrings. It tolerates the differences that are
-// listed in the named file, in the format described at [ExpectedDifferences].
+// CompareOutcomes fails the test if Envoy and gowaypoint have different
+// outcomes for the same request. It also compares the proxies' stats counters
+// whose names contain one of counterSubstrings. It tolerates the differences
+// that are listed in the named file, in the format described at
+// [ExpectedDifferences].
 func (l *Lab) CompareOutcomes(
 	t testing.TB, outcomes map[*ProxySide][]RequestOutcome, counterSubstrings []string, file string,
 ) {

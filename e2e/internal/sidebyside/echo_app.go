@@ -27,7 +27,7 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// Echo serves HTTP on the tunnel c and responds with a description of each
+// ServeEcho serves HTTP on the tunnel c and responds with a description of each
 // request that it receives. Use it as [Options.ServeTunnel].
 func ServeEcho(_ *ProxySide, c *Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
@@ -43,8 +43,8 @@ func ServeEcho(_ *ProxySide, c *Conn) {
 }
 
 // SendRequest sends a request to host and returns the response's status,
-// headers and body, or the error, for use as [RequestOutcome.Values]. The
-// request has the form "header=value ... METHOD /path body", where "+" in a
+// headers and body, or the error, for use as [RequestOutcome.ObservedValues].
+// The request has the form "header=value ... METHOD /path body", where "+" in a
 // header value represents a space.
 func SendRequest(client *http.Client, host, request string) map[string]string {
 	method, path, body := http.MethodGet, "", ""

@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// EDSCluster returns a cluster whose endpoints [Side.SetEndpoints] can replace.
-// Call it from [Options.EditResources]. The argument localities holds the
-// initial LocalityLbEndpoints.
+// EDSCluster returns a cluster whose endpoints [ProxySide.SetEndpoints] can
+// replace. Call it from [Options.EditResources]. The argument localities holds
+// the initial LocalityLbEndpoints.
 func (s *ProxySide) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
 	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.
@@ -47,8 +47,8 @@ func loadAssignment(name string, localities []any) jsonObject {
 	}
 }
 
-// writeEndpoints replaces a cluster's endpoint file and returns its path. Envoy
-// only notices a rename.
+// writeEndpointsFile replaces a cluster's endpoint file and returns its path.
+// Envoy only notices a rename.
 func (s *ProxySide) writeEndpointsFile(name string, localities []any) string {
 	s.t.Helper()
 	text, err := json.Marshal(jsonObject{"resources": []any{loadAssignment(name, localities)}})

@@ -22,8 +22,8 @@ type Pod struct {
 	proxySide   *ProxySide
 	serveTunnel func(*ProxySide, *Conn)
 
-	// RejectStatus, if not zero, makes the pod reject CONNECT requests with
-	// this status instead of accepting them.
+	// ConnectRejectStatus, if not zero, makes the pod reject CONNECT requests
+	// with this status instead of accepting them.
 	ConnectRejectStatus atomic.Int32
 }
 

@@ -42,8 +42,8 @@ type Options struct {
 	EnvoyRuntime map[string]any
 }
 
-// A Side is one of the two compared proxies, Envoy or gowaypoint, together with
-// its client and destination pod.
+// A ProxySide is one of the two compared proxies, Envoy or gowaypoint, together
+// with its client and destination pod.
 type ProxySide struct {
 	// Name is "Envoy" or "ours".
 	Name                  string
@@ -144,9 +144,9 @@ func Start(t testing.TB, o Options) *Lab {
 	return lab
 }
 
-// PodTLS returns a TLS configuration for a non-HBONE server in the destination
-// pod. The server presents the pod's certificate, and its clients are expected
-// to present the proxy's certificate.
+// PodTLSConfig returns a TLS configuration for a non-HBONE server in the
+// destination pod. The server presents the pod's certificate, and its clients
+// are expected to present the proxy's certificate.
 func (s *ProxySide) PodTLSConfig() *tls.Config {
 	c := s.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
@@ -167,8 +167,8 @@ func (l *Lab) ForEachSideParallel(f func(*ProxySide)) {
 	wg.Wait()
 }
 
-// addr returns the IP address in this side's /24 loopback network whose last
-// octet is host.
+// loopbackAddr returns the IP address in this side's /24 loopback network whose
+// last octet is host.
 func (s *ProxySide) loopbackAddr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.LoopbackNetworkPrefix, host))
 }
@@ -250,9 +250,9 @@ func WaypointBinary(t testing.TB) string {
 // auxiliary server such as a trace collector.
 func (s *ProxySide) Listen() net.Listener { return s.ListenOnPodPort(0) }
 
-// ListenOn listens on the given port at the destination pod's address. Unlike
-// [Side.Listen], it lets the Envoy side and the gowaypoint side use the same
-// port.
+// ListenOnPodPort listens on the given port at the destination pod's address.
+// Unlike [ProxySide.Listen], it lets the Envoy side and the gowaypoint side use
+// the same port.
 func (s *ProxySide) ListenOnPodPort(port int) net.Listener {
 	s.t.Helper()
 	// A port fits in uint16.

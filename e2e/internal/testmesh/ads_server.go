@@ -74,8 +74,8 @@ type ControlPlane struct {
 	// NACKs receives the type URL and the error message of each NACK from a
 	// proxy. A NACK is dropped if the channel is full.
 	NACKs chan string
-	// unackedCount is the number of responses that have been neither ACKed nor
-	// NACKed.
+	// unackedResponseCount is the number of responses that have been neither
+	// ACKed nor NACKed.
 	unackedResponseCount atomic.Int64
 }
 
@@ -247,11 +247,11 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	}
 }
 
-// Replace replaces all of the control plane's xDS resources with the given
-// ones, and pushes the differences to the connected proxies. Changed resources
-// are sent in the given order, and removals are sent last. Like istiod, Replace
-// resends the endpoints of a changed cluster, because Envoy keeps using the old
-// cluster until it receives them.
+// ReplaceResources replaces all of the control plane's xDS resources with the
+// given ones, and pushes the differences to the connected proxies. Changed
+// resources are sent in the given order, and removals are sent last. Like
+// istiod, Replace resends the endpoints of a changed cluster, because Envoy
+// keeps using the old cluster until it receives them.
 func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}

@@ -10,11 +10,11 @@ import (
 // requests from the client "default/client" with one method, and deny requests
 // with any other method.
 type Policy struct {
-	// Method is the allowed method. The default is GET.
+	// AllowedMethod is the allowed method. The default is GET.
 	AllowedMethod string
-	// Count is the number of policies; zero means one. Only the last policy
-	// matches. The earlier ones name other paths and, with MatchPrincipal,
-	// other clients.
+	// PolicyCount is the number of policies; zero means one. Only the last
+	// policy matches. The earlier ones name other paths and, with
+	// MatchPrincipal, other clients.
 	PolicyCount int
 	// UsePathTemplates gives the non-matching policies path templates that
 	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
@@ -31,8 +31,8 @@ const ClientSPIFFE = "spiffe://cluster.local/ns/default/sa/client"
 
 type jsonObject = map[string]any
 
-// httpRules returns, as JSON, the RBAC rules that istiod generates from p for
-// an HTTP port. There is one RBAC policy per rule, whose permissions and
+// httpRBACRules returns, as JSON, the RBAC rules that istiod generates from p
+// for an HTTP port. There is one RBAC policy per rule, whose permissions and
 // principals are each an AND of ORs.
 func (p Policy) httpRBACRules() ([]byte, error) {
 	return p.encodeRBACRules(func(i int, last bool) []any {
@@ -51,9 +51,9 @@ func (p Policy) httpRBACRules() ([]byte, error) {
 	})
 }
 
-// tcpRules returns, as JSON, the RBAC rules for a TCP port. Rules on methods or
-// paths are omitted for TCP, so all clients are denied unless MatchPrincipal is
-// set.
+// tcpRBACRules returns, as JSON, the RBAC rules for a TCP port. Rules on
+// methods or paths are omitted for TCP, so all clients are denied unless
+// MatchPrincipal is set.
 func (p Policy) tcpRBACRules() ([]byte, error) {
 	if !p.MatchPrincipal {
 		return []byte("{}"), nil

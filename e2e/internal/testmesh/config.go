@@ -83,7 +83,7 @@ func (r *Resources) ForEachJSONObject(f func(o map[string]any)) {
 	walkJSONObjects(r.Clusters, f)
 }
 
-// AddFilter inserts an HTTP filter into the service's filter chain. The
+// InsertHTTPFilter inserts an HTTP filter into the service's filter chain. The
 // argument before names the existing filter that the new one precedes.
 func (r *Resources) InsertHTTPFilter(before string, filter map[string]any) {
 	r.ForEachJSONObject(func(o jsonObject) {
@@ -105,7 +105,7 @@ func (r *Resources) AddGRPCCluster(name string, at netip.AddrPort) {
 	r.Clusters = append(r.Clusters, c)
 }
 
-// walkObjects calls f for every JSON object in v, parents first.
+// walkJSONObjects calls f for every JSON object in v, parents first.
 func walkJSONObjects(v any, f func(jsonObject)) {
 	switch v := v.(type) {
 	case jsonObject:

@@ -24,12 +24,12 @@ import (
 // in e2e/fake compares the result with the output of a real istiod.
 type ManyServicesConfig struct {
 	Config
-	// Count is the number of services, at most [MaxServices].
+	// ServiceCount is the number of services, at most [MaxServices].
 	ServiceCount int
 	// PodAddr returns the address of a service's only pod.
 	PodAddr func(service int) netip.Addr
-	// StockEnvoy omits the extensions that a stock Envoy does not support; see
-	// [EnvoyBootstrap].
+	// ForStockEnvoy omits the extensions that a stock Envoy does not support;
+	// see [EnvoyBootstrap].
 	ForStockEnvoy bool
 }
 
@@ -230,11 +230,11 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 	return startControlPlane(append(all, workloadResources(others)...))
 }
 
-// PrepareServiceAddition returns the resources that istiod pushes when service
-// i is added to services 0 through i-1: the clusters of all services, all of
-// main_internal, and the new pod's workload. The new endpoints are not part of
-// the push. PrepareServiceAddition stores them in p, where the proxy subscribes
-// to them.
+// ResourcesForAddedService returns the resources that istiod pushes when
+// service i is added to services 0 through i-1: the clusters of all services,
+// all of main_internal, and the new pod's workload. The new endpoints are not
+// part of the push. ResourcesForAddedService stores them in p, where the proxy
+// subscribes to them.
 func (m *ServiceResources) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 	e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
 	if err != nil {

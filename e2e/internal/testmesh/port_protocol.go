@@ -23,7 +23,7 @@ const (
 	HTTP2
 	// TCP is a port without HTTP. Its filter chain has a network RBAC filter
 	// and a TCP proxy (testdata/tcp-chain.json). A policy can match only the
-	// client's identity, so [Policy.Method] has no effect.
+	// client's identity, so [Policy.AllowedMethod] has no effect.
 	TCP
 )
 
@@ -37,7 +37,7 @@ func (p PortProtocol) withProtocolInNames(resources string) string {
 	return resources
 }
 
-// applyProtocol converts r from the resources that istiod sends for an HTTP
+// applyToResources converts r from the resources that istiod sends for an HTTP
 // port to those that it sends for protocol p.
 func (p PortProtocol) applyToResources(r *Resources, policy Policy) error {
 	switch p {

@@ -17,17 +17,18 @@ import (
 //go:embed testdata/telemetry.json
 var telemetryTemplate string
 
-// CollectorPort is the port of the Zipkin collector.
+// ZipkinCollectorPort is the port of the Zipkin collector.
 const ZipkinCollectorPort = 9411
 
 // Telemetry describes the settings of the mesh's Telemetry resources and
 // MeshConfig. The zero value enables only metrics.
 type Telemetry struct {
-	// AccessLog makes the proxy write a line for each request to standard
+	// EnableAccessLog makes the proxy write a line for each request to standard
 	// output, in Istio's default format.
 	EnableAccessLog bool
-	// Collector is the address of a Zipkin collector that receives spans as
-	// JSON on CollectorPort. If it is the zero Addr, no tracer is configured.
+	// ZipkinCollectorAddr is the address of a Zipkin collector that receives
+	// spans as JSON on ZipkinCollectorPort. If it is the zero Addr, no tracer
+	// is configured.
 	ZipkinCollectorAddr netip.Addr
 	// SamplePercent is the percentage of requests that are traced. Zero means
 	// all requests.

@@ -38,8 +38,8 @@ type Config struct {
 	Namespace, Pod, ServiceAccount, Node string
 	IP                                   netip.Addr // the pod's address
 	Network                              string     // empty in a single-network mesh
-	// Istiod is the address of the control plane, which must provide at least a
-	// CA. Its certificate must be valid for istiod.istio-system.svc.
+	// IstiodAddr is the address of the control plane, which must provide at
+	// least a CA. Its certificate must be valid for istiod.istio-system.svc.
 	IstiodAddr          netip.AddrPort
 	RootPEM             []byte // the mesh's root certificate
 	ServiceAccountToken string // service account token for audience istio-ca
@@ -177,8 +177,8 @@ func (p *Process) httpGet(ctx context.Context, url string) ([]byte, error) {
 	return text, errors.Join(err, resp.Body.Close())
 }
 
-// openedMetricPattern matches ztunnel's metric for accepted HBONE connections
-// and captures the client's identity.
+// connectionsOpenedMetricPattern matches ztunnel's metric for accepted HBONE
+// connections and captures the client's identity.
 var connectionsOpenedMetricPattern = regexp.MustCompile(
 	`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
 
@@ -197,9 +197,9 @@ func (p *Process) PeerIdentities() ([]string, error) {
 	return slices.Compact(ids), nil
 }
 
-// ztunnelMark marks all packets that ztunnel sends, and inboundMark marks the
-// connections that it has accepted for the pod. The iptables rules use these
-// marks to distinguish such traffic from the traffic to redirect.
+// ztunnelPacketMark marks all packets that ztunnel sends, and inboundConnMark
+// marks the connections that it has accepted for the pod. The iptables rules
+// use these marks to distinguish such traffic from the traffic to redirect.
 const (
 	ztunnelPacketMark   = 0x539
 	inboundConnMark     = 0x111

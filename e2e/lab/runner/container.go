@@ -74,9 +74,9 @@ func (c *container) supervise(ctx context.Context) {
 }
 
 // pullImage simulates the image pull and reports whether the container may
-// start. It waits for the image's PullTime. For an unknown image, it reports
-// ErrImagePull and then ImagePullBackOff until the pod is deleted, as a kubelet
-// does.
+// start. It waits for the image's PullDuration. For an unknown image, it
+// reports ErrImagePull and then ImagePullBackOff until the pod is deleted, as a
+// kubelet does.
 func (c *container) pullImage(ctx context.Context) bool {
 	wait := func(done <-chan time.Time) bool {
 		select {
@@ -106,7 +106,7 @@ func (c *container) pullImage(ctx context.Context) bool {
 	return false
 }
 
-// runOnce starts the container's process and returns its exit code when it
+// runUntilExit starts the container's process and returns its exit code when it
 // exits. It terminates the process if the pod is stopped or a startup or
 // liveness probe fails.
 func (c *container) runUntilExit(ctx context.Context) (code int, err error) {

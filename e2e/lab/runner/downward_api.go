@@ -59,7 +59,7 @@ func (f downwardAPI) resolveFieldRef(path string) (string, error) {
 	return "", fmt.Errorf("fieldRef %q is not known to the pod runner", path)
 }
 
-// parseSubscript returns name if path has the form field['name'].
+// parseFieldPathSubscript returns name if path has the form field['name'].
 func parseFieldPathSubscript(path, field string) (name string, ok bool) {
 	rest, ok := strings.CutPrefix(path, field+"['")
 	if !ok {

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// mirrorAnnotation marks a pod whose process the runner neither starts nor
+// mirrorPodAnnotation marks a pod whose process the runner neither starts nor
 // stops. The runner only reports the pod's status, with the node's address. A
 // kubelet represents its static pods in the same way.
 const mirrorPodAnnotation = corev1.MirrorPodAnnotationKey
@@ -27,11 +27,11 @@ const mirrorPodAnnotation = corev1.MirrorPodAnnotationKey
 // local processes. Set the exported fields and then call Run once.
 type Runner struct {
 	Client kubernetes.Interface
-	// Node is the name of the node. Every unscheduled pod is bound to it.
+	// NodeName is the name of the node. Every unscheduled pod is bound to it.
 	NodeName string
 	Network  *Network
-	// Dir is the directory for root file systems, volumes and logs. It must be
-	// on a file system that supports bind mounts.
+	// StateDir is the directory for root file systems, volumes and logs. It
+	// must be on a file system that supports bind mounts.
 	StateDir string
 	// Images holds the available images, keyed by the exact value of a
 	// container's image field.
@@ -41,20 +41,20 @@ type Runner struct {
 	// Nameserver is the DNS server for pods, which get the same search domains
 	// as from a kubelet. If it is the zero value, pods have no DNS.
 	Nameserver netip.Addr
-	// Env holds environment variables for all containers, such as those with
-	// which a kubelet announces the API server's address.
+	// ContainerEnv holds environment variables for all containers, such as
+	// those with which a kubelet announces the API server's address.
 	ContainerEnv []string
-	// AttachPod, if non-nil, does the work of a CNI plugin and a node proxy. It
-	// is called after a pod has its network and before its containers start,
-	// and is retried until it succeeds. The returned detach function is called
-	// after the containers have exited.
+	// AttachPodNetwork, if non-nil, does the work of a CNI plugin and a node
+	// proxy. It is called after a pod has its network and before its containers
+	// start, and is retried until it succeeds. The returned detach function is
+	// called after the containers have exited.
 	AttachPodNetwork func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
 	Logf             func(format string, args ...any)
 
 	mu   sync.Mutex
 	pods map[types.UID]*pod
-	// lastExits holds the last exit of each pod's first container, keyed by
-	// namespace/name.
+	// lastContainerExitByPod holds the last exit of each pod's first container,
+	// keyed by namespace/name.
 	lastContainerExitByPod map[string]ContainerExit
 	wg                     sync.WaitGroup
 }
@@ -97,8 +97,9 @@ func (r *Runner) Run(ctx context.Context) error {
 	return nil
 }
 
-// LastExit returns the last exit of a pod's first container, even if the pod
-// has been deleted. It returns false if that container has never exited.
+// LastContainerExit returns the last exit of a pod's first container, even if
+// the pod has been deleted. It returns false if that container has never
+// exited.
 func (r *Runner) LastContainerExit(namespace, name string) (ContainerExit, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -252,7 +253,7 @@ func (r *Runner) openLog(namespace, name string) (*os.File, error) {
 	return os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 }
 
-// image returns the entry in r.Images for name.
+// lookupImage returns the entry in r.Images for name.
 func (r *Runner) lookupImage(name string) (Image, error) {
 	image, ok := r.Images[name]
 	if !ok {

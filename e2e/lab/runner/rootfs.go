@@ -13,16 +13,16 @@ import (
 
 // An Image describes the local substitute for a container image.
 type Image struct {
-	// Files maps absolute paths in the image to files on this machine. The
-	// image contains no other files, so a program must be static or have its
-	// libraries listed here.
+	// HostFileByImagePath maps absolute paths in the image to files on this
+	// machine. The image contains no other files, so a program must be static
+	// or have its libraries listed here.
 	HostFileByImagePath map[string]string
 	// Entrypoint and Env have the same meaning as in an image's configuration.
 	// The container's command and env override them. The first element of
 	// Entrypoint must be an absolute path.
 	Entrypoint []string
 	Env        []string
-	// PullTime is how long each pod stays in ContainerCreating before it
+	// PullDuration is how long each pod stays in ContainerCreating before it
 	// starts.
 	PullDuration time.Duration
 }
@@ -34,9 +34,9 @@ const defaultPathEnv = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/
 // into each root directory.
 var bindMountedDevices = []string{"null", "zero", "full", "random", "urandom"}
 
-// mountRoot builds the root directory of container c at dir. It contains the
+// mountRootFS builds the root directory of container c at dir. It contains the
 // image's files, /dev, /proc, the name resolution files, and the container's
-// volume mounts. Call unmountRoot to undo it.
+// volume mounts. Call unmountRootFS to undo it.
 func mountRootFS(
 	dir string, image Image, c *corev1.Container, volumes map[string]string, hosts, resolvConf string,
 ) error {
@@ -101,8 +101,8 @@ func mountRootFS(
 	return nil
 }
 
-// unmountRoot removes the root directory that mountRoot built. It detaches all
-// mounts together, even if a process still has files open in them.
+// unmountRootFS removes the root directory that mountRootFS built. It detaches
+// all mounts together, even if a process still has files open in them.
 func unmountRootFS(dir string) error {
 	err := unix.Unmount(dir, unix.MNT_DETACH)
 	// Ignore if not mounted or never created.

@@ -23,8 +23,8 @@ type volumeFiles map[string][]byte
 type volumeSource struct {
 	client  kubernetes.Interface
 	podInfo downwardAPI
-	// tokens caches service account tokens by audience, because a volume is
-	// refreshed every few seconds while a token is valid for hours.
+	// tokenByAudience caches service account tokens by audience, because a
+	// volume is refreshed every few seconds while a token is valid for hours.
 	tokenByAudience map[string][]byte
 }
 
@@ -105,8 +105,8 @@ func ignoreMissingIfOptional(err error, optional *bool) error {
 	return err
 }
 
-// selectKeys returns the keys listed in items under their listed paths, or all
-// keys if items is empty.
+// selectVolumeFilesByKey returns the keys listed in items under their listed
+// paths, or all keys if items is empty.
 func selectVolumeFilesByKey(
 	all volumeFiles, items []corev1.KeyToPath, objectName string, optional *bool,
 ) (volumeFiles, error) {
@@ -139,9 +139,9 @@ func (s *volumeSource) downwardAPIFiles(items []corev1.DownwardAPIVolumeFile) (v
 	return all, nil
 }
 
-// token returns a service account token that is bound to the pod, requesting
-// one per audience. A kubelet would renew it at 80% of its lifetime, but the 12
-// hours that a waypoint requests are longer than any test.
+// serviceAccountToken returns a service account token that is bound to the pod,
+// requesting one per audience. A kubelet would renew it at 80% of its lifetime,
+// but the 12 hours that a waypoint requests are longer than any test.
 func (s *volumeSource) serviceAccountToken(
 	ctx context.Context, p *corev1.ServiceAccountTokenProjection,
 ) ([]byte, error) {

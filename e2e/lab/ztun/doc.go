@@ -2,8 +2,9 @@
 // of the node proxy to send traffic through a waypoint and to receive the
 // traffic that the waypoint forwards.
 //
-//   - [CA.Fetch] gets a workload certificate from istiod as any proxy does, by
-//     sending a CSR and a service account token to IstioCertificateService.
+//   - [CA.FetchIdentity] gets a workload certificate from istiod as any proxy
+//     does, by sending a CSR and a service account token to
+//     IstioCertificateService.
 //   - [Server] is the destination side. It terminates HBONE (HTTP/2 CONNECT
 //     over TLS 1.3 with the workload's certificate) for one pod and connects to
 //     the application if the workload's L4 policies allow the client. [Inbound]

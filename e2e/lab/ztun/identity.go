@@ -37,9 +37,9 @@ type CA struct {
 	ClusterID  string // istiod's name for this cluster
 }
 
-// Fetch requests a workload certificate from istiod for the SPIFFE ID spiffe,
-// with the given validity period. The token must belong to the service account
-// in that ID and have the audience istio-ca.
+// FetchIdentity requests a workload certificate from istiod for the SPIFFE ID
+// spiffe, with the given validity period. The token must belong to the service
+// account in that ID and have the audience istio-ca.
 func (ca CA) FetchIdentity(ctx context.Context, spiffe, token string, validity time.Duration) (*Identity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -135,8 +135,8 @@ func spiffeIDOf(c *x509.Certificate) string {
 	return c.URIs[0].String()
 }
 
-// peerOf returns the SPIFFE ID and the leaf certificate of the peer of an HBONE
-// connection.
+// peerIdentityAndCert returns the SPIFFE ID and the leaf certificate of the
+// peer of an HBONE connection.
 func peerIdentityAndCert(conn net.Conn) (string, *x509.Certificate) {
 	secured, ok := conn.(*tls.Conn)
 	if !ok || len(secured.ConnectionState().PeerCertificates) == 0 {

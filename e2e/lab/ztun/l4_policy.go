@@ -24,7 +24,7 @@ type ConnAttributes struct {
 	Destination netip.AddrPort
 }
 
-// An admittedConn is an open connection that the policies allowed. It is
+// An authorizedConn is an open connection that the policies allowed. It is
 // rechecked after every configuration change.
 type authorizedConn struct {
 	ConnAttributes
@@ -53,8 +53,8 @@ func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release
 	}, nil
 }
 
-// recheckAdmittedConns terminates the admitted connections that the policies no
-// longer allow. The caller must hold d.mu.
+// closeNewlyDeniedConns terminates the admitted connections that the policies
+// no longer allow. The caller must hold d.mu.
 func (d *MeshConfigStore) closeNewlyDeniedConns() {
 	for a := range d.authorizedConns {
 		if d.authorize(a.ConnAttributes) != nil {
@@ -94,8 +94,8 @@ func (d *MeshConfigStore) authorize(c ConnAttributes) error {
 	return nil
 }
 
-// Matches reports whether any rule of p matches c. A rule matches if each of
-// its clauses has a matching alternative.
+// MatchesPolicy reports whether any rule of p matches c. A rule matches if each
+// of its clauses has a matching alternative.
 func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
@@ -104,8 +104,8 @@ func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 	})
 }
 
-// satisfies reports whether c matches every condition that is set in m. A match
-// without any condition that ztunnel supports matches no connection.
+// matchesAllConditions reports whether c matches every condition that is set in
+// m. A match without any condition that ztunnel supports matches no connection.
 func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {

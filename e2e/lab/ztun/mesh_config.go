@@ -30,8 +30,8 @@ type MeshConfigStore struct {
 	policies        map[string]*security.Authorization
 	authorizedConns map[*authorizedConn]bool // open connections that policy allowed
 
-	// Resolve returns an address for a workload that has only a host name. If
-	// it is nil, such workloads are unreachable.
+	// ResolveHost returns an address for a workload that has only a host name.
+	// If it is nil, such workloads are unreachable.
 	ResolveHost func(host string) (netip.Addr, error)
 }
 
@@ -266,8 +266,8 @@ func (d *MeshConfigStore) workloadAddress(w *workloadapi.Workload) (netip.Addr, 
 	return netip.Addr{}, errors.New("it has no address")
 }
 
-// identityOf returns the SPIFFE ID of w, using the defaults for the fields that
-// istiod omits.
+// workloadIdentity returns the SPIFFE ID of w, using the defaults for the
+// fields that istiod omits.
 func workloadIdentity(w *workloadapi.Workload) string {
 	or := func(value, otherwise string) string {
 		if value == "" {

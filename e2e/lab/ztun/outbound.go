@@ -19,14 +19,14 @@ const (
 	// OutboundPort is the port to which [CaptureTraffic] redirects a pod's
 	// outbound connections.
 	OutboundPort = 15001
-	// BypassMark is the packet mark that exempts the proxy's own connections
-	// from redirection.
+	// RedirectBypassMark is the packet mark that exempts the proxy's own
+	// connections from redirection.
 	RedirectBypassMark = 0x539
 )
 
-// captureAllRules is the iptables template that redirects a pod's TCP
+// captureAllIptablesRules is the iptables template that redirects a pod's TCP
 // connections. Outbound connections go to OutboundPort unless they have
-// BypassMark. Inbound connections go to InboundPort, except for HBONE
+// RedirectBypassMark. Inbound connections go to InboundPort, except for HBONE
 // connections and the node's probes.
 const captureAllIptablesRules = `*nat
 -A PREROUTING -s %[4]v -j ACCEPT
@@ -45,9 +45,9 @@ func CaptureTraffic(node netip.Addr) error {
 		node, HBONEPort))
 }
 
-// capturePrefixRules is the iptables template that redirects outbound TCP
-// connections for one address prefix to OutboundPort, unless they have
-// BypassMark.
+// capturePrefixIptablesRules is the iptables template that redirects outbound
+// TCP connections for one address prefix to OutboundPort, unless they have
+// RedirectBypassMark.
 const capturePrefixIptablesRules = `*nat
 -A OUTPUT -p tcp -d %[3]v -m mark ! --mark %[1]d -j REDIRECT --to-ports %[2]d
 COMMIT
@@ -69,8 +69,8 @@ func restoreIptables(rules string) error {
 	return nil
 }
 
-// BypassDialer returns a dialer whose connections carry [BypassMark] and are
-// therefore not redirected.
+// RedirectBypassingDialer returns a dialer whose connections carry
+// [RedirectBypassMark] and are therefore not redirected.
 func RedirectBypassingDialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		var sockErr error
@@ -89,7 +89,7 @@ type Outbound struct {
 	Identity   *Identity
 	MeshConfig *MeshConfigStore
 	// Dial connects from the pod's network namespace and must bypass the
-	// redirection; see [BypassDialer].
+	// redirection; see [RedirectBypassingDialer].
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logf logs failed connections.
 	Logf func(format string, args ...any)

@@ -35,8 +35,8 @@ type Pool struct {
 	ResolveNextHop func(context.Context) (string, error)
 	// Dial opens a TCP connection from the pod's network namespace.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// OpenDelay is how long a new tunnel waits before its CONNECT is sent, as
-	// on a busy node. The delay exposes a peer that treats a PING
+	// TunnelOpenDelay is how long a new tunnel waits before its CONNECT is
+	// sent, as on a busy node. The delay exposes a peer that treats a PING
 	// acknowledgment as proof that no request is in transit.
 	TunnelOpenDelay time.Duration
 
@@ -141,8 +141,8 @@ func (p *Pool) PeerCertificate() *x509.Certificate {
 	return p.conns[len(p.conns)-1].peerCert
 }
 
-// ConnCounts returns the number of connections that have received a GOAWAY and
-// the total number of connections opened.
+// GoAwayAndTotalConnCounts returns the number of connections that have received
+// a GOAWAY and the total number of connections opened.
 func (p *Pool) GoAwayAndTotalConnCounts() (goneAway, all int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,9 +172,9 @@ func (p *Pool) Close() {
 	p.connByAddress, p.conns = nil, nil
 }
 
-// HTTP returns a client that sends every request through a tunnel to authority,
-// regardless of the host in its URL. If reuseTunnels is false, each request
-// opens a new tunnel.
+// HTTPClient returns a client that sends every request through a tunnel to
+// authority, regardless of the host in its URL. If reuseTunnels is false, each
+// request opens a new tunnel.
 func (p *Pool) HTTPClient(authority string, reuseTunnels bool) *http.Client {
 	return NewHTTPClient(p.Connect, authority, reuseTunnels)
 }

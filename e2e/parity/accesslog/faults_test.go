@@ -115,11 +115,12 @@ func configureFaults(s *sidebyside.ProxySide, r *testmesh.Resources) {
 		"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false,
 	})
 	addCluster("tls", startTLSServer(s), jsonObject{"transport_socket": upstreamTLSSocket(r)})
-	addCluster("collector", s.LoopbackNetworkPrefix+".2:1", nil) // requests need spans, but no collector
+	// Requests need spans, but no collector.
+	addCluster("collector", s.LoopbackNetworkPrefix+".2:1", nil)
 }
 
-// setDropOverload makes the most recently added cluster drop the given number
-// of requests per million.
+// setClusterDropOverload makes the most recently added cluster drop the given
+// number of requests per million.
 func setClusterDropOverload(r *testmesh.Resources, millionths int) {
 	r.Clusters[len(r.Clusters)-1]["load_assignment"].(jsonObject)["policy"] = jsonObject{"drop_overloads": []any{
 		jsonObject{
@@ -236,11 +237,11 @@ var tcpServices = []struct {
 	{missingECDSServiceName, "", nil},
 }
 
-// tcpResetService is the name of a TCP service whose pod responds and then
+// tcpResetServiceName is the name of a TCP service whose pod responds and then
 // resets the connection.
 const tcpResetServiceName = "tcp-reset"
 
-// missingECDSService is the name of an HTTP service with a filter whose
+// missingECDSServiceName is the name of an HTTP service with a filter whose
 // configuration should arrive through ECDS but never does.
 const missingECDSServiceName = "unconfigured"
 
@@ -362,7 +363,7 @@ func readFaultCases(t *testing.T) (all []faultCase) {
 	return all
 }
 
-// triggerFault sends the request of f on a new connection and returns the
+// sendFaultRequest sends the request of f on a new connection and returns the
 // client's port.
 func sendFaultRequest(s *sidebyside.ProxySide, f faultCase) (port int, err error) {
 	// The connection stays open until the test ends, so that no other client

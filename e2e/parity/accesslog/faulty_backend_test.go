@@ -12,10 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// podClientSignals holds the channels that synchronize the test's client and
-// backend pod. The channel for a query string is closed when the pod hangs in
-// that request. The channel for a path is closed when the client has received
-// the start of the response.
+// podClientSyncChannels holds the channels that synchronize the test's client
+// and backend pod. The channel for a query string is closed when the pod hangs
+// in that request. The channel for a path is closed when the client has
+// received the start of the response.
 var podClientSyncChannels sync.Map
 
 func podClientSyncChannel(s *sidebyside.ProxySide, query string) chan struct{} {

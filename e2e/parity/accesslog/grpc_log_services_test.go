@@ -110,8 +110,8 @@ type logService struct {
 	entries map[string]map[string]string
 }
 
-// logServices maps the name of each compared proxy to the *logService that
-// receives its access logs.
+// logServiceByProxy maps the name of each compared proxy to the *logService
+// that receives its access logs.
 var logServiceByProxy sync.Map
 
 func startLogService(s *sidebyside.ProxySide) string {
@@ -216,8 +216,9 @@ func flattenJSON(leaves map[string]string, at string, v any) {
 	}
 }
 
-// varyingFieldPattern matches the fields that are compared only for presence.
-// These are times, IDs, ports, and sizes that depend on compression or timing.
+// nondeterministicFieldPattern matches the fields that are compared only for
+// presence. These are times, IDs, ports, and sizes that depend on compression
+// or timing.
 var nondeterministicFieldPattern = regexp.MustCompile(
 	`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 

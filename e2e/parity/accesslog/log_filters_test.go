@@ -53,8 +53,8 @@ func filterLogPath(s *sidebyside.ProxySide, i int) string {
 	return filepath.Join(s.TempDir, "filter"+strconv.Itoa(i))
 }
 
-// filterLoggers returns a logger for each of the [logFilters]. Each logs only
-// the client's port.
+// loggersWithFilters returns a logger for each of the [logFilters]. Each logs
+// only the client's port.
 func loggersWithFilters(s *sidebyside.ProxySide) (all []any) {
 	for i, f := range logFilters {
 		l := fileLogger(filterLogPath(s, i), jsonObject{
@@ -66,12 +66,13 @@ func loggersWithFilters(s *sidebyside.ProxySide) (all []any) {
 	return all
 }
 
-// malformedRequests matches the names of the requests for which Envoy's codec
-// discards the data that it has already parsed. See testdata/differences.txt.
+// malformedRequestNamePattern matches the names of the requests for which
+// Envoy's codec discards the data that it has already parsed. See
+// testdata/differences.txt.
 var malformedRequestNamePattern = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
 
-// compareFilters verifies that each access log filter selects the same requests
-// in both proxies.
+// compareLogFilters verifies that each access log filter selects the same
+// requests in both proxies.
 func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int) {
 	for i, f := range logFilters {
 		passed := map[*sidebyside.ProxySide]map[string]bool{}

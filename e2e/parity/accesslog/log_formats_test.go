@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// wholeLogFormats holds the log formats from testdata/shapes.txt. It is set
+// logLineFormats holds the log formats from testdata/shapes.txt. It is set
 // before the proxies start.
 var logLineFormats []string
 
@@ -35,7 +35,7 @@ func logPathForFormat(s *sidebyside.ProxySide, i int, omit bool) string {
 	return filepath.Join(s.TempDir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
-// logFormatLoggers returns two loggers for each of the [wholeLogFormats], with
+// logFormatLoggers returns two loggers for each of the [logLineFormats], with
 // and without omit_empty_values. Each log line begins with the client's port.
 func logFormatLoggers(s *sidebyside.ProxySide) (all []any) {
 	for i, shape := range logLineFormats {

@@ -16,8 +16,8 @@ import (
 // access log format operator. A comment at its top describes the format.
 const operatorFixtureFile = "testdata/operators.txt"
 
-// An operatorFixture is a format operator with its parameters, and the values
-// that it logs for selected requests.
+// A formatOperatorFixture is a format operator with its parameters, and the
+// values that it logs for selected requests.
 type formatOperatorFixture struct {
 	format                 string            // such as "%REQ(:METHOD)%"
 	valueNormalizerName    string            // key of the normalizer for its values
@@ -118,8 +118,8 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 	return all
 }
 
-// wantValues returns the values that Envoy and gowaypoint are expected to log
-// for the named request.
+// expectedLogValues returns the values that Envoy and gowaypoint are expected
+// to log for the named request.
 func (f *formatOperatorFixture) expectedLogValues(request string) (envoyValue, waypointValue string) {
 	envoyValue, ok := f.envoyValueByRequest[request]
 	if !ok {
@@ -161,8 +161,8 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 	}
 }
 
-// writeValues writes one line for each distinct value, listing the requests
-// that have it. Envoy's most frequent value is written under
+// writeValuesWithRequestNames writes one line for each distinct value, listing
+// the requests that have it. Envoy's most frequent value is written under
 // [defaultRequestKey].
 func writeValuesWithRequestNames(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string

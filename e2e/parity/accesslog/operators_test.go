@@ -24,7 +24,7 @@ import (
 
 var recordFlag = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
 
-// fixtureRequests lists the requests from testdata/faults.txt for which the
+// fixtureRequestNames lists the requests from testdata/faults.txt for which the
 // logged value of each operator is recorded. The name "connect" means the
 // CONNECT request of the tunnel that carries the first request.
 var fixtureRequestNames = []string{
@@ -33,7 +33,7 @@ var fixtureRequestNames = []string{
 	"closed-retried", "timeout", "tcp", "tcp-closed", "connect",
 }
 
-// http2Requests holds the [fixtureRequests] that use HTTP/2 downstream or
+// http2Requests holds the [fixtureRequestNames] that use HTTP/2 downstream or
 // upstream.
 var http2Requests = map[string]bool{
 	"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true,
@@ -60,8 +60,8 @@ const valueSeparator = " ¦ "
 // start.
 var operatorFixtures []*formatOperatorFixture
 
-// operatorLoggers returns a logger for each of the [logFormatVariants]. Each
-// logs every operator to a separate file.
+// formatOperatorLoggers returns a logger for each of the [logFormatVariants].
+// Each logs every operator to a separate file.
 func formatOperatorLoggers(s *sidebyside.ProxySide) (all []any) {
 	for _, form := range logFormatVariants {
 		var names []string
@@ -89,7 +89,7 @@ func formatOperatorLoggers(s *sidebyside.ProxySide) (all []any) {
 	return all
 }
 
-// sampleMetadata returns filter metadata that has a value of each type.
+// sampleFilterMetadata returns filter metadata that has a value of each type.
 func sampleFilterMetadata(where string) jsonObject {
 	return jsonObject{"filter_metadata": jsonObject{"test": jsonObject{
 		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil,
@@ -133,8 +133,8 @@ func startTLSServer(s *sidebyside.ProxySide) string {
 	return l.Addr().String()
 }
 
-// compareOperators compares the logged values with the fixtures. With -record,
-// it rewrites the fixtures instead.
+// compareFormatOperatorValues compares the logged values with the fixtures.
+// With -record, it rewrites the fixtures instead.
 func compareFormatOperatorValues(
 	t *testing.T, all []*formatOperatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
 ) {
@@ -199,7 +199,8 @@ func compareFormatOperatorValues(
 	}
 }
 
-// operatorValues maps each operator in one log line to its JSON-encoded value.
+// valueByFormatOperator maps each operator in one log line to its JSON-encoded
+// value.
 type valueByFormatOperator map[string]string
 
 // readOperatorLogs reads the access logs that contain all format operators from

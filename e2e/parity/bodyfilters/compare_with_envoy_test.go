@@ -45,10 +45,10 @@ type jsonObject = map[string]any
 type filterChainCase struct {
 	Name    string       `json:"name"`
 	Filters []jsonObject `json:"filters"` // typed_config of filter-0, filter-1 and so on
-	// Routes holds per-route filter configurations, keyed by path prefix and
-	// then by filter name.
+	// PerRouteConfigs holds per-route filter configurations, keyed by path
+	// prefix and then by filter name.
 	PerRouteConfigs map[string]jsonObject `json:"routes"`
-	// HTTP2 makes the backend use HTTP/2.
+	// BackendUsesHTTP2 makes the backend use HTTP/2.
 	BackendUsesHTTP2 bool `json:"http2"`
 	// Requests have the form "header=value ... METHOD /path body", where body
 	// may contain Go escapes. The query string sets the status, size and
@@ -143,7 +143,7 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// serve runs the backend on a tunnel, using HTTP/2 if g.HTTP2 is set and
+// serveBackend runs the backend on a tunnel, using HTTP/2 if g.HTTP2 is set and
 // HTTP/1.1 otherwise.
 func (g *filterChainCase) serveBackend(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	if g.BackendUsesHTTP2 {

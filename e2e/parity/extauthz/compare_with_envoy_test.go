@@ -45,7 +45,8 @@ type filterCase struct {
 }
 
 type caseFile struct {
-	// GRPC and HTTP hold the authorization service's responses, keyed by name.
+	// GRPCResponses and HTTP hold the authorization service's responses, keyed
+	// by name.
 	GRPCResponses map[string]jsonObject        `json:"grpc"`
 	HTTPResponses map[string]httpCheckResponse `json:"http"`
 	Cases         []filterCase                 `json:"cases"`
@@ -274,8 +275,8 @@ func sendAllRequests(
 	return got
 }
 
-// extendTimeouts lengthens the timeouts in the ext_authz configuration o. The
-// original values are meant for in-process tests and are too short for a
+// extendExtAuthzTimeouts lengthens the timeouts in the ext_authz configuration
+// o. The original values are meant for in-process tests and are too short for a
 // separate proxy process on a busy machine.
 func extendExtAuthzTimeouts(o jsonObject) {
 	for name, v := range o {

@@ -29,15 +29,15 @@ type jsonObject = map[string]any
 // enabled only on the case's routes, and the requests to send to those routes.
 type filterCase struct {
 	Name string `json:"name"`
-	// Filter is the filter's configuration, and Route holds its per-route
+	// FilterConfig is the filter's configuration, and Route holds its per-route
 	// overrides.
 	FilterConfig   jsonObject `json:"filter"`
 	PerRouteConfig jsonObject `json:"route"`
 	// UseGoogleGRPC makes the filter address the ext_proc server with
 	// google_grpc instead of a cluster.
 	UseGoogleGRPC bool `json:"direct"`
-	// Responses holds the ext_proc server's response for each processing phase.
-	// See [extProcServer.Process].
+	// ResponsesByPhase holds the ext_proc server's response for each processing
+	// phase. See [extProcServer.Process].
 	ResponsesByPhase jsonObject `json:"says"`
 	// Requests have the form "header=value ... METHOD /path body". Each is sent
 	// over HTTP/1.1 and HTTP/2, and the backend echoes it.

@@ -32,9 +32,9 @@ type extProcServer struct {
 	streamStarted    chan struct{} // receives a value when a stream starts
 }
 
-// startCase sets the responses, keyed by processing phase, that the server
-// sends for the next HTTP request. It also discards the messages recorded so
-// far.
+// setScriptedResponses sets the responses, keyed by processing phase, that the
+// server sends for the next HTTP request. It also discards the messages
+// recorded so far.
 func (p *extProcServer) setScriptedResponses(scripted map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -42,8 +42,8 @@ func (p *extProcServer) setScriptedResponses(scripted map[string]any) {
 }
 
 // awaitStream waits until a stream has started since the last call to
-// startCase. In observability mode, a request does not wait for the server and
-// can finish before its stream starts.
+// setScriptedResponses. In observability mode, a request does not wait for the
+// server and can finish before its stream starts.
 func (p *extProcServer) awaitStream() {
 	select {
 	case <-p.streamStarted:
@@ -51,8 +51,8 @@ func (p *extProcServer) awaitStream() {
 	}
 }
 
-// transcript waits for all streams to end and returns the messages received
-// since the last call to startCase.
+// awaitReceivedMessages waits for all streams to end and returns the messages
+// received since the last call to setScriptedResponses.
 func (p *extProcServer) awaitReceivedMessages() string {
 	p.openStreams.Wait()
 	p.mu.Lock()

@@ -37,7 +37,7 @@ type jsonObject = map[string]any
 type filterCase struct {
 	Name         string     `json:"name"`
 	FilterConfig jsonObject `json:"filter"`
-	// Route is the filter's per-route configuration.
+	// PerRouteConfig is the filter's per-route configuration.
 	PerRouteConfig jsonObject `json:"route"`
 	// Requests have the form "METHOD /path | header: value | ...", where
 	// ${NAME} is replaced with the named token. Each request is sent twice over
@@ -167,9 +167,9 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	}, err
 }
 
-// addLoggedValues reads the access log at path and adds each request's response
-// code details, response flags and metadata to outcomes. It waits for the log
-// to be complete, because Envoy flushes it only every ten seconds.
+// addAccessLogValues reads the access log at path and adds each request's
+// response code details, response flags and metadata to outcomes. It waits for
+// the log to be complete, because Envoy flushes it only every ten seconds.
 func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebyside.RequestOutcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {

@@ -32,8 +32,8 @@ type tokenSpec struct {
 	// PublicKeyAsSecret signs the token with HS256, using the public JWKS as
 	// the secret.
 	PublicKeyAsSecret bool `json:"secret"`
-	// DeclaredAlg, if set, is the algorithm to put in the header of a token
-	// that is actually signed with ES256.
+	// HeaderAlgOverride, if set, is the algorithm to put in the header of a
+	// token that is actually signed with ES256.
 	HeaderAlgOverride string `json:"says"`
 	// RawSegments, if set, are encoded and joined to form the token, and the
 	// other fields are ignored. Such a token has no valid signature.

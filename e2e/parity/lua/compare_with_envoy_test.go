@@ -68,7 +68,7 @@ func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
 	rc["virtual_hosts"] = hosts
 }
 
-// serveCallout is the handler for the HTTP calls that scripts make.
+// serveScriptHTTPCall is the handler for the HTTP calls that scripts make.
 func serveScriptHTTPCall(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/deny":

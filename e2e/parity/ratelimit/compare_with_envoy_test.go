@@ -48,7 +48,8 @@ type rateLimitCase struct {
 
 // A caseFile is the contents of testdata/cases.yaml.
 type caseFile struct {
-	// Responses holds the rate limit service's response for each domain.
+	// ResponsesByDomain holds the rate limit service's response for each
+	// domain.
 	ResponsesByDomain map[string]jsonObject `json:"answers"`
 	Cases             []rateLimitCase       `json:"cases"`
 }
@@ -158,7 +159,7 @@ func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
 
 func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
-// serveAddedHeaders is a pod application that responds with the request headers
+// echoAddedHeaders is a pod application that responds with the request headers
 // that the rate limit filters added.
 func echoAddedHeaders(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {

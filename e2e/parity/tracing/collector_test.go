@@ -28,8 +28,9 @@ import (
 
 var _ = gzip.Name // registers gzip for the gRPC collector
 
-// connectEvent is the name of the span event for a request that opened a new
-// connection. It is ignored, because it is unpredictable which requests do so.
+// connectSpanEventName is the name of the span event for a request that opened
+// a new connection. It is ignored, because it is unpredictable which requests
+// do so.
 const connectSpanEventName = "connect"
 
 // A span is a trace span that a collector received, in a form that is the same

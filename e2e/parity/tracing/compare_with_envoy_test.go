@@ -183,9 +183,9 @@ func sendAllRequests(
 	}
 }
 
-// observedValues returns the effects of the named request: the headers that the
-// backend and the client received, and the spans. The values are normalized for
-// comparison, and each key describes its value.
+// observedHeadersAndSpans returns the effects of the named request: the headers
+// that the backend and the client received, and the spans. The values are
+// normalized for comparison, and each key describes its value.
 func observedHeadersAndSpans(
 	s *sidebyside.ProxySide, all *trafficRecorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
@@ -245,10 +245,10 @@ var (
 	hexIDPattern = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
 )
 
-// idPlaceholders returns a replacer that masks the trace, span and request IDs
-// that a proxy generated, so that the two proxies' values can be compared. Each
-// placeholder names the ID's role and length. IDs that occur in sentValues are
-// not masked.
+// newIDMaskingReplacer returns a replacer that masks the trace, span and
+// request IDs that a proxy generated, so that the two proxies' values can be
+// compared. Each placeholder names the ID's role and length. IDs that occur in
+// sentValues are not masked.
 func newIDMaskingReplacer(values map[string]string, sentValues string) *strings.Replacer {
 	var pairs []string
 	done := map[string]bool{}

@@ -38,12 +38,12 @@ type tracingConfig struct {
 	// requestIDExtension is the configuration of request_id_extension. If it is
 	// nil, istiod's default is used.
 	requestIDExtension jsonObject
-	// filters are inserted before the existing HTTP filters.
+	// extraHTTPFilters are inserted before the existing HTTP filters.
 	extraHTTPFilters []any
 	// hcmOverrides holds fields that override those of the
 	// HttpConnectionManager.
 	hcmOverrides jsonObject
-	// http2 makes the clients and the backend use HTTP/2.
+	// useHTTP2 makes the clients and the backend use HTTP/2.
 	useHTTP2 bool
 }
 
@@ -93,8 +93,8 @@ func withHTTP2(cluster jsonObject) jsonObject {
 	return cluster
 }
 
-// addServices adds to r a copy of the existing filter chain for each
-// configuration in list, and a cluster for each collector.
+// addServicePerTracingConfig adds to r a copy of the existing filter chain for
+// each configuration in list, and a cluster for each collector.
 func addServicePerTracingConfig(r *testmesh.Resources, list []tracingConfig, collectors map[string]net.Addr) {
 	for _, l := range r.Listeners {
 		if l["name"] != "main_internal" {
@@ -179,11 +179,11 @@ func deepCopy(o jsonObject) jsonObject {
 	return c
 }
 
-// caseHeader is the header that identifies a test request to the backend and
-// the collector.
+// testCaseNameHeader is the header that identifies a test request to the
+// backend and the collector.
 const testCaseNameHeader = "x-case"
 
-// mirroredSuffix is appended to the name of a mirrored request.
+// mirroredRequestSuffix is appended to the name of a mirrored request.
 const mirroredRequestSuffix = " mirrored"
 
 // A trafficRecorder stores the requests and spans that one side's backend,

@@ -60,7 +60,7 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 		}}))
 }
 
-// serveCallout is the handler for the HTTP calls that plugins make.
+// servePluginHTTPCall is the handler for the HTTP calls that plugins make.
 func servePluginHTTPCall(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/deny" {
 		w.Header().Set("X-Why", "because")

@@ -63,10 +63,10 @@ the input is not enough to decide.`,
 	return c
 }
 
-// checkVariants evaluates the request against each variant of the manifests,
-// such as a kustomize overlay or an environment. It prints a single result if
-// all variants agree, and one result per variant otherwise. If the variants
-// have different exit codes, the command exits with exitError.
+// checkManifestVariants evaluates the request against each variant of the
+// manifests, such as a kustomize overlay or an environment. It prints a single
+// result if all variants agree, and one result per variant otherwise. If the
+// variants have different exit codes, the command exits with exitError.
 func (q *checkRun) checkManifestVariants(cmd *cobra.Command, versions []manifest.ManifestVariant) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
@@ -195,8 +195,8 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 	}
 }
 
-// writeSecondaryDecisions writes the outcomes of the CUSTOM, AUDIT and dry-run
-// policies in r.
+// writeCustomAuditDryRunResults writes the outcomes of the CUSTOM, AUDIT and
+// dry-run policies in r.
 func writeCustomAuditDryRunResults(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {

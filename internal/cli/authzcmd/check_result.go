@@ -25,18 +25,19 @@ type checkResult struct {
 	// ResponseCodeDetails is the response code details or the connection
 	// termination details that the proxy logs.
 	ResponseCodeDetails string `json:"details,omitempty"`
-	// Policy is the rule that made the decision, or nil if no rule matched.
+	// DecidingPolicy is the rule that made the decision, or nil if no rule
+	// matched.
 	DecidingPolicy *policyRef `json:"policy,omitempty"`
-	// ClosestRule is the rule that is closest to allowing the request, if no
-	// ALLOW rule matches.
+	// ClosestAllowRule is the rule that is closest to allowing the request, if
+	// no ALLOW rule matches.
 	ClosestAllowRule *ruleResult `json:"nearest,omitempty"`
 	// CustomPolicy is the matching CUSTOM rule, if any. Its extension provider
 	// makes the final decision, so ALLOW then means only that the other
 	// policies allow the request.
 	CustomPolicy *policyRef `json:"custom,omitempty"`
 	AuditPolicy  *policyRef `json:"audit,omitempty"`
-	// DryRunDeny and DryRunAllow are the decisions of the DENY and ALLOW steps
-	// if their dry-run policies were enforced.
+	// DryRunDenyResult and DryRunAllow are the decisions of the DENY and ALLOW
+	// steps if their dry-run policies were enforced.
 	DryRunDenyResult  *dryRunResult `json:"dryRunDeny,omitempty"`
 	DryRunAllowResult *dryRunResult `json:"dryRunAllow,omitempty"`
 	Target            targetInfo    `json:"for"`
@@ -45,8 +46,8 @@ type checkResult struct {
 	Notes             []string      `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
-	// DecidedBy is the proxy that makes the decision. It is nil if that is the
-	// waypoint named in Target.
+	// DecidingProxy is the proxy that makes the decision. It is nil if that is
+	// the waypoint named in Target.
 	DecidingProxy *proxyInfo `json:"by,omitempty"`
 	// PossibleDecisions lists the decision for each case that the input leaves
 	// open.
@@ -56,8 +57,8 @@ type checkResult struct {
 	// result at each proxy on the path, if there are several.
 	ResultsPerProxy  []proxyResult        `json:"way,omitempty"`
 	ResultsPerAction []policyActionResult `json:"stages,omitempty"`
-	// NotEnforced lists the policies, or single rules of policies, that do not
-	// apply to the request.
+	// UnappliedPolicies lists the policies, or single rules of policies, that
+	// do not apply to the request.
 	UnappliedPolicies  []unappliedPolicy   `json:"notEnforcedHere,omitempty"`
 	PolicyEnforcements []policyEnforcement `json:"enforcement,omitempty"`
 }
@@ -75,7 +76,7 @@ type proxyInfo struct {
 	ClientIdentity string `json:"client,omitempty"` // the client identity that the proxy sees
 }
 
-// A possibleDecision is an authorization decision that applies only under a
+// A conditionalDecision is an authorization decision that applies only under a
 // stated condition. It is used when the manifests are not enough to determine
 // whether that condition is true.
 type conditionalDecision struct {
@@ -146,22 +147,23 @@ type targetInfo struct {
 
 // A requestInfo describes the request as the policies see it.
 type requestInfo struct {
-	SourceIdentity string         `json:"source,omitempty"`
-	Method         string         `json:"method,omitempty"`
-	Host           string         `json:"host,omitempty"`
-	Path           string         `json:"path,omitempty"`
-	RawPath        string         `json:"rawPath,omitempty"` // the path as sent, if different from Path
-	Scheme         string         `json:"scheme,omitempty"`
-	Headers        []string       `json:"headers,omitempty"`
-	Port           uint16         `json:"port,omitempty"`
-	SourceIP       string         `json:"sourceIp,omitempty"`
-	RemoteIP       string         `json:"remoteIp,omitempty"`
-	DestIP         string         `json:"destinationIp,omitempty"`
-	SNI            string         `json:"sni,omitempty"`
-	Claims         map[string]any `json:"claims,omitempty"`
+	SourceIdentity string `json:"source,omitempty"`
+	Method         string `json:"method,omitempty"`
+	Host           string `json:"host,omitempty"`
+	Path           string `json:"path,omitempty"`
+	// The path as sent, if different from Path.
+	RawPath  string         `json:"rawPath,omitempty"`
+	Scheme   string         `json:"scheme,omitempty"`
+	Headers  []string       `json:"headers,omitempty"`
+	Port     uint16         `json:"port,omitempty"`
+	SourceIP string         `json:"sourceIp,omitempty"`
+	RemoteIP string         `json:"remoteIp,omitempty"`
+	DestIP   string         `json:"destinationIp,omitempty"`
+	SNI      string         `json:"sni,omitempty"`
+	Claims   map[string]any `json:"claims,omitempty"`
 }
 
-// A policyStageResult is the result of evaluating all policies that have one
+// A policyActionResult is the result of evaluating all policies that have one
 // action, such as DENY or ALLOW. Results are listed in the order in which a
 // waypoint evaluates the actions.
 type policyActionResult struct {
@@ -171,7 +173,7 @@ type policyActionResult struct {
 	Outcome           string       `json:"outcome"`
 	ReachedByRequest  bool         `json:"reached"`
 	RuleResults       []ruleResult `json:"policies"`
-	// OmittedRules is the number of rules that --nearest leaves out of
+	// OmittedRuleCount is the number of rules that --nearest leaves out of
 	// Policies.
 	OmittedRuleCount int `json:"omitted,omitempty"`
 }
@@ -190,7 +192,7 @@ type matchReason struct {
 	Attribute     string `json:"attribute,omitempty"`
 	ExpectedValue string `json:"wanted,omitempty"`
 	ActualValue   string `json:"got,omitempty"`
-	// RuleFields are the rule's fields that define the condition, such as
+	// RuleFieldPaths are the rule's fields that define the condition, such as
 	// to[0].operation.methods.
 	RuleFieldPaths []string        `json:"fields,omitempty"`
 	Line           int             `json:"line,omitempty"`
@@ -235,12 +237,12 @@ func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, actio
 	return p
 }
 
-// ruleCountAttribute is a placeholder attribute name. It is reported as the
-// reason for a mismatch when a policy has no rules.
+// ruleCountPseudoAttribute is a placeholder attribute name. It is reported as
+// the reason for a mismatch when a policy has no rules.
 const ruleCountPseudoAttribute = "the number of rules"
 
 // noRulesMessage is the text output for a matchReason whose attribute is
-// ruleCountAttribute.
+// ruleCountPseudoAttribute.
 const noRulesMessage = "the policy has no rules"
 
 // allowsNothing reports whether p is the result for a policy without rules. It

@@ -111,14 +111,14 @@ func (v *convertRun) run(cmd *cobra.Command) error {
 // generates for one policy target, such as a Service. The command also accepts
 // its JSON form as input.
 type convertedChain struct {
-	// Name is the name of the target. It becomes the filter chain's name when
-	// the output is read back as input.
+	// TargetName is the name of the target. It becomes the filter chain's name
+	// when the output is read back as input.
 	TargetName string            `json:"name"`
 	Waypoint   string            `json:"waypoint,omitempty"`
 	Protocol   string            `json:"protocol"`
 	Filters    []json.RawMessage `json:"filters"`
-	// Skipped lists the policies, or parts of policies, that do not apply to
-	// the target.
+	// SkippedPolicies lists the policies, or parts of policies, that do not
+	// apply to the target.
 	SkippedPolicies []string `json:"skipped,omitempty"`
 	Notes           []string `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be converted.

@@ -34,7 +34,7 @@ type diffRun struct {
 	targetFlags
 	pathNormalization    string
 	podDataplaneModeFlag string
-	// podsMode is the parsed value of --pods.
+	// podDataplaneMode is the parsed value of --pods.
 	podDataplaneMode           istio.Mode
 	maxRequestsPerTarget       int
 	outputFormat               string
@@ -44,8 +44,8 @@ type diffRun struct {
 	// changedPolicies is the set of policies that differ between the two
 	// inputs, keyed by namespace/name.
 	changedPolicies map[string]bool
-	// uncomparedTargets has a message for each target that was not compared
-	// because its enforcing proxies could not be determined.
+	// uncomparedTargetMessages has a message for each target that was not
+	// compared because its enforcing proxies could not be determined.
 	uncomparedTargetMessages []string
 	// skippedFiles lists the unevaluated input files that differ between the
 	// two sides or that could hide the effect of a change.
@@ -104,7 +104,7 @@ type targetDiff struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
 	*policydiff.Report
-	// Commands has a "waypoint authz check" command for each change.
+	// CheckCommandLines has a "waypoint authz check" command for each change.
 	CheckCommandLines []string `json:"commands"`
 }
 
@@ -146,7 +146,7 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	return r.compareVariants(cmd, r.pairOldAndNewVariants(cmd, sides))
 }
 
-// buildMatchingOverlays makes both inputs of the diff include the same
+// buildSameKustomizeOverlays makes both inputs of the diff include the same
 // kustomize overlays. If an overlay patches policies in only one input, it is
 // built in the other input too. An added or removed patch then shows up as a
 // change.
@@ -181,17 +181,17 @@ func (r *diffRun) buildSameKustomizeOverlays(cmd *cobra.Command, sides *[2][]man
 	return nil
 }
 
-// A variantPair holds the old and the new resources of one variant (overlay or
-// environment) of the input.
+// A manifestVariantPair holds the old and the new resources of one variant
+// (overlay or environment) of the input.
 type manifestVariantPair struct {
 	relativeDir        string
 	oldAndNewManifests [2]*manifest.Set
 }
 
-// pairVariants pairs each variant (overlay or environment) of the old input
-// with the variant of the new input that has the same relative directory. If
-// one input has a single variant, that variant is paired with every variant of
-// the other input.
+// pairOldAndNewVariants pairs each variant (overlay or environment) of the old
+// input with the variant of the new input that has the same relative directory.
+// If one input has a single variant, that variant is paired with every variant
+// of the other input.
 func (r *diffRun) pairOldAndNewVariants(cmd *cobra.Command, sides [2][]manifest.ManifestVariant) []manifestVariantPair {
 	relativeDir := func(i int, v manifest.ManifestVariant) string {
 		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
@@ -223,7 +223,7 @@ func (r *diffRun) pairOldAndNewVariants(cmd *cobra.Command, sides [2][]manifest.
 	return out
 }
 
-// A variantReport is the output of "waypoint authz diff" for one or more
+// A variantDiffReport is the output of "waypoint authz diff" for one or more
 // overlays or environments that have the same decision changes.
 type variantDiffReport struct {
 	variantDirs           []string
@@ -411,8 +411,8 @@ func (r *diffRun) targetNames() ([]string, error) {
 	return slices.Compact(out), nil
 }
 
-// targetOptions returns the options for finding the proxies on the path to the
-// named target.
+// proxyPathOptions returns the options for finding the proxies on the path to
+// the named target.
 func (r *diffRun) proxyPathOptions(name string, tcp bool) proxypath.Options {
 	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
 	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
@@ -472,9 +472,9 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	return out, nil
 }
 
-// A targetComparisonKey summarizes the policies of one Service or workload for
-// one protocol. Targets with the same key have the same decision changes, so
-// they are compared only once. See [policydiff.ComparisonKey].
+// A targetPolicyFingerprint summarizes the policies of one Service or workload
+// for one protocol. Targets with the same key have the same decision changes,
+// so they are compared only once. See [policydiff.ComparisonKey].
 type targetPolicyFingerprint struct {
 	targetName, fingerprint string
 	isTCP, unchanged        bool
@@ -547,7 +547,7 @@ func (r *diffRun) protocolsToCompare(name string) []bool {
 	return []bool{false}
 }
 
-// comparisonSides returns the old and the new configuration of the named
+// oldAndNewTargetConfigs returns the old and the new configuration of the named
 // Service or workload, and the options for comparing them with
 // [policydiff.Compare].
 func (r *diffRun) oldAndNewTargetConfigs(

@@ -15,9 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// An evalContext holds the authorization configuration of one proxy, against
-// which a request is evaluated. The configuration is either compiled from
-// AuthorizationPolicies or read from a filter chain in an Envoy config_dump.
+// A proxyAuthzContext holds the authorization configuration of one proxy,
+// against which a request is evaluated. The configuration is either compiled
+// from AuthorizationPolicies or read from a filter chain in an Envoy
+// config_dump.
 type proxyAuthzContext struct {
 	manifests  *manifest.Set
 	authzChain authz.Chain
@@ -31,10 +32,11 @@ type proxyAuthzContext struct {
 	compiledRules            *istio.Rules          // nil for a config_dump chain
 	configDumpFilterChain    *manifest.FilterChain // nil when evaluating policies
 	notes                    []string
-	// requestedPort is the Service port that the request is sent to, which is
-	// checked against the Service's ports. It is 0 if no check is needed.
+	// requestedServicePort is the Service port that the request is sent to,
+	// which is checked against the Service's ports. It is 0 if no check is
+	// needed.
 	requestedServicePort uint16
-	// unenforced is true if no proxy evaluates the request.
+	// hasNoEnforcingProxy is true if no proxy evaluates the request.
 	hasNoEnforcingProxy bool
 }
 
@@ -57,7 +59,7 @@ func (f *evalFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
 }
 
-// podMode returns the data plane mode that --pods selects.
+// podDataplaneMode returns the data plane mode that --pods selects.
 func (f *evalFlags) podDataplaneMode() (istio.Mode, error) {
 	switch f.podDataplaneModeFlag {
 	case "":
@@ -70,10 +72,10 @@ func (f *evalFlags) podDataplaneMode() (istio.Mode, error) {
 	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podDataplaneModeFlag)
 }
 
-// dumpedChainContexts returns an evalContext for the selected filter chain of a
-// config_dump. It returns several if chains share the name, as in a sidecar,
-// which has one chain for TLS and one for plaintext. The port is the request's
-// destination port, or 0 for any port.
+// configDumpChainContexts returns an proxyAuthzContext for the selected filter
+// chain of a config_dump. It returns several if chains share the name, as in a
+// sidecar, which has one chain for TLS and one for plaintext. The port is the
+// request's destination port, or 0 for any port.
 func (f *evalFlags) configDumpChainContexts(set *manifest.Set, port uint16) ([]*proxyAuthzContext, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
@@ -190,15 +192,15 @@ func normalizationModeName(o pathnorm.Options) string {
 
 var pathNormalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"}
 
-// chainWithLocation returns the name of c followed by its location in the
+// chainNameWithLocation returns the name of c followed by its location in the
 // input, which distinguishes chains that have the same name.
 func chainNameWithLocation(c *manifest.FilterChain) string {
 	return fmt.Sprintf("%s (%s)", c, c.Location)
 }
 
-// selectChains returns the filter chain that the flags and port select, or
-// several chains if they share a name. It returns an error if no chain matches
-// or if the matching chains have different names.
+// selectFilterChains returns the filter chain that the flags and port select,
+// or several chains if they share a name. It returns an error if no chain
+// matches or if the matching chains have different names.
 func (f *evalFlags) selectFilterChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
 	var exact, fit []*manifest.FilterChain
 	for i := range set.FilterChains {
@@ -242,8 +244,8 @@ func ambiguousChainError(names []string) error {
 	return fmt.Errorf("several filter chains match; choose one with --chain:\n  %s", strings.Join(names, "\n  "))
 }
 
-// matchesChain reports whether c can serve the request's protocol, port and
-// target. It relies on istiod's chain names, which have the form
+// matchesFilterChain reports whether c can serve the request's protocol, port
+// and target. It relies on istiod's chain names, which have the form
 // inbound-vip|<port>|<http or tcp>|<host>.
 func (f *evalFlags) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
 	if f.TCP && c.IsHTTP || f.hasHTTPOnlyFlag && !c.IsHTTP {

@@ -33,7 +33,7 @@ type proxyPathDecision struct {
 	// for different pods.
 	variesByPod    bool
 	proxyDecisions []*proxyDecision
-	// deciderIndex is the index in proxies of the proxy that makes the
+	// decidingProxyIndex is the index in proxies of the proxy that makes the
 	// decision.
 	decidingProxyIndex int
 }
@@ -218,9 +218,9 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	}
 }
 
-// evaluateUnenforced returns the decision for a request that passes no proxy
-// with policies. It still compiles the policies, so that errors in the input
-// are reported.
+// evaluateWithoutEnforcingProxy returns the decision for a request that passes
+// no proxy with policies. It still compiles the policies, so that errors in the
+// input are reported.
 func (q *checkRun) evaluateWithoutEnforcingProxy(plan *proxypath.Plan) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{

@@ -27,7 +27,7 @@ type checkRun struct {
 	requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
-	// nearestFlagSet is true if the user passed --nearest, which then also
+	// hasNearestFlag is true if the user passed --nearest, which then also
 	// limits actions with few rules.
 	hasNearestFlag bool
 	manifests      *manifest.Set
@@ -47,13 +47,14 @@ func (q *checkRun) register(c *cobra.Command) {
 
 // These limits shorten the output of "waypoint authz explain". If an action
 // such as ALLOW has more than maxRulesShownInFull rules, only the
-// defaultNearestRules rules that come closest to matching are shown by default.
+// defaultMaxExplainedRules rules that come closest to matching are shown by
+// default.
 const (
 	maxRulesShownInFull      = 20 // about two screens
 	defaultMaxExplainedRules = 5
 )
 
-// rulesToExplain returns the maximum number of policy rules that "waypoint
+// explainedRuleLimit returns the maximum number of policy rules that "waypoint
 // authz explain" shows for each action, such as ALLOW or DENY.
 func (q *checkRun) explainedRuleLimit() int {
 	maxRules := 0
@@ -111,9 +112,9 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 	return out, all, nil
 }
 
-// evaluateDumpedChains evaluates the request against the selected filter chain
-// of a config_dump. If several chains have the same name, it returns the result
-// of the first, or an error if their decisions differ.
+// evaluateConfigDumpChains evaluates the request against the selected filter
+// chain of a config_dump. If several chains have the same name, it returns the
+// result of the first, or an error if their decisions differ.
 func (q *checkRun) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathDecision, error) {
 	subjects, err := q.configDumpChainContexts(q.manifests, q.Port)
 	if err != nil {
@@ -214,7 +215,8 @@ func (out *checkResult) setRejected(status int, because string) {
 // the rejection in out.
 func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.Rule
-	if q.authzContext.hasNoEnforcingProxy || q.authzContext.isZtunnel() { // no proxy here sees HTTP or tokens
+	// No proxy here sees HTTP or tokens.
+	if q.authzContext.hasNoEnforcingProxy || q.authzContext.isZtunnel() {
 		q.Claims = nil
 		return false, nil
 	}
@@ -453,7 +455,7 @@ func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplana
 	return []string{text}
 }
 
-// otherTargetExamples returns a phrase that lists other resources to which the
+// otherTargetsHint returns a phrase that lists other resources to which the
 // loaded policies apply, as a hint for a user who mistyped --for. It returns ""
 // if there are none.
 func (s *proxyAuthzContext) otherTargetsHint() string {

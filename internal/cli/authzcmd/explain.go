@@ -130,9 +130,9 @@ func (o *proxyPathDecision) proxyResults() []proxyResult {
 	return out
 }
 
-// stageResults returns the rule-by-rule results for the RBAC filter at index i
-// of the filter chain. The result for the filter's shadow rules precedes the
-// result for its enforced rules. Either may be absent.
+// policyActionResults returns the rule-by-rule results for the RBAC filter at
+// index i of the filter chain. The result for the filter's shadow rules
+// precedes the result for its enforced rules. Either may be absent.
 func (s *proxyAuthzContext) policyActionResults(x *authz.ChainExplanation, i int) []policyActionResult {
 	in := &x.Stages[i]
 	var out []policyActionResult
@@ -187,9 +187,9 @@ func policyActionOutcome(r *policyActionResult, e *authz.Explanation) string {
 	return text
 }
 
-// stageEffect describes the effect that the policies of one action have on a
-// request. The argument verb is "is" for enforced policies and "would be" for a
-// dry run.
+// describePolicyActionEffect describes the effect that the policies of one
+// action have on a request. The argument verb is "is" for enforced policies and
+// "would be" for a dry run.
 func describePolicyActionEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
@@ -248,8 +248,8 @@ func (o *proxyPathDecision) writeProxySections(w io.Writer) {
 	}
 }
 
-// writeNotEnforced lists the policies that do not apply to the target. Policies
-// for other targets are only counted.
+// writeUnappliedPolicies lists the policies that do not apply to the target.
+// Policies for other targets are only counted.
 func writeUnappliedPolicies(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"

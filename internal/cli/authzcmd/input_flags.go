@@ -19,16 +19,16 @@ type inputFlags struct {
 	files           []string
 	namespace       string
 	excludePatterns []string
-	// matchedExcludes lists the patterns in excludePatterns that matched at
-	// least one file or directory.
+	// matchedExcludePatterns lists the patterns in excludePatterns that matched
+	// at least one file or directory.
 	matchedExcludePatterns []string
 	verbose                bool
 	// quiet suppresses the warnings about skipped files, for commands that
 	// report those files themselves.
 	quiet   bool
 	variant string
-	// buildOverlays makes each kustomize overlay that patches policies a
-	// separate variant.
+	// buildKustomizeOverlays makes each kustomize overlay that patches policies
+	// a separate variant.
 	buildKustomizeOverlays bool
 	// manifestCache is shared between the inputs of a command that reads more
 	// than one. It may be nil.
@@ -85,8 +85,9 @@ func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 	return all[0].Set, nil
 }
 
-// loadVariants reads the manifest files and returns one set of Kubernetes
-// resources for each kustomize overlay or environment that they contain.
+// loadManifestVariants reads the manifest files and returns one set of
+// Kubernetes resources for each kustomize overlay or environment that they
+// contain.
 func (in *inputFlags) loadManifestVariants(cmd *cobra.Command) ([]manifest.ManifestVariant, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
@@ -185,8 +186,8 @@ func (in *inputFlags) annotateLoadError(err error) error {
 	return err
 }
 
-// warnDuplicates prints a warning for each resource that has conflicting
-// definitions in set.
+// warnDuplicateResources prints a warning for each resource that has
+// conflicting definitions in set.
 func (in *inputFlags) warnDuplicateResources(cmd *cobra.Command, set *manifest.Set) {
 	for i, t := range set.DefinitionConflicts {
 		if i == maxListedItems && !in.verbose {

@@ -126,8 +126,8 @@ func escapeSARIF(text string) string {
 		"}}").Replace(lint.EscapeControlChars(text))
 }
 
-// remedySentence returns the suggested fix for the lint finding f, with its
-// first letter capitalized.
+// suggestedFixSentence returns the suggested fix for the lint finding f, with
+// its first letter capitalized.
 func suggestedFixSentence(f *lint.Finding) string {
 	text := f.FixOrHintText()
 	return strings.ToUpper(text[:1]) + text[1:]

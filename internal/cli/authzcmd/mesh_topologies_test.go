@@ -111,7 +111,7 @@ func filesFromManifests(objects ...string) map[string]string {
 	return map[string]string{"m.yaml": strings.Join(objects, "")}
 }
 
-// beforeAfterFiles returns the two input files for a diff. a.yaml contains the
+// diffInputFiles returns the two input files for a diff. a.yaml contains the
 // manifests in the argument before. b.yaml contains the same manifests,
 // followed by those in the argument more.
 func diffInputFiles(before, more string) map[string]string {

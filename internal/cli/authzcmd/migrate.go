@@ -118,8 +118,8 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 	return migrate.New(set, in.namespace, waypoint)
 }
 
-// requireCompleteInput returns an error if a skipped file could contain a
-// policy or a Service. A result that is based on part of the input would be
+// checkNoRelevantFilesSkipped returns an error if a skipped file could contain
+// a policy or a Service. A result that is based on part of the input would be
 // unsafe.
 func checkNoRelevantFilesSkipped(set *manifest.Set) error {
 	switch {

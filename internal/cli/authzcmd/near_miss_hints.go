@@ -10,10 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// nearMissHints returns a warning for each policy condition that the request
-// almost matches, according to the explanation x. Examples are a host that
-// differs only by a port, and a method that differs only in case. The policy's
-// author probably intended such a request to match.
+// almostMatchingConditionHints returns a warning for each policy condition that
+// the request almost matches, according to the explanation x. Examples are a
+// host that differs only by a port, and a method that differs only in case. The
+// policy's author probably intended such a request to match.
 func almostMatchingConditionHints(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}

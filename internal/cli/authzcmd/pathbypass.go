@@ -40,8 +40,8 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	}
 }
 
-// warnIfReinterpretedDenied adds a path bypass warning to out if the policies
-// deny r. The request r is a copy of the user's request, with the path
+// warnIfReinterpretedPathDenied adds a path bypass warning to out if the
+// policies deny r. The request r is a copy of the user's request, with the path
 // normalized as a backend might normalize it. The result reports whether a
 // warning was added.
 func (q *checkRun) warnIfReinterpretedPathDenied(out *checkResult, r *authz.Request, advice string) bool {

@@ -17,10 +17,10 @@ type policyEnforcement struct {
 	File             string           `json:"file,omitempty"`
 	Line             int              `json:"line,omitempty"`
 	EnforcingProxies []enforcingProxy `json:"by"` // empty if the policy is not enforced
-	// OmittedEnforcers is the number of proxies left out of Enforcers. A policy
-	// in a large mesh can have thousands.
+	// OmittedProxyCount is the number of proxies left out of Enforcers. A
+	// policy in a large mesh can have thousands.
 	OmittedProxyCount int `json:"more,omitempty"`
-	// MissingInput names the resources that determine where the policy is
+	// MissingResources names the resources that determine where the policy is
 	// enforced but are not in the input.
 	MissingResources  []string                 `json:"unknown,omitempty"`
 	Misconfigurations []policyMisconfiguration `json:"traps,omitempty"`
@@ -78,8 +78,9 @@ func (s *proxyAuthzContext) findPolicyEnforcements() []policyEnforcement {
 	return out
 }
 
-// setPitfallLineNumbers sets the line number of each likely misconfiguration in
-// e to the manifest line of the policy field that causes it.
+// setMisconfigurationLineNumbers sets the line number of each likely
+// misconfiguration in e to the manifest line of the policy field that causes
+// it.
 func (e *policyEnforcement) setMisconfigurationLineNumbers(set *manifest.Set) {
 	for i := range e.Misconfigurations {
 		if t := &e.Misconfigurations[i]; t.Field != "" {
@@ -88,12 +89,12 @@ func (e *policyEnforcement) setMisconfigurationLineNumbers(set *manifest.Set) {
 	}
 }
 
-// maxListedEnforcers limits the number of proxies listed for one policy, such
-// as a mesh-wide policy.
+// maxListedEnforcingProxies limits the number of proxies listed for one policy,
+// such as a mesh-wide policy.
 const maxListedEnforcingProxies = 100
 
-// missingInputName returns a description of the Kubernetes resource o for
-// messages about resources that are missing from the manifests. An object
+// describeMissingResource returns a description of the Kubernetes resource o
+// for messages about resources that are missing from the manifests. An object
 // without a name represents all workloads of its namespace or of the mesh.
 func describeMissingResource(o istio.Object) string {
 	switch {
@@ -105,7 +106,7 @@ func describeMissingResource(o istio.Object) string {
 	return o.String()
 }
 
-// writeEnforcement prints the proxies that enforce each policy. It omits
+// writeEnforcingProxies prints the proxies that enforce each policy. It omits
 // policies that are unrelated to the request's destination, unless they are
 // probably misconfigured.
 func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
@@ -150,8 +151,8 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	unknown.write(w, title)
 }
 
-// unknownEnforcementGroups holds the policies whose enforcing proxies cannot be
-// determined. It groups them by the resource that is missing from the input,
+// policiesWithUnknownEnforcer holds the policies whose enforcing proxies cannot
+// be determined. It groups them by the resource that is missing from the input,
 // because in a large set of policies the same resource is often missing for all
 // of them.
 type policiesWithUnknownEnforcer struct {
@@ -196,8 +197,8 @@ func (q *policiesWithUnknownEnforcer) write(w io.Writer, title string) {
 // recognize the group.
 const maxListedItems = 5
 
-// describeEnforcers returns a description of the proxies that enforce the
-// policy, for the text output.
+// describeEnforcingProxies returns a description of the proxies that enforce
+// the policy, for the text output.
 func (e *policyEnforcement) describeEnforcingProxies() string {
 	var parts []string
 	for _, by := range e.EnforcingProxies {

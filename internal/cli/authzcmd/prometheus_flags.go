@@ -113,9 +113,9 @@ func readCredential(name string) ([]byte, error) {
 	return text, err
 }
 
-// writeWindowWarnings prints the reasons why the traffic that Prometheus
-// recorded during the given period may be incomplete: query warnings and gaps
-// in the metrics.
+// writeIncompleteMetricsWarnings prints the reasons why the traffic that
+// Prometheus recorded during the given period may be incomplete: query warnings
+// and gaps in the metrics.
 func writeIncompleteMetricsWarnings(w io.Writer, window traffic.ObservationWindow) {
 	for _, warning := range window.Warnings {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)

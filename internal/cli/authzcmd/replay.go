@@ -31,13 +31,13 @@ type replayRun struct {
 // output.
 type replayResult struct {
 	*traffic.ReplayReport
-	// NotDecided counts the requests that could not be evaluated, keyed by the
-	// reason.
+	// UndecidedCountByReason counts the requests that could not be evaluated,
+	// keyed by the reason.
 	UndecidedCountByReason map[string]int `json:"notDecided,omitempty"`
 	LogLineCount           int            `json:"lines"`
 	UnparsedLineCount      int            `json:"unread"`
 	Notes                  []string       `json:"notes,omitempty"`
-	// DryRun is the report that would result if the dry-run policies were
+	// DryRunReport is the report that would result if the dry-run policies were
 	// enforced. Its groups are the requests whose decision would change.
 	DryRunReport *traffic.ReplayReport `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
@@ -155,7 +155,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			} else {
 				out.UndecidedCountByReason["other reasons"]++
 			}
-			return nil //nolint:nilerr // counted in NotDecided
+			return nil //nolint:nilerr // counted in UndecidedCountByReason
 		}
 		out.Add(e, previous, a)
 		return nil
@@ -226,8 +226,8 @@ func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Re
 	return p, p.Validate()
 }
 
-// maxGroupsShown is the maximum number of request groups or rules that one list
-// in the text output shows.
+// maxRequestGroupsShown is the maximum number of request groups or rules that
+// one list in the text output shows.
 const maxRequestGroupsShown = 50
 
 func (r *replayResult) writeText(w io.Writer, compared bool) {

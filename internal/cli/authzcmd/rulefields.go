@@ -16,9 +16,9 @@ type ruleField struct {
 	// path is the field's path relative to the rule, such as
 	// to[0].operation.methods.
 	path string
-	// attribute is the display name of the request attribute that the field
-	// matches. It is "source principal" for all fields that match the client's
-	// identity.
+	// requestAttribute is the display name of the request attribute that the
+	// field matches. It is "source principal" for all fields that match the
+	// client's identity.
 	requestAttribute string
 	values           []string
 }
@@ -113,8 +113,8 @@ func conditionAttributes(key string) []string {
 	return nil
 }
 
-// fieldsForReason returns the paths, such as to[0].operation.methods, of the
-// fields in rule r that test the given request attribute. If some of those
+// fieldPathsForAttribute returns the paths, such as to[0].operation.methods, of
+// the fields in rule r that test the given request attribute. If some of those
 // fields have a value that occurs in expectedValue, it returns only those.
 func fieldPathsForAttribute(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
 	var all, exact []string

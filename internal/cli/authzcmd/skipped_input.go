@@ -19,8 +19,8 @@ type skippedFile struct {
 	manifest.SkippedInput
 	// AffectsResult is true if evaluating this file could change the result.
 	AffectsResult bool `json:"affectsResult"`
-	// Changed is set by "waypoint authz diff" if the file differs between the
-	// old and the new input.
+	// ChangedInDiff is set by "waypoint authz diff" if the file differs between
+	// the old and the new input.
 	ChangedInDiff bool `json:"changed,omitempty"`
 }
 
@@ -99,8 +99,8 @@ func (s skippedInput) writeIncompleteNotice(w io.Writer, prefix string) {
 	}
 }
 
-// exitErr returns the error for exit code 2 if a skipped file could affect the
-// result, and nil otherwise.
+// errIfAffectsResult returns the error for exit code 2 if a skipped file could
+// affect the result, and nil otherwise.
 func (s skippedInput) errIfAffectsResult() error {
 	if s.affectsResult() {
 		return exitStatus(exitError)
@@ -108,7 +108,7 @@ func (s skippedInput) errIfAffectsResult() error {
 	return nil
 }
 
-// warnSkipped explains on standard error why each file was skipped.
+// warnSkippedFiles explains on standard error why each file was skipped.
 func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.SkippedInput) {
 	for i := range skipped {
 		if i == maxListedItems && !in.verbose {

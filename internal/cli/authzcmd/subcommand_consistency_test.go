@@ -111,9 +111,9 @@ func (m *subcommandConsistencyCase) verifyProxypathEvaluatorAgrees() {
 	}
 }
 
-// verifyPolicyFile verifies that package policyfile, which lets a Go server
-// enforce policies itself, makes the same decision as "authz check". The
-// comparison is possible only if the Service's pods have sidecars and no
+// verifyPolicyfilePackageAgrees verifies that package policyfile, which lets a
+// Go server enforce policies itself, makes the same decision as "authz check".
+// The comparison is possible only if the Service's pods have sidecars and no
 // waypoint. The result reports whether it was possible.
 func (m *subcommandConsistencyCase) verifyPolicyfilePackageAgrees(check *checkResult) bool {
 	name, ok := strings.CutPrefix(m.request.TargetResource, "Service/shop/")
@@ -192,10 +192,10 @@ func (m *subcommandConsistencyCase) verifyTestCommandAgrees() {
 	}
 }
 
-// verifyReplay runs "authz replay" on the access log line that a proxy would
-// write for the request, and reports whether the case could be replayed. A log
-// line lacks tokens and other details, so the decision may be unknown. It must
-// never be the opposite of the decision of "authz check".
+// verifyReplayCommandAgrees runs "authz replay" on the access log line that a
+// proxy would write for the request, and reports whether the case could be
+// replayed. A log line lacks tokens and other details, so the decision may be
+// unknown. It must never be the opposite of the decision of "authz check".
 func (m *subcommandConsistencyCase) verifyReplayCommandAgrees() bool {
 	name, ok := strings.CutPrefix(m.request.TargetResource, "Service/shop/")
 	if !ok || m.request.Claims != nil {
@@ -234,10 +234,10 @@ func (m *subcommandConsistencyCase) verifyReplayCommandAgrees() bool {
 	return true
 }
 
-// verifyDiff runs "authz diff" on the mesh with and without its last policy,
-// and reports whether the case could be compared. If "authz check" decides
-// differently for the two meshes, the diff must list a change. "authz check"
-// must also confirm every listed change.
+// verifyDiffCommandAgrees runs "authz diff" on the mesh with and without its
+// last policy, and reports whether the case could be compared. If "authz check"
+// decides differently for the two meshes, the diff must list a change. "authz
+// check" must also confirm every listed change.
 func (m *subcommandConsistencyCase) verifyDiffCommandAgrees() bool {
 	cut := strings.LastIndex(m.meshYAML, "---\n")
 	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {

@@ -79,9 +79,9 @@ func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 type IstiodIssuer struct {
 	Address    string // host:port of istiod, usually port 15012
 	ServerName string // default istiod.istio-system.svc
-	// Token returns a token for the given service account with the audience
-	// istio-ca. An error is taken to mean that the caller is not permitted to
-	// use that account.
+	// CreateToken returns a token for the given service account with the
+	// audience istio-ca. An error is taken to mean that the caller is not
+	// permitted to use that account.
 	CreateToken  func(namespace, account string) (string, error)
 	RootCertsPEM []byte // the mesh's root certificates, in PEM
 }

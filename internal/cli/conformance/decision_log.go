@@ -87,7 +87,7 @@ func requestKey(r *Request) string {
 // reported.
 const tapReportTimeout = 3 * time.Second
 
-// waitForReports waits for the waypoint's /tap stream to report which policy
+// waitForTapReports waits for the waypoint's /tap stream to report which policy
 // decided each test request. It waits only for requests whose result could
 // change as a consequence, and at most for tapReportTimeout.
 func (d *DecisionLog) waitForTapReports(results []Result) {
@@ -110,9 +110,9 @@ func (d *DecisionLog) lookup(r *Request) *tap.Request {
 }
 
 // UpdateResults corrects the test results using the decisions that the waypoint
-// reported on /tap. A result becomes [Differs] if the wrong policy made the
-// decision. A reset connection is treated as denied if the waypoint reported a
-// denial.
+// reported on /tap. A result becomes [OutcomeMismatch] if the wrong policy made
+// the decision. A reset connection is treated as denied if the waypoint
+// reported a denial.
 //
 // UpdateResults waits up to three seconds for the reports. The waypoint reports
 // at most 100 requests per second, and results without a report are left

@@ -2,7 +2,7 @@
 // AuthorizationPolicies.
 //
 //	plan, err := conformance.NewPlan(set, conformance.Options{Gateway: "shop/waypoint", Paths: []string{"/healthz"}})
-//	results, err := conformance.Run(ctx, plan, &conformance.Client{Waypoint: "10.0.0.7:15008", Issuer: issuer}, conformance.DefaultPerSecond)
+//	results, err := conformance.Run(ctx, plan, &conformance.Client{Waypoint: "10.0.0.7:15008", Issuer: issuer}, conformance.DefaultRequestsPerSecond)
 //	err = conformance.WriteText(os.Stdout, plan, results)
 //
 // A [Plan] contains requests that narrowly match or miss each rule (see

@@ -22,8 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// MarkerHeader is a header that every test request carries, so that logs and
-// applications can recognize these requests.
+// TestRequestMarkerHeader is a header that every test request carries, so that
+// logs and applications can recognize these requests.
 const TestRequestMarkerHeader = "x-waypoint-conformance"
 
 // requestTimeout is the time limit for one request. A waypoint decides in less

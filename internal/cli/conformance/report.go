@@ -100,8 +100,9 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	return err
 }
 
-// planWithUntriedOmitted returns a plan that lists all requests that were not
-// tested: the omissions of p, and the results with the outcome [NotTried].
+// planWithSkippedAsOmissions returns a plan that lists all requests that were
+// not tested: the omissions of p, and the results with the outcome
+// [OutcomeNotTried].
 func planWithSkippedAsOmissions(p *Plan, results []Result) *Plan {
 	all := &Plan{OmittedRequests: slices.Clone(p.OmittedRequests)}
 	for i := range results {

@@ -30,12 +30,14 @@ type Options struct {
 	// SourceIP is the client address that the waypoint sees.
 	SourceIP netip.Addr
 
-	// ProbeServices, Paths and SendAll select the requests that may be sent.
-	// All other requests are omitted, because an application could act on them.
+	// ProbeServices, Paths and SendAllRequests select the requests that may be
+	// sent. All other requests are omitted, because an application could act on
+	// them.
 	//
 	// ProbeServices lists the Services that may receive any request. Paths
 	// lists the paths that may be requested from the other Services. In both
-	// lists, a trailing * matches a prefix. SendAll permits all requests.
+	// lists, a trailing * matches a prefix. SendAllRequests permits all
+	// requests.
 	ProbeServices, Paths []string
 	SendAllRequests      bool
 
@@ -80,7 +82,7 @@ type Request struct {
 	// MatchingPolicy is the policy that matches the request, as
 	// <namespace>/<name>. It is empty if none matches.
 	MatchingPolicy string `json:"decides,omitempty"`
-	// Reason explains the expected decision in one sentence.
+	// ExpectedDecisionReason explains the expected decision in one sentence.
 	ExpectedDecisionReason string `json:"why"`
 }
 
@@ -180,8 +182,8 @@ func (p *Plan) addOmittedRequests(service, reason string, requests int) {
 	p.OmittedRequests = append(p.OmittedRequests, OmittedRequests{service, reason, requests})
 }
 
-// A servicePlanner generates the requests for one Service and computes the
-// decisions that the waypoint should make.
+// A serviceRequestPlanner generates the requests for one Service and computes
+// the decisions that the waypoint should make.
 type serviceRequestPlanner struct {
 	manifests                *manifest.Set
 	opts                     *Options
@@ -329,8 +331,8 @@ func (j *serviceRequestPlanner) omitReason(q *query.Query) string {
 	return ""
 }
 
-// isPermitted reports whether the user's [Options] permit sending the test
-// request q to the application, whether or not the policies allow it.
+// isPermittedToSend reports whether the user's [Options] permit sending the
+// test request q to the application, whether or not the policies allow it.
 func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 	if j.opts.SendAllRequests || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
@@ -383,10 +385,10 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	return d, ""
 }
 
-// useExistingAccount makes the test request d use a service account that exists
-// in the cluster. It replaces a generated client identity only with one that is
-// allowed or denied for the same reason. If there is no such account, it
-// returns a reason to omit the request.
+// useExistingServiceAccount makes the test request d use a service account that
+// exists in the cluster. It replaces a generated client identity only with one
+// that is allowed or denied for the same reason. If there is no such account,
+// it returns a reason to omit the request.
 func (j *serviceRequestPlanner) useExistingServiceAccount(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {

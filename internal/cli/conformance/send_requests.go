@@ -14,9 +14,9 @@ type Outcome string
 const (
 	OutcomeAsExpected Outcome = "agrees"  // the decision matches the policies
 	OutcomeMismatch   Outcome = "differs" // the decision differs from the policies
-	// NotTried means that the decision could not be tested, for example because
-	// no client certificate was available or because the request was rejected
-	// before policies were evaluated.
+	// OutcomeNotTried means that the decision could not be tested, for example
+	// because no client certificate was available or because the request was
+	// rejected before policies were evaluated.
 	OutcomeNotTried Outcome = "not tried"
 	OutcomeFailed   Outcome = "failed" // no response was received
 )
@@ -31,14 +31,14 @@ type Result struct {
 	connReset bool // the TCP connection was reset
 }
 
-// DefaultPerSecond is the default number of requests per second. It is low
-// enough not to affect a waypoint.
+// DefaultRequestsPerSecond is the default number of requests per second. It is
+// low enough not to affect a waypoint.
 const DefaultRequestsPerSecond = 20
 
 // Run sends the requests of p through c, at perSecond requests per second, and
 // returns their results. If perSecond is not positive, Run uses
-// [DefaultPerSecond]. If ctx is canceled, Run returns the results so far and an
-// error.
+// [DefaultRequestsPerSecond]. If ctx is canceled, Run returns the results so
+// far and an error.
 func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, error) {
 	if perSecond <= 0 {
 		perSecond = DefaultRequestsPerSecond
@@ -83,7 +83,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	return all, nil
 }
 
-// recordOutcome marks the test result r as [Failed] if err is not nil.
+// recordOutcome marks the test result r as [OutcomeFailed] if err is not nil.
 // Otherwise it calls the function setOutcome, which must set the outcome.
 func (r *Result) recordOutcome(err error, setOutcome func()) {
 	if err != nil {

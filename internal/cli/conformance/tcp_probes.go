@@ -23,9 +23,9 @@ import (
 // or if a connection that sends no data stays open. Otherwise, only the
 // waypoint's admin port can reveal the decision.
 
-// minOpenDuration is how long a tunnel must stay open to count as allowed. A
-// waypoint resets a denied tunnel within milliseconds, but the network path to
-// a cluster can add several hundred.
+// minAllowedTunnelLifetime is how long a tunnel must stay open to count as
+// allowed. A waypoint resets a denied tunnel within milliseconds, but the
+// network path to a cluster can add several hundred.
 const minAllowedTunnelLifetime = time.Second
 
 // maxConcurrentConns is the number of TCP connections that are watched at the
@@ -93,7 +93,7 @@ func isRemoteReset(err error) bool {
 
 // recordConnOutcome sets the outcome of a TCP test from whether its connection
 // stayed open, was closed or was reset. For a reset, it only sets a flag, and
-// classifyResets sets the outcome later.
+// classifyConnectionResets sets the outcome later.
 func (r *Result) recordConnOutcome(f connOutcome) {
 	switch {
 	case f == connWasReset:
@@ -113,9 +113,9 @@ func (r *Result) recordDenial() {
 	}
 }
 
-// classifyResets sets the outcome of each test connection that was reset. A
-// reset counts as a denial if the port is known to have an endpoint. Otherwise
-// the outcome is [NotTried].
+// classifyConnectionResets sets the outcome of each test connection that was
+// reset. A reset counts as a denial if the port is known to have an endpoint.
+// Otherwise the outcome is [OutcomeNotTried].
 func (c *Client) classifyConnectionResets(ctx context.Context, all []Result) {
 	hasEndpoint := map[netip.AddrPort]bool{} // keyed by Service address and port
 	for i := range all {

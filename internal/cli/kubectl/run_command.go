@@ -20,7 +20,7 @@ import (
 // cluster, such as {"kubectl", "--context", "lab"}.
 type Command []string
 
-// Default runs kubectl with no extra flags.
+// DefaultCommand runs kubectl with no extra flags.
 var DefaultCommand = Command{"kubectl"}
 
 // CommandLine returns the kubectl invocation with args as a shell-quoted

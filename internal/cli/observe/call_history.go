@@ -28,9 +28,9 @@ type HistoryOptions struct {
 	// The period ends at Now and has the length Since.
 	Now            time.Time
 	LookbackPeriod time.Duration
-	// Step is the query resolution and must be a whole number of seconds. It
-	// must exceed the scrape interval, because a step without a sample counts
-	// as a gap.
+	// QueryStep is the query resolution and must be a whole number of seconds.
+	// It must exceed the scrape interval, because a step without a sample
+	// counts as a gap.
 	QueryStep time.Duration
 	// OnProgress, if not nil, is called with the percentage read so far after
 	// each slice of the period has been queried.
@@ -59,9 +59,9 @@ type CallHistory struct {
 	stepCount    int
 
 	countsByCallEdge map[traffic.ClientDestinationPair]*callEdgeCounts
-	// scrapedSteps records the steps in which Prometheus has a sample from a
-	// proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
-	// anyZtunnel for all ztunnels.
+	// scrapedStepsByProxy records the steps in which Prometheus has a sample
+	// from a proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
+	// ztunnelProxyKey for all ztunnels.
 	scrapedStepsByProxy map[string]timeStepSet
 }
 

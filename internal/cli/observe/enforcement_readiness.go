@@ -51,10 +51,11 @@ type NotReadyReason struct {
 // A ReadinessCheck evaluates policies against the calls in a [CallHistory] to
 // determine whether they are safe to enforce.
 type ReadinessCheck struct {
-	// Policies are the policies to evaluate. They must not have dry-run
+	// PolicyReplayer are the policies to evaluate. They must not have dry-run
 	// annotations; see [RemoveDryRunAnnotations].
 	PolicyReplayer *traffic.Replayer
-	// StableFor is how long the history must be free of gaps and new callers.
+	// RequiredStablePeriod is how long the history must be free of gaps and new
+	// callers.
 	RequiredStablePeriod time.Duration
 	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
 	// treated as potential callers.
@@ -195,7 +196,7 @@ func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.P
 	return proxies, nil
 }
 
-// checkGaps adds a [NotReadyReason] to the destination s if Prometheus is
+// checkScrapeGaps adds a [NotReadyReason] to the destination s if Prometheus is
 // missing samples from the proxies that enforce its policies. It returns the
 // index of the first time step by which all of those proxies had been scraped.
 func (c *ReadinessCheck) checkScrapeGaps(

@@ -29,7 +29,7 @@ type Result struct {
 type HarmlessDifference struct {
 	Text                string `json:"text"`
 	AffectedConfigCount int    `json:"parts"`
-	// ExamplePart names one of the affected parts of the configuration.
+	// ExampleConfigName names one of the affected parts of the configuration.
 	ExampleConfigName string `json:"part"`
 }
 
@@ -49,8 +49,8 @@ type Finding struct {
 	// would treat it.
 	Setting string `json:"what"`
 	Effect  string `json:"why"`
-	// ConfiguredBy names the Kubernetes objects that configure the setting, or
-	// only their kind if their names are unknown.
+	// SourceKubeObjects names the Kubernetes objects that configure the
+	// setting, or only their kind if their names are unknown.
 	SourceKubeObjects []string `json:"asked,omitempty"`
 }
 
@@ -155,7 +155,7 @@ func serviceHost(name string) string {
 	return ""
 }
 
-// objectKindsByMessage maps a prefix of an xDS message name to the kind of
+// kubeKindsByXDSMessage maps a prefix of an xDS message name to the kind of
 // Kubernetes object that configures the message's fields. The first matching
 // prefix applies.
 var kubeKindsByXDSMessage = []struct{ message, kind string }{
@@ -179,9 +179,10 @@ var kubeKindsByXDSMessage = []struct{ message, kind string }{
 	{"envoy.extensions.transport_sockets.", "DestinationRule"},
 }
 
-// configuringObjects returns the Kubernetes objects that configure the xDS
-// field at path. It selects them from candidates by their kind. If no candidate
-// has the relevant kind, it returns a description of that kind instead.
+// kubeObjectsConfiguringField returns the Kubernetes objects that configure the
+// xDS field at path. It selects them from candidates by their kind. If no
+// candidate has the relevant kind, it returns a description of that kind
+// instead.
 func kubeObjectsConfiguringField(path string, candidates []string) []string {
 	for _, k := range kubeKindsByXDSMessage {
 		if !strings.HasPrefix(path, k.message) {

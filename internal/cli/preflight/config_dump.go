@@ -33,8 +33,8 @@ const MaxDumpBytes = 1 << 30
 type ConfigDump struct {
 	Node      *corev3.Node
 	Resources config.Resources
-	// sourceObjects lists the user's Kubernetes objects that istiod names in
-	// each resource or filter chain.
+	// sourceKubeObjects lists the user's Kubernetes objects that istiod names
+	// in each resource or filter chain.
 	sourceKubeObjects map[resourceOrChainID][]string
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
@@ -181,8 +181,8 @@ func resourceName(m proto.Message) string {
 	return ""
 }
 
-// leadingTypeField matches the "@type" key that precedes a resource's fields in
-// a config_dump.
+// leadingTypeFieldPattern matches the "@type" key that precedes a resource's
+// fields in a config_dump.
 var leadingTypeFieldPattern = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
 // decodeMessage decodes JSON from a config_dump into the given protobuf

@@ -16,9 +16,9 @@ import (
 // their current values would decrease whenever a replica exits.
 type counterTotals struct {
 	startTime time.Time
-	// baselineTaken is set after the first sample of the initial replicas. The
-	// route counts in that sample date from another client's session and serve
-	// only as a baseline.
+	// hasInitialSample is set after the first sample of the initial replicas.
+	// The route counts in that sample date from another client's session and
+	// serve only as a baseline.
 	hasInitialSample          bool
 	totalsByRoute             map[metrics.RouteKey]*routeTotals
 	policyDecisionCounts      map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
@@ -62,8 +62,8 @@ func counterIncrease(before, now uint64) uint64 {
 	return now - before
 }
 
-// addIncrease adds to the totals the amount by which one replica's counters
-// grew between an earlier and a later /top response.
+// addSnapshotDelta adds to the totals the amount by which one replica's
+// counters grew between an earlier and a later /top response.
 func (t *counterTotals) addSnapshotDelta(before, now *admin.TopSnapshot) {
 	if t.hasInitialSample {
 		t.addRoutes(before, now)

@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// Top samples every replica and returns the merged /top response. Its counters
-// never decrease: they keep the requests of replicas that have since exited.
+// MergedTopSnapshot samples every replica and returns the merged /top response.
+// Its counters never decrease: they keep the requests of replicas that have
+// since exited.
 func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopSnapshot {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()

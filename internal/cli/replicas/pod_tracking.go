@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// relistInterval is how often pods are listed if they cannot be watched.
+	// podRelistInterval is how often pods are listed if they cannot be watched.
 	podRelistInterval = 2 * time.Second
-	// watchDuration limits how long one watch runs. The list that follows each
-	// watch removes any pod that was deleted between the previous list and the
-	// start of the watch.
+	// podWatchDuration limits how long one watch runs. The list that follows
+	// each watch removes any pod that was deleted between the previous list and
+	// the start of the watch.
 	podWatchDuration = time.Minute
 )
 

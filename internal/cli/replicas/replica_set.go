@@ -53,7 +53,8 @@ type replica struct {
 	disconnectErr error                // why the replica is disconnected, if known
 	terminating   bool
 	removed       bool // the pod is gone, or its container has restarted
-	// lastSample is the baseline for the next sample, or nil if there is none.
+	// lastTopSnapshot is the baseline for the next sample, or nil if there is
+	// none.
 	lastTopSnapshot *admin.TopSnapshot
 }
 

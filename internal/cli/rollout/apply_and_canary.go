@@ -12,16 +12,16 @@ import (
 
 // Options configures [Apply] and [Canary].
 type Options struct {
-	// Account is the service account whose pods will use the waypoint.
+	// ServiceAccount is the service account whose pods will use the waypoint.
 	ServiceAccount string
-	// Waypoint is the name of the Gateway. The default is the [WaypointName] of
-	// Account.
+	// WaypointName is the name of the Gateway. The default is the
+	// [WaypointName] of Account.
 	WaypointName string
-	// For is the traffic type that the waypoint handles, in Istio's terms:
-	// "service", "workload" (traffic sent to pod IPs) or "all".
+	// TrafficType is the traffic type that the waypoint handles, in Istio's
+	// terms: "service", "workload" (traffic sent to pod IPs) or "all".
 	TrafficType string
-	// Percent is the percentage of the Services' connections that go through
-	// the waypoint. The remaining connections use the Services' current
+	// TrafficPercent is the percentage of the Services' connections that go
+	// through the waypoint. The remaining connections use the Services' current
 	// waypoint.
 	TrafficPercent int
 	// Image is the waypoint's container image, whose name must contain a slash.
@@ -144,7 +144,7 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		"added to their pod templates"), err
 }
 
-// shiftTraffic returns the steps that send the given percentage of the
+// trafficShiftSteps returns the steps that send the given percentage of the
 // Services' connections to newWaypoint. All precondition checks are first, so
 // that a failed check changes no label. The waits for istiod are last.
 func (f *NamespaceState) trafficShiftSteps(

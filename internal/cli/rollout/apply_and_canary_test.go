@@ -42,9 +42,9 @@ func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObjec
 	}
 }
 
-// shopState returns a namespace with one Service for the cart pods, one for the
-// web pods and one for both, plus any additional objects that are passed as
-// JSON. If waypoint is not empty, the namespace is labeled to use it.
+// shopNamespaceState returns a namespace with one Service for the cart pods,
+// one for the web pods and one for both, plus any additional objects that are
+// passed as JSON. If waypoint is not empty, the namespace is labeled to use it.
 func shopNamespaceState(t *testing.T, waypoint string, more ...string) *NamespaceState {
 	t.Helper()
 	label := ""
@@ -105,9 +105,9 @@ func mutatingCommands(steps []Step) string {
 	return strings.Join(out, "\n")
 }
 
-// cartRouting describes the waypoints of the cart Service: its primary
-// waypoint, followed by the canary percentage and canary waypoint if there is
-// one.
+// describeCartWaypoints describes the waypoints of the cart Service: its
+// primary waypoint, followed by the canary percentage and canary waypoint if
+// there is one.
 func (f *NamespaceState) describeCartWaypoints() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {

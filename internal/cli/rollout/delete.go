@@ -31,8 +31,8 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
-		// If the remaining waypoint does not exist, UnenforcedAfter reports the
-		// consequences.
+		// If the remaining waypoint does not exist, PoliciesUnenforcedAfter
+		// reports the consequences.
 		rest := f.fallbackWaypoint(s, deleted)
 		if shiftsTrafficBack(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
 			!slices.ContainsFunc(checks, func(c Step) bool { return c.awaitedReadiness.waypoint == rest }) {
@@ -108,10 +108,10 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	return steps, notes, nil
 }
 
-// unbindSteps returns the steps that stop the Kubernetes object o from using
-// the waypoint that is being deleted. They remove the labels and annotations
-// that refer to that waypoint. If they restore the waypoint that o used
-// earlier, the second result identifies it.
+// detachFromWaypointSteps returns the steps that stop the Kubernetes object o
+// from using the waypoint that is being deleted. They remove the labels and
+// annotations that refer to that waypoint. If they restore the waypoint that o
+// used earlier, the second result identifies it.
 func (f *NamespaceState) detachFromWaypointSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {

@@ -2,10 +2,10 @@
 // shifts a percentage of their traffic to it, checks that it works, and removes
 // it.
 //
-//	state, err := rollout.ReadNamespace(ctx, kubectl.Default, "shop")
+//	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, "shop")
 //	steps, notes, err := rollout.Apply(state, rollout.Options{Account: "cart", For: "service", Percent: 100, Image: "registry.example/gowaypoint/waypoint:0.1.0"})
 //	for _, s := range steps {
-//		fmt.Println(s.ShellCommand(kubectl.Default))
+//		fmt.Println(s.ShellCommand(kubectl.DefaultCommand))
 //	}
 //
 // Every change is planned as a list of kubectl steps, so that users can review

@@ -21,13 +21,15 @@ type Step struct {
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
 	RepeatUntil *OutputCondition
-	// change describes the step's effect on the cluster. It is nil for a step
-	// that only waits.
+	// clusterChange describes the step's effect on the cluster. It is nil for a
+	// step that only waits.
 	clusterChange *objectChange
-	// readiness, if set, replaces the kubectl invocation when the step is run,
-	// so that the command can report progress and the reason why a pod fails.
+	// awaitedReadiness, if set, replaces the kubectl invocation when the step
+	// is run, so that the command can report progress and the reason why a pod
+	// fails.
 	awaitedReadiness *readinessCondition
-	// delay, if set, makes the step a pause instead of a kubectl invocation.
+	// pauseDuration, if set, makes the step a pause instead of a kubectl
+	// invocation.
 	pauseDuration time.Duration
 }
 
@@ -205,9 +207,9 @@ func awaitProgrammedStep(p waypointRef) Step {
 	}
 }
 
-// awaitBindingStep returns a step that waits until istiod reports that the
-// Service o is bound to the given waypoint. If unbound is true, the step waits
-// until the Service is no longer bound to it.
+// awaitWaypointBindingStep returns a step that waits until istiod reports that
+// the Service o is bound to the given waypoint. If unbound is true, the step
+// waits until the Service is no longer bound to it.
 func awaitWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 	return Step{
 		Args: []string{

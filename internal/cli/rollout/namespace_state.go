@@ -20,23 +20,23 @@ type NamespaceState struct {
 	// DefaultTimeout.
 	PodWaitTimeout time.Duration
 
-	// meshEntries are the ServiceEntries and WorkloadEntries, which can use a
-	// waypoint as Services do.
+	// serviceAndWorkloadEntries are the ServiceEntries and WorkloadEntries,
+	// which can use a waypoint as Services do.
 	serviceAndWorkloadEntries []kubeObject
 	gateways                  []kubeObject
 	// policies are the AuthorizationPolicies and RequestAuthentications of this
 	// namespace and of Istio's root namespace.
 	policies          []kubeObject
 	gatewayExtensions []kubeObject // objects of extensionKinds
-	// crossNamespaceUsers are the objects in other namespaces whose labels name
-	// a waypoint of this namespace.
+	// crossNamespaceWaypointUsers are the objects in other namespaces whose
+	// labels name a waypoint of this namespace.
 	crossNamespaceWaypointUsers []kubeObject
 
 	networkPolicies []kubeObject
-	// extensionErrors are the errors from reading resources that could deny
+	// extensionReadErrors are the errors from reading resources that could deny
 	// requests at a waypoint.
 	extensionReadErrors []string
-	// crossNamespaceErrors are the errors from reading other namespaces.
+	// otherNamespaceReadErrors are the errors from reading other namespaces.
 	otherNamespaceReadErrors []string
 
 	// getObject reads one object from the namespace. It is used to follow the
@@ -44,8 +44,8 @@ type NamespaceState struct {
 	getObject func(kind, name string) (*kubeObject, error)
 }
 
-// requiredKinds are the resource kinds that must be readable for any command to
-// work.
+// requiredResourceKinds are the resource kinds that must be readable for any
+// command to work.
 const requiredResourceKinds = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
 // rootNamespace is Istio's default root namespace, which holds the mesh-wide
@@ -130,11 +130,11 @@ type waypointRef struct{ namespace, name string }
 
 func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 
-// labeledWaypoint returns the waypoint that the labels of the object o select.
-// The arguments label and namespaceLabel are the keys of the labels that hold
-// the waypoint's name and namespace. The second result reports whether the
-// first label is present. If its value is "none", the returned waypoint is the
-// zero value.
+// waypointFromLabels returns the waypoint that the labels of the object o
+// select. The arguments label and namespaceLabel are the keys of the labels
+// that hold the waypoint's name and namespace. The second result reports
+// whether the first label is present. If its value is "none", the returned
+// waypoint is the zero value.
 func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
 	name, named := o.Metadata.Labels[label]
 	if name == "" || name == "none" {

@@ -18,8 +18,8 @@ var extensionKinds = []string{
 	"telemetries.telemetry.istio.io",
 }
 
-// meshEntryKinds are the resource kinds, other than Services and pods, that can
-// use a waypoint.
+// serviceAndWorkloadEntryKinds are the resource kinds, other than Services and
+// pods, that can use a waypoint.
 var serviceAndWorkloadEntryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
 
 // networkPolicyKind is the resource kind of NetworkPolicies. They select pods

@@ -201,8 +201,8 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 	r.checkProxyReportedProblems(p)
 }
 
-// checkProblems adds a check for each problem that the replica p reports about
-// itself.
+// checkProxyReportedProblems adds a check for each problem that the replica p
+// reports about itself.
 func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
 	if !slices.ContainsFunc(p.topSnapshot.Problems, func(problem problems.Problem) bool {
 		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale

@@ -16,8 +16,8 @@ const (
 	waypointBoundCondition  = "istio.io/WaypointBound"
 )
 
-// checkTraffic checks that traffic is directed to the waypoint, and returns the
-// names of the Services that use it.
+// checkTrafficUsesWaypoint checks that traffic is directed to the waypoint, and
+// returns the names of the Services that use it.
 func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceState) (names []string) {
 	here := waypointRef{r.Namespace, r.Gateway}
 	handles := cmp.Or(f.findGateway(r.Gateway).Metadata.Labels[waypointForLabel], "service")

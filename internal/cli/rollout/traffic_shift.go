@@ -73,8 +73,8 @@ func (f *NamespaceState) serviceTrafficSteps(
 	return steps, after, nil
 }
 
-// awaitShiftSteps returns the steps that wait until istiod reports that Service
-// s is bound to the intended waypoints.
+// awaitTrafficShiftSteps returns the steps that wait until istiod reports that
+// Service s is bound to the intended waypoints.
 func (f *NamespaceState) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []Step {
 	switch {
 	case percent == 100:

@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// UnenforcedAfter returns the policies that are enforced now but would no
-// longer be enforced after steps have run.
+// PoliciesUnenforcedAfter returns the policies that are enforced now but would
+// no longer be enforced after steps have run.
 func (f *NamespaceState) PoliciesUnenforcedAfter(steps []Step) ([]proxypath.EnforcementLoss, error) {
 	now := f.snapshot()
 	before, err := now.toManifestSet()
@@ -99,9 +99,9 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
-// canaryVariants returns the cluster states in which policy enforcement must be
-// checked. The first is s itself. If any Service has a canary waypoint, the
-// second is a copy in which each canary is the Service's primary waypoint.
+// canaryClusterStates returns the cluster states in which policy enforcement
+// must be checked. The first is s itself. If any Service has a canary waypoint,
+// the second is a copy in which each canary is the Service's primary waypoint.
 func (s objectSet) canaryClusterStates() []objectSet {
 	shared := maps.Clone(s)
 	second := false

@@ -59,7 +59,8 @@ func (d *deployment) usesImage(image string) bool {
 	return d.Spec.Template.Image() == image
 }
 
-// creationError returns why pods cannot be created, such as an exceeded quota.
+// podCreationError returns why pods cannot be created, such as an exceeded
+// quota.
 func (d *deployment) podCreationError() string {
 	for _, c := range d.Status.Conditions {
 		if c.Type == "ReplicaFailure" && c.Status == "True" {
@@ -116,17 +117,17 @@ func (w *waypointWorkload) readyPodCount() (n int) {
 // that status even if no pod can start.
 type readinessCondition struct {
 	waypoint waypointRef
-	// image is the image that all pods must run; nil accepts any.
+	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
-	// isFallback is true for a waypoint that traffic returns to. One ready pod
-	// is then enough, so that an unfinished rollout of that waypoint does not
-	// block a rollback.
+	// isFallbackWaypoint is true for a waypoint that traffic returns to. One
+	// ready pod is then enough, so that an unfinished rollout of that waypoint
+	// does not block a rollback.
 	isFallbackWaypoint bool
 	timeout            time.Duration
 }
 
-// awaitImageStep returns a step that waits until all pods of the waypoint p are
-// ready and run image. A nil image accepts any image.
+// awaitPodsWithImageStep returns a step that waits until all pods of the
+// waypoint p are ready and run image. A nil image accepts any image.
 func (f *NamespaceState) awaitPodsWithImageStep(p waypointRef, image *string) Step {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return Step{
@@ -137,8 +138,8 @@ func (f *NamespaceState) awaitPodsWithImageStep(p waypointRef, image *string) St
 	}
 }
 
-// awaitFallbackStep returns a rollout step that waits until the waypoint p, to
-// which traffic is about to return, has at least one ready pod.
+// awaitFallbackWaypointStep returns a rollout step that waits until the
+// waypoint p, to which traffic is about to return, has at least one ready pod.
 func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return Step{
@@ -150,8 +151,8 @@ func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
 	}
 }
 
-// preliminaryKubectlCalls returns the arguments of the kubectl commands that a
-// printed script must run before "kubectl rollout status". Without those
+// kubectlArgsBeforeRolloutStatus returns the arguments of the kubectl commands
+// that a printed script must run before "kubectl rollout status". Without those
 // commands, the status could describe the previous container image.
 func (r *readinessCondition) kubectlArgsBeforeRolloutStatus() (calls [][]string) {
 	wait := func(condition string) {
@@ -229,7 +230,8 @@ func (r *readinessCondition) pollUntilMet(
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
 		w, err := readWorkload(ctx)
-		if r.isFallbackWaypoint && kubectl.IsForbidden(err) { // It may be in another team's namespace.
+		// It may be in another team's namespace.
+		if r.isFallbackWaypoint && kubectl.IsForbidden(err) {
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {

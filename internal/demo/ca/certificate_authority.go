@@ -149,7 +149,7 @@ func (c *CA) Issue(identity string) (tls.Certificate, error) {
 	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(leafLifetime)}, identity)
 }
 
-// IssueServer returns a server certificate for host and 127.0.0.1, like the
+// IssueServerCert returns a server certificate for host and 127.0.0.1, like the
 // certificate that istiod has for its own name.
 func (c *CA) IssueServerCert(host string) (tls.Certificate, error) {
 	return c.issue(&x509.Certificate{

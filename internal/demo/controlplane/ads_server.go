@@ -41,7 +41,7 @@ type Server struct {
 }
 
 // NewServer returns a Server and a listener on a free loopback port. Call
-// [Server.Serve] with the listener, and then [Server.Set].
+// [Server.Serve] with the listener, and then [Server.SetResources].
 func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, error) {
 	cert, err := authority.IssueServerCert(ServerName)
 	if err != nil {
@@ -92,9 +92,9 @@ func (s *Server) Serve(l net.Listener) error { return s.grpcServer.Serve(l) }
 // Close stops the server and terminates all streams.
 func (s *Server) Close() { s.grpcServer.Stop() }
 
-// Set replaces the served resources with r. It first sends new and changed
-// resources in dependency order, and then removals in the reverse order.
-// Unchanged resources are not sent.
+// SetResources replaces the served resources with r. It first sends new and
+// changed resources in dependency order, and then removals in the reverse
+// order. Unchanged resources are not sent.
 func (s *Server) SetResources(r Resources) error {
 	removed := map[string][]string{}
 	for _, t := range pushOrder {

@@ -35,8 +35,8 @@ const (
 	hbonePort               = 15008
 )
 
-// fixedClusters returns the clusters that every waypoint has, regardless of its
-// Services.
+// serviceIndependentClusters returns the clusters that every waypoint has,
+// regardless of its Services.
 func (b *xdsBuilder) serviceIndependentClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},

@@ -43,9 +43,9 @@ func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listene
 	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcmFilter(m)}}
 }
 
-// directHTTPChain and directTCPChain return the filter chains for traffic
-// addressed to workloads instead of a Service. Only policies that target the
-// waypoint itself apply to this traffic.
+// workloadHTTPFilterChain and workloadTCPFilterChain return the filter chains
+// for traffic addressed to workloads instead of a Service. Only policies that
+// target the waypoint itself apply to this traffic.
 func (b *xdsBuilder) workloadHTTPFilterChain() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)

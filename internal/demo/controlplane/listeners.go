@@ -162,9 +162,9 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 	return l
 }
 
-// portMatch returns the matcher action that selects the filter chain for port p
-// of s. If the port declares no protocol, the result of http_inspector chooses
-// between the HTTP and the TCP chain.
+// portFilterChainAction returns the matcher action that selects the filter
+// chain for port p of s. If the port declares no protocol, the result of
+// http_inspector chooses between the HTTP and the TCP chain.
 func (b *xdsBuilder) portFilterChainAction(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
 	list := filterChainProtocols(p)
 	if len(list) == 1 {
@@ -203,9 +203,10 @@ func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Mat
 	}
 }
 
-// uninspectedPorts returns a predicate that matches the ports that need no
-// protocol detection by http_inspector. On such a port, all Services declare
-// the same kind of protocol. The result is nil if there is no such port.
+// portsWithoutHTTPInspector returns a predicate that matches the ports that
+// need no protocol detection by http_inspector. On such a port, all Services
+// declare the same kind of protocol. The result is nil if there is no such
+// port.
 func portsWithoutHTTPInspector(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
 	seen := map[uint16]map[string]bool{}
 	for _, s := range m.Services {
@@ -248,8 +249,9 @@ func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
 	return l
 }
 
-// innerOriginateListener and outerOriginateListener return the listeners for
-// double HBONE to other networks. Every managed waypoint has them.
+// innerConnectOriginateListener and outerConnectOriginateListener return the
+// listeners for double HBONE to other networks. Every managed waypoint has
+// them.
 func (b *xdsBuilder) innerConnectOriginateListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
 	l := b.hboneOriginateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",

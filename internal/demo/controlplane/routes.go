@@ -118,7 +118,7 @@ func (b *xdsBuilder) defaultRetryPolicy() *routev3.RetryPolicy {
 	}
 }
 
-// A rankedRoute is a route with its precedence among the routes of all
+// A routeWithPrecedence is a route with its precedence among the routes of all
 // HTTPRoutes. Exact matches rank above PathPrefix matches, which rank above
 // RegularExpression matches. Ties go to the longer path, then to a method
 // match, then to more header matches, and then to more query parameter matches

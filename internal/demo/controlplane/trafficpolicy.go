@@ -80,9 +80,9 @@ func uint32IfPositive(n int32) *wrapperspb.UInt32Value {
 	return wrapperspb.UInt32(uint32(n))
 }
 
-// errorThreshold converts a DestinationRule's count of consecutive errors to
-// Envoy's outlier detection threshold and enforcement percentage. A count of 0
-// disables that kind of outlier detection.
+// outlierErrorThreshold converts a DestinationRule's count of consecutive
+// errors to Envoy's outlier detection threshold and enforcement percentage. A
+// count of 0 disables that kind of outlier detection.
 func outlierErrorThreshold(count *wrapperspb.UInt32Value) (threshold, enforcing *wrapperspb.UInt32Value) {
 	if count == nil {
 		return nil, nil

@@ -112,8 +112,8 @@ func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
 	return services
 }
 
-// chainKinds returns the kinds of filter chain that serve p: "http", "tcp", or
-// both if the port's protocol is detected at run time.
+// filterChainProtocols returns the kinds of filter chain that serve p: "http",
+// "tcp", or both if the port's protocol is detected at run time.
 func filterChainProtocols(p *manifests.Port) []string {
 	switch p.Protocol {
 	case manifests.HTTP, manifests.HTTP2:
@@ -124,7 +124,7 @@ func filterChainProtocols(p *manifests.Port) []string {
 	return []string{"tcp", "http"}
 }
 
-// chainName returns the name that a Service port's filter chain, cluster,
+// filterChainName returns the name that a Service port's filter chain, cluster,
 // endpoints and route configuration all share.
 func filterChainName(s *manifests.Service, port uint16, kind string) string {
 	return fmt.Sprintf("inbound-vip|%d|%s|%s", port, kind, s.Host())

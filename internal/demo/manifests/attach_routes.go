@@ -92,9 +92,9 @@ func (r *meshReader) routePrecedence(route *Route) int {
 	return 3
 }
 
-// sortName returns the name by which istiod orders routes that have the same
-// creation time. For an HTTPRoute, that is the name of the VirtualService that
-// istiod generates, which is derived from the namespace.
+// tieBreakName returns the name by which istiod orders routes that have the
+// same creation time. For an HTTPRoute, that is the name of the VirtualService
+// that istiod generates, which is derived from the namespace.
 func (r *Route) tieBreakName() string {
 	if r.IsVirtualService {
 		return r.Name

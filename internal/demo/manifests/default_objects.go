@@ -17,7 +17,7 @@ type objectRef struct {
 	Port                  uint16
 }
 
-// objectOutline has the fields that [manifestIndex] reads from a Kubernetes
+// partialKubeObject has the fields that [manifestIndex] reads from a Kubernetes
 // object of any kind. Decoding errors are ignored, because [Load] reports them.
 type partialKubeObject struct {
 	Metadata struct{ Labels map[string]string }
@@ -281,8 +281,8 @@ metadata: {name: %q, namespace: %q}
 `
 )
 
-// generateMissing returns the manifests of the Services and service accounts
-// that are referred to but not defined.
+// generateMissingManifests returns the manifests of the Services and service
+// accounts that are referred to but not defined.
 func (o *manifestIndex) generateMissingManifests() []byte {
 	selectorLabels := map[string]map[string]string{}
 	for _, s := range o.policySelectors {

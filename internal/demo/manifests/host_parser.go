@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// clusterSuffix ends the fully qualified host name of every Service.
+// serviceHostSuffix ends the fully qualified host name of every Service.
 const serviceHostSuffix = ".svc." + TrustDomain
 
 // commonTopLevelDomains are the suffixes that suggest an internet host. The

@@ -30,8 +30,8 @@ type Mesh struct {
 	Pods                    []*Pod
 	ServiceAccounts         []Account // all service accounts mentioned, sorted
 	Policies                []istio.Policy
-	// Authentications are the RequestAuthentications. Their keys are not used,
-	// because the demo signs tokens with its own key.
+	// RequestAuthentications are the RequestAuthentications. Their keys are not
+	// used, because the demo signs tokens with its own key.
 	RequestAuthentications []istio.RequestAuthentication
 	Routes                 []*Route // in order of precedence
 	DestinationRules       []DestinationRule

@@ -153,8 +153,8 @@ func (r *meshReader) compileZtunnelPolicies() error {
 	return nil
 }
 
-// Allows reports whether ztunnel accepts a connection to port of the pod from a
-// peer with the given SPIFFE ID and address.
+// AllowsConnection reports whether ztunnel accepts a connection to port of the
+// pod from a peer with the given SPIFFE ID and address.
 func (p *Pod) AllowsConnection(principal string, source netip.Addr, port uint16) bool {
 	q := query.Query{
 		TCP: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port,

@@ -13,10 +13,10 @@ type Route struct {
 	Namespace, Name string
 	Parents         []RouteParent
 	Rules           []Rule
-	// VirtualService is true for a VirtualService, in which the first matching
-	// rule applies. In an HTTPRoute, the most specific match applies.
+	// IsVirtualService is true for a VirtualService, in which the first
+	// matching rule applies. In an HTTPRoute, the most specific match applies.
 	IsVirtualService bool
-	// Incomplete is true if the demo skips a match that istiod may use.
+	// HasSkippedMatches is true if the demo skips a match that istiod may use.
 	HasSkippedMatches bool
 
 	sourceManifest       *manifestDocument

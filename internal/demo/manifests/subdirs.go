@@ -11,13 +11,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// accessControlText matches text that may belong to an object that decides
-// whether requests are allowed. It is used for files that cannot be parsed.
+// accessControlTextPattern matches text that may belong to an object that
+// decides whether requests are allowed. It is used for files that cannot be
+// parsed.
 var accessControlTextPattern = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
 	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + requestBlockingRouteFields)
 
-// denyingRouteFields are the fields with which a route keeps requests from
-// reaching its backends.
+// requestBlockingRouteFields are the fields with which a route keeps requests
+// from reaching its backends.
 const requestBlockingRouteFields = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
 var requestBlockingRoutePattern = regexp.MustCompile(requestBlockingRouteFields)
@@ -42,8 +43,8 @@ func controlsAccess(r *manifest.Resource) bool {
 var helmOrKustomizeFilePattern = regexp.MustCompile(
 	`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
 
-// isToolFile reports whether f configures Helm or Kustomize and is not a
-// manifest. The arguments resources and err are the result of parsing it.
+// isHelmOrKustomizeFile reports whether f configures Helm or Kustomize and is
+// not a manifest. The arguments resources and err are the result of parsing it.
 func isHelmOrKustomizeFile(f *File, resources []*manifest.Resource, err error) bool {
 	if !helmOrKustomizeFilePattern.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
 		func(r *manifest.Resource) bool { return r.Kind != "" && r.Group() != "kustomize.config.k8s.io" }) {

@@ -43,12 +43,12 @@ func (r *meshReader) warnf(d *manifestDocument, format string, args ...any) {
 	r.warnings.add(d.String(), format, args...)
 }
 
-// skipField records that the demo ignores the field at path.
+// warnIgnoredField records that the demo ignores the field at path.
 func (r *meshReader) warnIgnoredField(d *manifestDocument, path string) {
 	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
 }
 
-// skipUnsupportedFields warns that the demo ignores each field of the message m
+// warnUnsupportedFields warns that the demo ignores each field of the message m
 // that is set and is not among the supported names. The argument path locates m
 // within the manifest d.
 func (r *meshReader) warnUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {

@@ -19,8 +19,8 @@ type Plugin struct {
 	Priority   int32
 	ConfigJSON string // JSON
 	FailOpen   bool
-	// Services are the targets in the plugin's namespace. If it is empty, the
-	// plugin applies to every Service that uses the waypoint.
+	// TargetServices are the targets in the plugin's namespace. If it is empty,
+	// the plugin applies to every Service that uses the waypoint.
 	TargetServices []string
 }
 

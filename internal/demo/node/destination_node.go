@@ -40,7 +40,7 @@ type runningPod struct {
 	stop          context.CancelFunc
 
 	mu sync.Mutex
-	// latestPod is the pod from the latest manifests, which has the current
+	// latestPodSpec is the pod from the latest manifests, which has the current
 	// policies.
 	latestPodSpec *manifests.Pod
 	// openTunnels holds the tunnels in use, so that a policy change can reset

@@ -19,8 +19,8 @@ import (
 // it echoes lines.
 type podApp struct {
 	version, instance string
-	// backend, if not empty, is the address of a user's server that replaces
-	// the built-in application.
+	// userBackendAddr, if not empty, is the address of a user's server that
+	// replaces the built-in application.
 	userBackendAddr  string
 	tlsConfig        *tls.Config
 	listener         net.Listener
@@ -119,8 +119,8 @@ func (a *podApp) serveConn(c net.Conn) {
 	}
 }
 
-// InstanceHeader is the response header that names the pod that responded. The
-// demo prints its value.
+// RespondingPodHeader is the response header that names the pod that responded.
+// The demo prints its value.
 const RespondingPodHeader = "X-Hello-Instance"
 
 // ServeHTTP responds like Istio's helloworld sample. For paths other than

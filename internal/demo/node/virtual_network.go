@@ -84,9 +84,9 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 	return c, nil
 }
 
-// Listen returns a listen function for the pod with the virtual IP address
-// host. That function listens on a free loopback port, and routes connections
-// for the requested port of host to it.
+// ListenFuncFor returns a listen function for the pod with the virtual IP
+// address host. That function listens on a free loopback port, and routes
+// connections for the requested port of host to it.
 func (n *Network) ListenFuncFor(host netip.Addr) func(netip.AddrPort) (net.Listener, error) {
 	return func(a netip.AddrPort) (net.Listener, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")

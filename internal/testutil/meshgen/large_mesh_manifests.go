@@ -26,9 +26,9 @@ type Options struct {
 	// ChangeOneRule adds a method to one rule in the first namespace, so that
 	// two generated directories can be compared.
 	ChangeOneRule bool
-	// Varied makes the mesh more like one that has grown over years. Each
-	// namespace gets twelve Services, and each policy has one to four distinct
-	// rules.
+	// VaryNamespaces makes the mesh more like one that has grown over years.
+	// Each namespace gets twelve Services, and each policy has one to four
+	// distinct rules.
 	VaryNamespaces bool
 }
 
@@ -36,7 +36,7 @@ type Options struct {
 const (
 	policiesPerNamespace       = 20
 	servicesPerNamespace       = 8
-	variedServicesPerNamespace = 12 // with Options.Varied
+	variedServicesPerNamespace = 12 // with Options.VaryNamespaces
 )
 
 // WriteManifests creates in dir one subdirectory for each namespace and one for

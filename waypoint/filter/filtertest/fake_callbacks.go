@@ -35,17 +35,17 @@ type FakeCallbacks struct {
 	// argument of SetBody.
 	BodySource   filter.BodySource
 	ReplacedBody []byte
-	// If BudgetExhausted is true, HoldMemory fails. HeldBytes is the total that
-	// filters have reserved with HoldMemory.
+	// If MemoryBudgetExhausted is true, HoldMemory fails. ReservedMemoryBytes
+	// is the total that filters have reserved with HoldMemory.
 	MemoryBudgetExhausted bool
 	ReservedMemoryBytes   int
 
-	// Aborted simulates a client that disconnected before the filter began to
-	// wait.
+	// ClientAborted simulates a client that disconnected before the filter
+	// began to wait.
 	ClientAborted bool
-	// Abort, when closed, simulates a client that disconnects while a filter
-	// has an OnAbort callback registered. If it is nil, the client stays
-	// connected.
+	// ClientAbortSignal, when closed, simulates a client that disconnects while
+	// a filter has an OnAbort callback registered. If it is nil, the client
+	// stays connected.
 	ClientAbortSignal chan struct{}
 	// TotalWait is the sum of the durations passed to Wait, which does not
 	// actually sleep.

@@ -86,8 +86,9 @@ func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config 
 	return f
 }
 
-// Notes returns the warnings of the filter f about configuration settings that
-// it ignores. It returns nil if f is not a [filter.NoteReporter].
+// IgnoredSettingWarnings returns the warnings of the filter f about
+// configuration settings that it ignores. It returns nil if f is not a
+// [filter.NoteReporter].
 func IgnoredSettingWarnings(f any) []string {
 	if n, ok := f.(filter.NoteReporter); ok {
 		return n.Notes()

@@ -31,8 +31,8 @@ type Filter struct {
 	// Matcher may be nil. A route can replace it with a *Matcher as its
 	// per-route configuration.
 	Matcher *Matcher
-	// Default runs if nothing matches. It has the wrapped filter, or no filter
-	// if that is a composite.
+	// DefaultAction runs if nothing matches. It has the wrapped filter, or no
+	// filter if that is a composite.
 	DefaultAction Action
 }
 

@@ -9,15 +9,15 @@ import (
 )
 
 // A gradientConfig holds the parameters of a [gradientController]. The fields
-// jitter, latencyBuffer and quantile are fractions between 0 and 1.
+// jitter, toleratedLatencyIncrease and quantile are fractions between 0 and 1.
 type gradientConfig struct {
 	// minRTTInterval is the time between two measurements of the minimum
 	// round-trip time (minRTT). Zero disables measuring.
 	minRTTInterval time.Duration
 	fixedMinRTT    time.Duration // minRTT to use if it is not measured
 	minRTTSamples  int           // requests per minRTT measurement
-	// jitter is the largest fraction by which minRTTInterval is randomly
-	// extended, so that proxies do not all measure at the same time.
+	// minRTTIntervalJitter is the largest fraction by which minRTTInterval is
+	// randomly extended, so that proxies do not all measure at the same time.
 	minRTTIntervalJitter         float64
 	minRTTMeasurementConcurrency float64       // concurrency limit while measuring
 	toleratedLatencyIncrease     float64       // tolerated latency increase over minRTT
@@ -45,7 +45,7 @@ type gradientController struct {
 	measuringMinRTT              bool
 	limitBeforeMinRTTMeasurement float64       // limit to restore after the measurement
 	minRTT                       time.Duration // latency at minimal concurrency
-	updatesAtMinLimit            int           // consecutive updates that kept minLimit
+	updatesAtMinLimit            int           // consecutive updates that kept minConcurrencyLimit
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
@@ -62,7 +62,7 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 
 // startMinRTTMeasurement starts measuring the upstream's minimum round-trip
 // time (minRTT). It saves the current concurrency limit and lowers it to
-// probeConcurrency for the duration of the measurement.
+// minRTTMeasurementConcurrency for the duration of the measurement.
 func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 	g.measuringMinRTT, g.limitBeforeMinRTTMeasurement, g.concurrencyLimit, g.latencies, g.samplingStartTime = true,
 		g.concurrencyLimit,

@@ -42,8 +42,8 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	}
 }
 
-// filterTables returns the generated Markdown tables of the filter reference
-// page.
+// renderFilterMarkdownTables returns the generated Markdown tables of the
+// filter reference page.
 func renderFilterMarkdownTables() string {
 	r, _ := newTestRegistry()
 	var b strings.Builder
@@ -112,7 +112,8 @@ func filterName(configType string) string {
 	return parts[len(parts)-1]
 }
 
-// sortedByFilter returns the configuration types in m, ordered by filter name.
+// configTypesSortedByFilterName returns the configuration types in m, ordered
+// by filter name.
 func configTypesSortedByFilterName[V any](m map[string]V) []string {
 	types := slices.Sorted(maps.Keys(m))
 	slices.SortStableFunc(types, func(a, b string) int { return strings.Compare(filterName(a), filterName(b)) })

@@ -69,21 +69,23 @@ type Dependencies struct {
 	// metrics.
 	Stats       *metrics.Stats
 	MeshMetrics *metrics.Mesh
-	// Peer returns the workload with the given address, or nil if the address
-	// is unknown. See [peermetadata.Options].
+	// LookupPeer returns the workload with the given address, or nil if the
+	// address is unknown. See [peermetadata.Options].
 	LookupPeer func(netip.Addr) *telemetry.Peer
 	// Network is the name of this proxy's network.
 	Network string
 	// Baggage is the value of the baggage header that describes this proxy. See
 	// [peermetadata.Baggage].
 	Baggage string
-	// Audit receives the output of RBAC audit loggers. See [rbac.Options].
-	AuditLogWriter io.Writer
-	// Decisions and Denials record the results of authorization policies. See
+	// AuditLogWriter receives the output of RBAC audit loggers. See
 	// [rbac.Options].
+	AuditLogWriter io.Writer
+	// AuthzDecisionMetrics and Denials record the results of authorization
+	// policies. See [rbac.Options].
 	AuthzDecisionMetrics *metrics.Decisions
 	DenialLogger         *rbac.DenialLogger
-	// Format holds the process-wide options for compiling format strings.
+	// FormatOptions holds the process-wide options for compiling format
+	// strings.
 	FormatOptions format.Options
 	// Clusters provides connections to the external services that filters call.
 	// Node is the name by which those services know this proxy (node.cluster).
@@ -93,13 +95,13 @@ type Dependencies struct {
 	Node          string
 	OutageTracker *callout.OutageTracker
 	Log           *slog.Logger
-	// Budget limits the memory that filters hold. See [deps.Deps].
+	// MemoryBudget limits the memory that filters hold. See [deps.Deps].
 	MemoryBudget *h2.Budget
-	// Plugins holds the options for Wasm plugins that the other fields do not
-	// cover.
+	// WasmOptions holds the options for Wasm plugins that the other fields do
+	// not cover.
 	WasmOptions wasm.Options
-	// Compression holds the compression libraries that are available in
-	// addition to gzip and zstd. See [compressor.Options].
+	// CompressionLibraries holds the compression libraries that are available
+	// in addition to gzip and zstd. See [compressor.Options].
 	CompressionLibraries map[string]compressor.Library
 }
 

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxLimits keeps the state of a request on the stack, and a plugin's
-	// buckets below 32 MiB.
+	// maxLimitsPerPlugin keeps the state of a request on the stack, and a
+	// plugin's buckets below 32 MiB.
 	maxLimitsPerPlugin = 16
 	// minTokenInterval keeps the rounding of a rate to nanoseconds below 0.1%.
 	minTokenInterval = time.Microsecond
@@ -55,8 +55,8 @@ type Limit struct {
 // A compiledLimit is a compiled [Limit].
 type compiledLimit struct {
 	name, summary string
-	// definitionKey is equal for limits that can share their buckets across a
-	// push.
+	// bucketSharingKey is equal for limits that can share their buckets across
+	// a push.
 	bucketSharingKey string
 	rate             bucketRate
 	groupBy          requestGrouping

@@ -41,7 +41,7 @@ type Registry struct {
 	exceededCounters filter.WeakCache[CounterKey, atomic.Uint64]
 }
 
-// A tableKey identifies the buckets of one limit across pushes.
+// A bucketTableKey identifies the buckets of one limit across pushes.
 type bucketTableKey struct {
 	pluginName, limitDefinition string
 	duplicateIndex              int // distinguishes a plugin's identical limits
@@ -101,7 +101,7 @@ type limiter struct {
 	mu *sync.Mutex
 }
 
-// A tokenCharge describes the token that a request needs from one limit's
+// A tokenRequest describes the token that a request needs from one limit's
 // bucket.
 type tokenRequest struct {
 	limit          *compiledLimit

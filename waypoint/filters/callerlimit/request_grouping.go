@@ -54,7 +54,7 @@ func (p requestGrouping) String() string {
 	return p.kind
 }
 
-// bucketValue returns the request attribute, such as a header or claim value,
+// groupingValue returns the request attribute, such as a header or claim value,
 // that selects the request's token bucket within its Service. ok is false if
 // the bucket is selected by the client's identity instead. The result scope
 // qualifies the value: equal values in different scopes use different buckets.

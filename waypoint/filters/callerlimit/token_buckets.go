@@ -7,8 +7,9 @@ const (
 	// about 2 MiB. Only buckets that are refilling count, because a full bucket
 	// is equivalent to a new one.
 	maxBuckets = 1 << 15
-	// sweepInterval is the minimum time between two searches of a table for
-	// full buckets. A sweep of the largest table takes about a millisecond.
+	// fullBucketSweepInterval is the minimum time between two searches of a
+	// table for full buckets. A sweep of the largest table takes about a
+	// millisecond.
 	fullBucketSweepInterval = time.Second
 )
 
@@ -22,8 +23,8 @@ type bucketRate struct {
 // so its size does not depend on the data that the client sends.
 type bucketKey struct {
 	bucketHash uint64
-	// ownerHash identifies the client and the Service of the request. It is
-	// also the ID of that client's overflow bucket.
+	// clientServiceHash identifies the client and the Service of the request.
+	// It is also the ID of that client's overflow bucket.
 	clientServiceHash uint64
 }
 
@@ -44,7 +45,7 @@ type bucket struct {
 type bucketTable struct {
 	buckets                    map[uint64]bucket
 	bucketCountByClientService map[uint64]int // the number of buckets by owner
-	// spareBucketFullAt is the time at which the spare bucket is full again.
+	// overflowBucketFullAt is the time at which the spare bucket is full again.
 	// Requests that find no free slot share the spare bucket.
 	overflowBucketFullAt time.Duration
 
@@ -52,13 +53,13 @@ type bucketTable struct {
 	sweepAtBucketCount int // the number of buckets at which the next sweep is worthwhile
 }
 
-// spareBucketKey is the key of the fallback token bucket, which all clients
+// overflowBucketKey is the key of the fallback token bucket, which all clients
 // share when the table has no capacity for more buckets.
 var overflowBucketKey = bucketKey{}
 
-// findBucketAndWait selects the token bucket for a request with the given key.
-// It returns that bucket's key and the time until the bucket has a token. It
-// neither blocks nor removes a token.
+// findBucketAndWaitTime selects the token bucket for a request with the given
+// key. It returns that bucket's key and the time until the bucket has a token.
+// It neither blocks nor removes a token.
 func (t *bucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
 	b, ok := t.buckets[key.bucketHash]
 	if !ok {
@@ -93,8 +94,8 @@ func (t *bucketTable) canAddBucket(owner uint64) bool {
 	return t.bucketCountByClientService[owner] < maxBuckets-len(t.buckets)
 }
 
-// sweep removes the token buckets that have completely refilled, to make room
-// for new ones.
+// removeFullBuckets removes the token buckets that have completely refilled, to
+// make room for new ones.
 func (t *bucketTable) removeFullBuckets(now time.Duration) {
 	for id, b := range t.buckets {
 		if b.fullAt > now {
@@ -109,7 +110,7 @@ func (t *bucketTable) removeFullBuckets(now time.Duration) {
 }
 
 // takeToken removes a token from the bucket with the given key, which
-// findBucketAndWait must have returned.
+// findBucketAndWaitTime must have returned.
 func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
 	if key == overflowBucketKey {
 		t.overflowBucketFullAt = max(t.overflowBucketFullAt, now) + r.tokenInterval

@@ -16,8 +16,8 @@ type HeaderView struct {
 	// If Fields is nil, there are no headers, and only Lines and Get may be
 	// called.
 	Fields *header.Fields
-	// AllowContentLength allows changes to content-length, although it is a
-	// framing header.
+	// AllowContentLengthChange allows changes to content-length, although it is
+	// a framing header.
 	AllowContentLengthChange bool
 }
 
@@ -30,7 +30,7 @@ func NewHeaderView(h *message.Head) HeaderView {
 	return HeaderView{Head: h, Fields: &h.Fields}
 }
 
-// Lines calls yield for each header, starting with the pseudo-headers.
+// ForEachHeader calls yield for each header, starting with the pseudo-headers.
 func (v HeaderView) ForEachHeader(yield func(name, value string)) {
 	if h := v.Head; h != nil {
 		for _, p := range [...][2]string{
@@ -103,7 +103,7 @@ func (v HeaderView) JoinedValues(name string) (string, bool) {
 type SetHeaderResult uint8
 
 // The results of [HeaderView.Set]. The headers have changed only if the result
-// is HeaderSet.
+// is SetHeaderOK.
 const (
 	SetHeaderOK               SetHeaderResult = iota
 	SetHeaderProtected                        // see IsFramingHeader

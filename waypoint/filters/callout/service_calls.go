@@ -122,15 +122,16 @@ func NewFraction(p *typev3.FractionalPercent) Fraction {
 // the probability s.
 func (s Fraction) Sample() bool { return s.SampleWithRand(rand.Uint64N) }
 
-// SampleWith randomly decides whether a request is selected, and returns true
-// with the probability s. It gets random numbers from the given function, which
-// must return a number in [0, n).
+// SampleWithRand randomly decides whether a request is selected, and returns
+// true with the probability s. It gets random numbers from the given function,
+// which must return a number in [0, n).
 func (s Fraction) SampleWithRand(draw func(n uint64) uint64) bool {
 	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
 }
 
-// IsEnabled returns the default value of the feature flag f, or true if f is
-// nil. The runtime key is ignored, because this proxy has no runtime layer.
+// IsRuntimeFeatureEnabled returns the default value of the feature flag f, or
+// true if f is nil. The runtime key is ignored, because this proxy has no
+// runtime layer.
 func IsRuntimeFeatureEnabled(f *corev3.RuntimeFeatureFlag) bool {
 	return f == nil || f.GetDefaultValue().GetValue()
 }

@@ -22,9 +22,9 @@ type Library struct {
 	// library's name within counter names.
 	Encoding, StatName string
 	// Compile compiles the library's configuration. It reports the fields that
-	// it ignores in [Settings.Notes].
+	// it ignores in [Settings.IgnoredSettingWarnings].
 	Compile func(config proto.Message) (Settings, error)
-	// Open is used by the decompressor filter. It may be nil.
+	// OpenDecoder is used by the decompressor filter. It may be nil.
 	OpenDecoder DecoderOpener
 }
 
@@ -35,11 +35,11 @@ type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Read
 
 // Settings is the compiled configuration of a [Library].
 type Settings struct {
-	// New returns a Writer that writes compressed data to w. It must be safe
-	// for concurrent use.
+	// NewWriter returns a Writer that writes compressed data to w. It must be
+	// safe for concurrent use.
 	NewWriter func(w io.Writer) Writer
-	// Memory is the maximum number of bytes that a Writer retains between two
-	// calls.
+	// WriterMemoryBytes is the maximum number of bytes that a Writer retains
+	// between two calls.
 	WriterMemoryBytes      int
 	IgnoredSettingWarnings []string
 }
@@ -112,8 +112,9 @@ type encoder struct {
 const encoderOutputBytes = 32 << 10
 
 // startCompression starts compressing the body of the current request or
-// response. It uses a pooled encoder, which [releaseNegotiation] returns to the
-// pool. It returns false if there is not enough memory for an encoder.
+// response. It uses a pooled encoder, which [releaseEncodingNegotiation]
+// returns to the pool. It returns false if there is not enough memory for an
+// encoder.
 func (m *candidateCompressor) startCompression(x *filter.Exchange, d *directionConfig) bool {
 	if !x.HoldMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
 		return false

@@ -19,7 +19,7 @@ type encodingNegotiation struct {
 	outcome              negotiationOutcome
 }
 
-// A negotiationParticipant is the per-request state of a compressor filter that
+// A candidateCompressor is the per-request state of a compressor filter that
 // has seen the request.
 type candidateCompressor struct {
 	filter              *httpFilter
@@ -65,8 +65,8 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
 
 // negotiationKey is the key under which a request's [encodingNegotiation] is
-// stored with [filter.Exchange.SetLocal]. A separate key is needed because all
-// compressor filters of the chain share that value.
+// stored with [filter.Exchange.SetPerFilterValue]. A separate key is needed
+// because all compressor filters of the chain share that value.
 type negotiationKey struct{}
 
 func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {

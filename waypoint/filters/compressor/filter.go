@@ -297,9 +297,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // that has no value in the x-envoy-compression-status header.
 const unreportedSkipReason = "-"
 
-// skipReason returns the reason why a sufficiently long response must not be
-// compressed, regardless of the client's Accept-Encoding. It returns "" if the
-// response may be compressed.
+// reasonToSkipCompression returns the reason why a sufficiently long response
+// must not be compressed, regardless of the client's Accept-Encoding. It
+// returns "" if the response may be compressed.
 func (f *httpFilter) reasonToSkipCompression(response *message.Head) string {
 	h := &response.Fields
 	switch {

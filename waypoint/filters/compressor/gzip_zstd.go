@@ -119,8 +119,8 @@ func (g *gzipWriter) Close() error {
 	return err
 }
 
-// zstdWindow is the zstd window size in bytes. With this window, a Writer
-// retains less than zstdMemory bytes.
+// zstdWindowBytes is the zstd window size in bytes. With this window, a Writer
+// retains less than zstdEncoderMemoryBytes bytes.
 const (
 	zstdWindowBytes        = 128 << 10
 	zstdEncoderMemoryBytes = 2 << 20

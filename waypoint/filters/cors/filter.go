@@ -59,8 +59,8 @@ type policy struct {
 	exposeHeaders, maxAge      string
 	allowCredentials           bool
 	allowPrivateNetwork        bool
-	// forwardUnmatched makes the filter forward preflight requests from
-	// disallowed origins upstream.
+	// forwardUnmatchedPreflights makes the filter forward preflight requests
+	// from disallowed origins upstream.
 	forwardUnmatchedPreflights             bool
 	enabledFraction, shadowEnabledFraction callout.Fraction
 }

@@ -24,7 +24,7 @@ const (
 	defaultMaxInflateRatio = 100
 	// defaultChunkSize is Envoy's default chunk_size.
 	defaultChunkSize = 4096
-	// gzipMemory covers the 32 KiB window and the Huffman tables.
+	// gzipDecoderMemoryBytes covers the 32 KiB window and the Huffman tables.
 	gzipDecoderMemoryBytes = 48 << 10
 	// maxZstdWindow is the largest window that RFC 9659 allows in HTTP.
 	maxZstdWindow = 8 << 20
@@ -37,8 +37,9 @@ const (
 type decoderLibrary struct {
 	encoding, statName string
 	openDecoder        compressor.DecoderOpener
-	// The output may be at most maxRatio times the input plus chunkSize bytes.
-	// Envoy checks the ratio once per chunk, so it never limits a small body.
+	// The output may be at most maxInflateRatio times the input plus chunkSize
+	// bytes. Envoy checks the ratio once per chunk, so it never limits a small
+	// body.
 	maxInflateRatio, chunkSize uint64
 }
 

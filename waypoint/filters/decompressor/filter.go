@@ -30,7 +30,8 @@ import (
 // Options are the filter's dependencies.
 type Options struct {
 	Stats *metrics.Stats
-	// Budget limits the memory of all decoders. A nil Budget is unlimited.
+	// MemoryBudget limits the memory of all decoders. A nil Budget is
+	// unlimited.
 	MemoryBudget *h2.Budget
 	// Libraries are the optional compression libraries; see
 	// [compressor.Options].

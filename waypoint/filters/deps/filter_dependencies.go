@@ -17,20 +17,20 @@ import (
 // and the log. Each filter uses only some of them.
 type Deps struct {
 	Stats *metrics.Stats
-	// Routes holds the options for settings that filters have in common with
-	// routes: format strings, expressions and the node's name.
+	// RouteOptions holds the options for settings that filters have in common
+	// with routes: format strings, expressions and the node's name.
 	RouteOptions route.Options
 	// Clusters provides connections to the external services that filters call.
 	// Outages tracks when those services fail and recover, and may be nil.
 	Clusters      *cluster.Manager
 	OutageTracker *callout.OutageTracker
-	// Decisions and Denials record the decisions of authorization services.
-	// Both may be nil.
+	// AuthzDecisionMetrics and Denials record the decisions of authorization
+	// services. Both may be nil.
 	AuthzDecisionMetrics *metrics.Decisions
 	DenialLogger         *rbac.DenialLogger
-	// Budget accounts for memory that outlives a request, such as the state of
-	// a script. Memory of a single request is reserved with Exchange.Hold,
-	// which draws on the same budget. A nil Budget is unlimited.
+	// MemoryBudget accounts for memory that outlives a request, such as the
+	// state of a script. Memory of a single request is reserved with
+	// Exchange.Hold, which draws on the same budget. A nil Budget is unlimited.
 	MemoryBudget *h2.Budget
 	// Log receives script output, script errors and other rarely needed
 	// messages. If it is nil, they are discarded.

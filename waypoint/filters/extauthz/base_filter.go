@@ -69,9 +69,9 @@ func (f *baseFilter) recordCallResult(cluster string, err error) {
 	f.OutageTracker.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
 }
 
-// matchedPolicy returns the ID of the CUSTOM policy that triggered the check,
-// or "" if there is none. The preceding RBAC filter has stored the ID in the
-// dynamic metadata m.
+// matchedCustomPolicyID returns the ID of the CUSTOM policy that triggered the
+// check, or "" if there is none. The preceding RBAC filter has stored the ID in
+// the dynamic metadata m.
 func (f *baseFilter) matchedCustomPolicyID(m *filter.Metadata) string {
 	if f.enabledMetadataMatcher == nil {
 		return ""

@@ -46,8 +46,8 @@ type checkResult struct {
 type headerMutation struct {
 	name, value string
 	action      corev3.HeaderValueOption_HeaderAppendAction
-	// joinExisting implements the deprecated append field. The value is
-	// appended, after a comma, to the first existing header with this name.
+	// appendToExistingValue implements the deprecated append field. The value
+	// is appended, after a comma, to the first existing header with this name.
 	// Nothing is added if there is no such header.
 	appendToExistingValue bool
 }
@@ -200,7 +200,7 @@ func isQuerySafe(s string) bool {
 	return !strings.ContainsFunc(s, func(c rune) bool { return c <= ' ' || c >= 0x7f || c == '#' || c == '&' })
 }
 
-// isUnreserved reports whether s consists only of characters that need no
+// needsNoURLEncoding reports whether s consists only of characters that need no
 // encoding in application/x-www-form-urlencoded. With validate_mutations, Envoy
 // accepts only such query parameters from the authorization service, and
 // rejects even "%20".

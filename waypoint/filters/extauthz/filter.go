@@ -231,8 +231,8 @@ func wrapFieldError(field string, err error) error {
 type filterCounters struct {
 	stats                           *metrics.Stats
 	hcmStatPrefix, filterStatPrefix string
-	// disabled is looked up in advance, because it counts every request that no
-	// CUSTOM policy matches.
+	// disabledRequestCount is looked up in advance, because it counts every
+	// request that no CUSTOM policy matches.
 	disabledRequestCount *metrics.Counter
 }
 

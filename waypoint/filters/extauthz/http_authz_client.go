@@ -199,9 +199,9 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 	return a
 }
 
-// isClientHeader reports whether the named header of the service's response is
-// sent to a client whose request is denied. Without allowed_client_headers, all
-// headers are sent.
+// isForwardedToDeniedClient reports whether the named header of the service's
+// response is sent to a client whose request is denied. Without
+// allowed_client_headers, all headers are sent.
 func (s *httpService) isForwardedToDeniedClient(name string) bool {
 	return s.clientHeaders.IsEmpty() || name == "www-authenticate" || name == "location" || s.clientHeaders.Match(name)
 }

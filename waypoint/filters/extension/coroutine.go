@@ -110,8 +110,9 @@ func abortHandler() {
 	}
 }
 
-// inCoroutine reports whether the caller is running on the middleware's
-// coroutine, rather than on a goroutine that the middleware has started.
+// onMiddlewareCoroutine reports whether the caller is running on the
+// middleware's coroutine, rather than on a goroutine that the middleware has
+// started.
 func onMiddlewareCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])

@@ -36,10 +36,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// RetainOwner makes the filter f hold a reference to the object owner, so that
-// owner is not garbage collected while f is in use. A cache that has only a
-// weak pointer to owner can then keep finding it. f must have been returned by
-// [New] and must not be in use yet.
+// KeepAliveWithFilter makes the filter f hold a reference to the object owner,
+// so that owner is not garbage collected while f is in use. A cache that has
+// only a weak pointer to owner can then keep finding it. f must have been
+// returned by [New] and must not be in use yet.
 func KeepAliveWithFilter(f filter.HTTP, owner any) { f.(interface{ keepAlive(any) }).keepAlive(owner) }
 
 func (p *baseFilter) keepAlive(owner any) { p.keptAliveObject = owner }
@@ -77,7 +77,7 @@ type baseFilter struct {
 	filter.Named
 	displayName     string
 	log             *slog.Logger
-	keptAliveObject any // see RetainOwner
+	keptAliveObject any // see KeepAliveWithFilter
 }
 
 // newRequest returns the request x in the form that an extension sees.
@@ -90,8 +90,8 @@ func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
 	return &combined.Request
 }
 
-// A requestView holds the memory of an [extend.Request]. It is pooled, because
-// a hook may use the request only during its call.
+// A pooledExtendRequest holds the memory of an [extend.Request]. It is pooled,
+// because a hook may use the request only during its call.
 type pooledExtendRequest struct {
 	extend.Request
 	exchange exchangeView
@@ -105,8 +105,8 @@ type recoveredPanic struct {
 	stack []byte
 }
 
-// isAbort reports whether the panic is [http.ErrAbortHandler], with which
-// net/http handlers abort a request without a response.
+// isErrAbortHandler reports whether the panic is [http.ErrAbortHandler], with
+// which net/http handlers abort a request without a response.
 func (m *recoveredPanic) isErrAbortHandler() bool {
 	return m.value == http.ErrAbortHandler
 } //nolint:errorlint // only this exact value
@@ -131,8 +131,8 @@ type hookFilter struct {
 	extend.Hooks
 }
 
-// recoverToReply recovers from a panic in a hook and ends the request with a 500.
-// It stores the filter's action in *a. It must be deferred.
+// recoverPanicWithReply recovers from a panic in a hook and ends the request
+// with a 500. It stores the filter's action in *a. It must be deferred.
 func (h *hookFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.Action) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})

@@ -53,8 +53,8 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	}
 }
 
-// findDuplicates checks whether other headers in f have the same name as the
-// header at index i. The first result is true if an earlier header has that
+// findDuplicateHeaders checks whether other headers in f have the same name as
+// the header at index i. The first result is true if an earlier header has that
 // name. If none does, the second result is true if no later header has it
 // either.
 func findDuplicateHeaders(f *header.Fields, i int) (hasEarlier, last bool) {
@@ -107,8 +107,8 @@ type stringCache struct {
 	entries atomic.Pointer[map[string]string]
 }
 
-// maxCachedNames limits the size of a stringCache, because clients can choose
-// header names.
+// maxCachedHeaderNames limits the size of a stringCache, because clients can
+// choose header names.
 const maxCachedHeaderNames = 256
 
 func (t *stringCache) get(name string, convert func(string) string) string {

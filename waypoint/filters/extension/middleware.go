@@ -37,8 +37,8 @@ type middleware struct {
 	coroutinePool
 }
 
-// A call is the state of one request in a middleware. inCoroutine looks for the
-// names of this type and of its run method in stack traces.
+// A call is the state of one request in a middleware. onMiddlewareCoroutine
+// looks for the names of this type and of its run method in stack traces.
 type call struct {
 	m             *middleware
 	x             *filter.Exchange
@@ -51,13 +51,13 @@ type call struct {
 	originalURLParts   [3]string  // the initial Path, RawPath and RawQuery
 	headerValueStorage [12]string // backs request.Header if it is small
 	body               *requestBody
-	// memory reserves the bodies that the middleware holds. If a reservation
-	// fails, noMemory is set and the request fails regardless of the
-	// middleware's behavior.
+	// memoryReservation reserves the bodies that the middleware holds. If a
+	// reservation fails, outOfMemory is set and the request fails regardless of
+	// the middleware's behavior.
 	memoryReservation *filter.Reservation
 	outOfMemory       atomic.Bool
-	// localBodyLimit is the maximum size of a body that the middleware produces
-	// by itself, in bytes.
+	// maxLocalReplyBodyBytes is the maximum size of a body that the middleware
+	// produces by itself, in bytes.
 	maxLocalReplyBodyBytes int
 
 	// coroutine is nil once the request has observed that the middleware
@@ -164,8 +164,8 @@ func (c *call) run(yield func(paused bool) bool) {
 	c.m.handler.ServeHTTP((*responseWriter)(c), c.request)
 }
 
-// next is the handler that the middleware wraps. It represents the remaining
-// filters and the upstream.
+// serveNextHandler is the handler that the middleware wraps. It represents the
+// remaining filters and the upstream.
 func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 	var c *call
 	defer func() {
@@ -232,7 +232,7 @@ func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamRespon
 	return c.response, c.forwardResponseUnchanged && c.headersSent
 }
 
-// interrupt makes the request stop waiting for the upstream.
+// interruptUpstreamWait makes the request stop waiting for the upstream.
 func (c *call) interruptUpstreamWait() {
 	c.interruptMu.Lock()
 	defer c.interruptMu.Unlock()
@@ -282,8 +282,8 @@ func (c *call) deliverResponse() (passes bool) {
 	return c.headersSent
 }
 
-// finish lets the middleware run to completion. It is called when the request
-// has ended.
+// runMiddlewareToCompletion lets the middleware run to completion. It is called
+// when the request has ended.
 func (c *call) runMiddlewareToCompletion() {
 	c.x.SetPerFilterValue(c.m, nil)
 	c.interruptMu.Lock()

@@ -100,8 +100,8 @@ func (c *call) hasURLChanged(to *url.URL) bool {
 		to.Scheme != "" && to != &c.parsedURL
 }
 
-// applyRequest applies the middleware's changes to the proxied request. It
-// returns a local reply if the request cannot be sent.
+// applyRequestChanges applies the middleware's changes to the proxied request.
+// It returns a local reply if the request cannot be sent.
 func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	defer c.m.recoverPanic(&reply) // reading the body runs middleware code
 	h, q := c.x.Request, c.requestPassedToNext
@@ -171,9 +171,9 @@ type requestBody struct {
 	call               *call
 	source             filter.BodySource
 	forwardedUnchanged bool // the body was forwarded without detaching
-	// forwarded is set when the request is sent upstream. The middleware
-	// presumably buffers the bytes that it reads before that, and streams the
-	// rest.
+	// requestSentUpstream is set when the request is sent upstream. The
+	// middleware presumably buffers the bytes that it reads before that, and
+	// streams the rest.
 	requestSentUpstream atomic.Bool
 }
 
@@ -189,8 +189,8 @@ func (b *requestBody) detach() filter.BodySource {
 	return b.source
 }
 
-// keepInRequest leaves the body in the proxied request, so that it is forwarded
-// unchanged. It returns false if the body has already been detached.
+// forwardUnchanged leaves the body in the proxied request, so that it is
+// forwarded unchanged. It returns false if the body has already been detached.
 func (b *requestBody) forwardUnchanged() bool {
 	b.call.mu.Lock()
 	defer b.call.mu.Unlock()

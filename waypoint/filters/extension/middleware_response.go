@@ -88,8 +88,9 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	}
 }
 
-// buffersResponse reports whether the middleware has not started its response
-// yet. In that case it presumably buffers the bytes that are written to it.
+// isResponseNotStarted reports whether the middleware has not started its
+// response yet. In that case it presumably buffers the bytes that are written
+// to it.
 func (c *call) isResponseNotStarted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,17 +121,17 @@ type responseState struct {
 	headersSent bool
 	// respondedBeforeUpstream is true if the middleware started a response
 	// before the upstream response arrived. Such a response is buffered in
-	// localBody and sent as a local reply.
+	// localReplyBody and sent as a local reply.
 	respondedBeforeUpstream bool
 	localReplyBody          []byte
-	bodyTooLarge            bool   // localBody exceeded its limit
+	bodyTooLarge            bool   // localReplyBody exceeded its limit
 	pendingChunk            []byte // the body chunk being forwarded
 	upstreamBodyTruncated   bool   // the upstream response was cut short
 }
 
-// maxLocalBodyBytes limits the body of a response that a middleware produces by
-// itself, which is buffered. A higher buffer limit in the configuration raises
-// the limit.
+// maxMiddlewareReplyBodyBytes limits the body of a response that a middleware
+// produces by itself, which is buffered. A higher buffer limit in the
+// configuration raises the limit.
 const maxMiddlewareReplyBodyBytes = 1 << 20
 
 var errBodyTooLarge = errors.New("an extension's response body must not exceed 1 MiB or the configured buffer limit")
@@ -178,9 +179,9 @@ func flattenHeaders(h http.Header) (out []string) {
 	return out
 }
 
-// applyResponse replaces the response headers h with those that the middleware
-// has written, and the response body with the bytes that it writes next. It
-// returns false if the middleware has not produced a usable response.
+// applyResponseChanges replaces the response headers h with those that the
+// middleware has written, and the response body with the bytes that it writes
+// next. It returns false if the middleware has not produced a usable response.
 func (c *call) applyResponseChanges(h *message.Head) bool {
 	if c.isTruncated() || c.outOfMemory.Load() {
 		return false

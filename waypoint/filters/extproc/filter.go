@@ -78,17 +78,19 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// settings holds the configuration that a route can override.
+// routeOverridableSettings holds the configuration that a route can override.
 type routeOverridableSettings struct {
 	grpcService *rpc.Service // nil if httpService is set
 	mode        processingMode
 	failOpen    bool
 
-	// forwardNamespaces and receiveNamespaces are the dynamic metadata
-	// namespaces that the processor receives and that it may write.
+	// forwardedMetadataNamespaces and receivedMetadataNamespaces are the
+	// dynamic metadata namespaces that the processor receives and that it may
+	// write.
 	forwardedMetadataNamespaces, receivedMetadataNamespaces []string
-	attributesByDirection                                   [2]attributeSet  // by direction
-	httpService                                             *rpc.HTTPService // nil for a gRPC processor
+	attributesByDirection                                   [2]attributeSet // by direction
+	// nil for a gRPC processor.
+	httpService *rpc.HTTPService
 }
 
 type httpFilter struct {

@@ -15,8 +15,8 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// shouldForward reports whether forward_rules allow the named header to be sent
-// to the processor.
+// shouldForwardHeader reports whether forward_rules allow the named header to
+// be sent to the processor.
 func (f *httpFilter) shouldForwardHeader(name string) bool {
 	return (f.allowedHeaders.IsEmpty() || f.allowedHeaders.Match(name)) && !f.disallowedHeaders.Match(name)
 }
@@ -81,9 +81,9 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 	return nil
 }
 
-// canMutate reports whether mutation_rules allow the processor to set or remove
-// the named header. It returns an error if the rules treat a forbidden mutation
-// as an error.
+// canMutateHeader reports whether mutation_rules allow the processor to set or
+// remove the named header. It returns an error if the rules treat a forbidden
+// mutation as an error.
 func (f *httpFilter) canMutateHeader(name string, remove bool) (bool, error) {
 	ok, err := f.mutationRules.Allow(name, remove)
 	if !ok {
@@ -110,8 +110,8 @@ func mutatedBody(m *servicev3.BodyMutation) (body []byte, changed bool, _ error)
 	return nil, false, nil
 }
 
-// sanitizeDetails replaces the spaces and control characters in s with
-// underscores, for use as response code details.
+// sanitizeResponseCodeDetails replaces the spaces and control characters in s
+// with underscores, for use as response code details.
 func sanitizeResponseCodeDetails(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || r == 0x7f {

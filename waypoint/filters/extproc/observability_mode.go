@@ -19,9 +19,9 @@ import (
 // messages, because the request never waits for it.
 const maxObserverQueueLen = 64
 
-// observe sends the request or response with the headers h to an external
-// processor in observability_mode. The request or response continues without
-// waiting for the processor.
+// sendInObservabilityMode sends the request or response with the headers h to
+// an external processor in observability_mode. The request or response
+// continues without waiting for the processor.
 func (c *session) sendInObservabilityMode(s direction, h *message.Head) filter.Action {
 	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
@@ -63,8 +63,8 @@ func (c *session) sendObservedMessages() {
 	c.closeStream()
 }
 
-// knownObserverError returns the reason why messages cannot reach the observing
-// processor, or nil if none is known yet. It does not block.
+// observabilityStreamError returns the reason why messages cannot reach the
+// observing processor, or nil if none is known yet. It does not block.
 func (c *session) observabilityStreamError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -377,7 +377,8 @@ func (c *session) applyTrailersResponse(s direction, t *header.Fields, a *procRe
 	return c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
 }
 
-// A prefixReplacer is a body filter that replaces the first bytes of a body.
+// A bodyPrefixReplacer is a body filter that replaces the first bytes of a
+// body.
 type bodyPrefixReplacer struct {
 	bytesToSkip int
 	replacement []byte

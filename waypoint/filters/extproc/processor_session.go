@@ -59,8 +59,8 @@ type session struct {
 
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
-	// retryRequest is the first request of the stream. It is kept until a
-	// second one is sent, so that it can be resent if the processor never saw
+	// firstRequestForRetry is the first request of the stream. It is kept until
+	// a second one is sent, so that it can be resent if the processor never saw
 	// the stream.
 	firstRequestForRetry *procRequest
 	sendClosed           bool // nothing more may be sent
@@ -74,8 +74,8 @@ type session struct {
 	responseMemory  *filter.Reservation
 	maxMessageBytes int // size limit for a processor response
 
-	// drainTimer cancels the stream of an observing processor that does not
-	// catch up after the request has ended.
+	// observabilityDrainTimer cancels the stream of an observing processor that
+	// does not catch up after the request has ended.
 	observabilityDrainTimer      *time.Timer
 	observabilityModeQueue       chan observedMessage // used only in observability_mode
 	observabilityQueueOverflowed atomic.Bool          // too slow, so later messages are dropped
@@ -294,7 +294,8 @@ func (c *session) recordStreamEnd(err error) {
 	c.stateChanged.Broadcast()
 }
 
-// queuedSize estimates the memory that a response uses while it is queued.
+// estimateQueuedResponseBytes estimates the memory that a response uses while
+// it is queued.
 func estimateQueuedResponseBytes(a *procResponse) int {
 	const overhead = 512
 	return proto.Size(a) + overhead
@@ -393,8 +394,8 @@ func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter,
 	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
-// startWait starts the timeout for a response from the processor and returns
-// its waiter. The caller must call awaitResponse.
+// startResponseWait starts the timeout for a response from the processor and
+// returns its waiter. The caller must call awaitResponse.
 func (c *session) startResponseWait(s direction, limit time.Duration, sending bool) *responseWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -414,8 +415,9 @@ func (c *session) startResponseWait(s direction, limit time.Duration, sending bo
 	return w
 }
 
-// endWait stops waiting for a response from the external processor, and
-// releases the waiter w that startWait returned. The caller must hold c.mu.
+// endResponseWait stops waiting for a response from the external processor, and
+// releases the waiter w that startResponseWait returned. The caller must hold
+// c.mu.
 func (c *session) endResponseWait(s direction, w *responseWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
@@ -458,8 +460,8 @@ func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, 
 	return a, nil
 }
 
-// cancelForDownstream cancels the stream and wakes all waiters. It is called
-// when the client disconnects or the request times out.
+// cancelOnDownstreamAbort cancels the stream and wakes all waiters. It is
+// called when the client disconnects or the request times out.
 func (c *session) cancelOnDownstreamAbort() {
 	c.cancel(callout.ErrAborted)
 	c.mu.Lock()
@@ -537,7 +539,8 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	return r
 }
 
-// isLimitError reports whether err was caused by one of the proxy's own limits.
+// isProxyLimitError reports whether err was caused by one of the proxy's own
+// limits.
 func isProxyLimitError(err error) bool {
 	return errors.Is(err, rpc.ErrNoMemory) || errors.Is(err, rpc.ErrResponseTooLarge)
 }

@@ -37,7 +37,8 @@ type streamedBody struct {
 	sourceTrailers       *header.Fields
 	sourceErr            error
 	closed               bool
-	// bypassed is written before the first Read, so the reader needs no lock.
+	// processorBypassed is written before the first Read, so the reader needs
+	// no lock.
 	processorBypassed bool
 
 	// The following fields belong to the goroutine that calls Read.
@@ -103,8 +104,8 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	return f.processorHasOnlyCopy
 }
 
-// isHeldByProcessor reports whether only the processor has a part of the body,
-// which would be lost if the processor stopped responding.
+// isOnlyCopyAtProcessor reports whether only the processor has a part of the
+// body, which would be lost if the processor stopped responding.
 func (f *streamedBody) isOnlyCopyAtProcessor() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
@@ -251,7 +252,7 @@ func (f *streamedBody) nextChunk() error {
 	return nil
 }
 
-// processedChunk waits for the processor's response about the chunk p, and
+// awaitProcessedChunk waits for the processor's response about the chunk p, and
 // returns the bytes to forward instead of p.
 func (f *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
 	a, err := f.session.nextResponse(f.direction,

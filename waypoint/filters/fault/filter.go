@@ -220,8 +220,9 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 type httpFilter struct {
 	filter.Named
 	*faultSettings
-	randN                                                  func(n uint64) uint64
-	activeFaults                                           atomic.Int64 // unfinished requests with a fault
+	randN func(n uint64) uint64
+	// Unfinished requests with a fault.
+	activeFaults                                           atomic.Int64
 	injectedDelayCount, injectedAbortCount, faultOverflows *metrics.Counter
 	activeFaultsGauge                                      *metrics.Gauge
 }

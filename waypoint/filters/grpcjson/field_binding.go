@@ -71,10 +71,10 @@ type fieldBinding struct {
 	fromURLPath bool
 }
 
-// parseBindings returns the values that the URL supplies for fields of the gRPC
-// request message: first those from the query parameters, and then those from
-// the path variables of the rule r. It returns an error that names an unknown
-// field, unless the configuration ignores unknown fields.
+// parseURLFieldBindings returns the values that the URL supplies for fields of
+// the gRPC request message: first those from the query parameters, and then
+// those from the path variables of the rule r. It returns an error that names
+// an unknown field, unless the configuration ignores unknown fields.
 func (t *transcoder) parseURLFieldBindings(r *httpRule, path []string, query string) (all []fieldBinding, _ error) {
 	o := t.options
 	lenient := o.GetIgnoreUnknownQueryParameters() || o.GetCaptureUnknownQueryParameters()
@@ -139,10 +139,10 @@ func unescape(text, keep string) string {
 	return string(out)
 }
 
-// applyBindings stores the values from the URL's path and query in the gRPC
-// request message m, which already holds the fields from the body. The body
-// takes precedence over the query. The path takes precedence over both, because
-// policies have matched on the path.
+// applyURLFieldBindings stores the values from the URL's path and query in the
+// gRPC request message m, which already holds the fields from the body. The
+// body takes precedence over the query. The path takes precedence over both,
+// because policies have matched on the path.
 func (c *transcodedCall) applyURLFieldBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
 	inBody := make([]bool, len(c.urlFieldBindings))

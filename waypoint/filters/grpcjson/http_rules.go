@@ -23,13 +23,13 @@ type httpRule struct {
 	// requestBodyField and responseBodyField are the message fields that the
 	// HTTP bodies correspond to. An empty path means the whole message.
 	requestBodyField, responseBodyField fieldPath
-	// rawRequest and rawResponse are true if the corresponding body is a
-	// google.api.HttpBody, which holds bytes of any content type.
+	// requestIsHTTPBody and responseIsHTTPBody are true if the corresponding
+	// body is a google.api.HttpBody, which holds bytes of any content type.
 	requestIsHTTPBody, responseIsHTTPBody bool
 }
 
-// A ruleSet holds the HTTP rules of all services, in the order in which they
-// are tried.
+// A httpRuleSet holds the HTTP rules of all services, in the order in which
+// they are tried.
 type httpRuleSet struct {
 	rules       []*httpRule
 	customVerbs map[string]bool
@@ -92,7 +92,7 @@ func (rs *httpRuleSet) add(m protoreflect.MethodDescriptor, path string, annotat
 	return nil
 }
 
-// rulePattern returns the HTTP method and the path template of r.
+// ruleMethodAndPath returns the HTTP method and the path template of r.
 func ruleMethodAndPath(r *annotations.HttpRule) (method, path string) {
 	switch p := r.GetPattern().(type) {
 	case *annotations.HttpRule_Get:

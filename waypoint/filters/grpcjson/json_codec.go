@@ -23,9 +23,10 @@ import (
 // maxMessageDepth limits the nesting of messages in a client's request.
 const maxMessageDepth = 100
 
-// defaultSplitThreshold is the size in bytes above which a message is converted
-// in parts. It keeps the memory for one conversion small, because data that is
-// decoded into maps and dynamic messages can use a hundred times its size.
+// defaultLargeMessageBytes is the size in bytes above which a message is
+// converted in parts. It keeps the memory for one conversion small, because
+// data that is decoded into maps and dynamic messages can use a hundred times
+// its size.
 const defaultLargeMessageBytes = 2 << 10
 
 // A codec converts between protobuf messages and JSON.
@@ -34,8 +35,8 @@ type codec struct {
 	marshalOptions       protojson.MarshalOptions
 	addWhitespace        bool
 	caseInsensitiveEnums bool
-	// splitThresholdBytes is the size in bytes above which a message is
-	// converted in parts.
+	// largeMessageBytes is the size in bytes above which a message is converted
+	// in parts.
 	largeMessageBytes int
 }
 

@@ -71,8 +71,8 @@ func (c *transcodedCall) encodeLargeBody(
 	})
 }
 
-// extractFields splits an encoded message into the fields at paths and the
-// rest.
+// splitProtoByFieldPaths splits an encoded message into the fields at paths and
+// the rest.
 func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 	rest = make([]byte, 0, len(wire))
 	for f := range wireFields(wire) {

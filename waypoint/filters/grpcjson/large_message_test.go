@@ -23,9 +23,9 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// newTreeCall returns a transcoded call of a test method. The method's request
-// and response messages have every kind of field that the transcoder splits
-// into parts when a message is large.
+// newTranscodedTestCall returns a transcoded call of a test method. The
+// method's request and response messages have every kind of field that the
+// transcoder splits into parts when a message is large.
 func newTranscodedTestCall(t *testing.T, options, query string, partSize int) *transcodedCall {
 	t.Helper()
 	file := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{

@@ -47,7 +47,8 @@ func jsonStringLen(text []byte) int {
 	return i + 1
 }
 
-// splitMember returns the quoted name and the value of a JSON object's member.
+// splitJSONObjectMember returns the quoted name and the value of a JSON
+// object's member.
 func splitJSONObjectMember(member []byte) (name, value []byte) {
 	n := jsonStringLen(member)
 	return member[:n], bytes.TrimLeft(member[n:], ": \t\r\n")

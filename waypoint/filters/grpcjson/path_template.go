@@ -68,8 +68,8 @@ func parseTemplate(text string) (pathTemplate, error) {
 	return t, nil
 }
 
-// pathIndex returns the index at which the template's segment i starts in a
-// path with the given number of segments.
+// requestPathSegmentIndex returns the index at which the template's segment i
+// starts in a path with the given number of segments.
 func (t *pathTemplate) requestPathSegmentIndex(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)

@@ -55,7 +55,7 @@ func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.Reservat
 	return text, err
 }
 
-// emit appends parts to the output and reserves memory for it.
+// appendOutput appends parts to the output and reserves memory for it.
 func (p *protoToJSONConverter) appendOutput(parts ...[]byte) error {
 	for _, part := range parts {
 		p.jsonOutput = append(p.jsonOutput, part...)
@@ -222,8 +222,8 @@ func (p *protoToJSONConverter) writeObject(
 	return p.appendOutput([]byte("}"))
 }
 
-// writeSingular writes the value of the singular field f in wire, or nothing if
-// the field is omitted from JSON.
+// writeSingularField writes the value of the singular field f in wire, or
+// nothing if the field is omitted from JSON.
 func (p *protoToJSONConverter) writeSingularField(f protoreflect.FieldDescriptor, wire []byte) error {
 	var last wireField
 	for w := range wireFields(wire) {
@@ -245,7 +245,7 @@ func (p *protoToJSONConverter) writeSingularField(f protoreflect.FieldDescriptor
 	return p.appendOutput(value)
 }
 
-// writeRepeated writes the list or map field f, several items at a time.
+// writeRepeatedField writes the list or map field f, several items at a time.
 func (p *protoToJSONConverter) writeRepeatedField(f protoreflect.FieldDescriptor, wire []byte) error {
 	brackets := []byte("[]")
 	if f.IsMap() {

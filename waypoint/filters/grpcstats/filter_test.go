@@ -59,8 +59,8 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 	}
 }
 
-// bodyFilters returns the body filters that f has added for the request x, and
-// those that it adds for the response.
+// addedBodyFilters returns the body filters that f has added for the request x,
+// and those that it adds for the response.
 func addedBodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.BodyFilter) {
 	callbacks := CallbacksOf(x)
 	request, callbacks.BodyFilters = callbacks.BodyFilters, nil

@@ -28,8 +28,8 @@ func startCall(t *testing.T, contentType string) (filter.HTTP, *filter.Exchange)
 	return f, x
 }
 
-// runResponse passes response headers with the given status and content type
-// through f and returns the resulting headers.
+// runResponseFilter passes response headers with the given status and content
+// type through f and returns the resulting headers.
 func runResponseFilter(f filter.HTTP, x *filter.Exchange, status int, contentType string) *header.Fields {
 	x.Response = &message.Head{Status: status}
 	x.Response.Fields.Append("content-type", contentType)

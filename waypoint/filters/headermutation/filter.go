@@ -138,7 +138,8 @@ func wrapHeaderError(field, name string, err error) error {
 	return fmt.Errorf("%s %q: %w", field, name, err)
 }
 
-// checkMutable returns an error if the filter must not change the named header.
+// checkHeaderMutable returns an error if the filter must not change the named
+// header.
 func checkHeaderMutable(name string) error {
 	switch {
 	case name == "" || name[0] == ':':

@@ -174,8 +174,8 @@ func (r *rule) lookupHeaderOrCookie(head *message.Head) (string, bool) {
 	return value, value != ""
 }
 
-// write converts the header value and stores it in metadata. It skips a value
-// that is empty, too long or not valid for the entry's type.
+// writeToMetadata converts the header value and stores it in metadata. It skips
+// a value that is empty, too long or not valid for the entry's type.
 func (e *metadataEntry) writeToMetadata(value string, metadata *filter.Metadata) {
 	if e.fixedValue != "" {
 		value = e.fixedValue

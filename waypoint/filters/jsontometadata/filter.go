@@ -142,8 +142,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// apply evaluates the rules against the body of the message with headers h. It
-// returns an error only if the body cannot be read.
+// applyToBody evaluates the rules against the body of the message with headers
+// h. It returns an error only if the body cannot be read.
 func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 	w := metadataBatch{target: &x.Metadata}
 	defer w.commit()
@@ -238,9 +238,9 @@ func isScalar(v *structpb.Value) bool {
 	return false
 }
 
-// add queues the metadata write that the entry e specifies. If e has a fixed
-// value, that value is written. Otherwise the argument found is converted to
-// e's type and written. e may be nil.
+// queueWrite queues the metadata write that the entry e specifies. If e has a
+// fixed value, that value is written. Otherwise the argument found is converted
+// to e's type and written. e may be nil.
 func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
 	if e == nil {
 		return

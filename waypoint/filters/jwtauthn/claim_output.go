@@ -19,8 +19,8 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// A claimOutput describes how a provider exposes a token's claims in headers
-// and metadata.
+// A claimForwarding describes how a provider exposes a token's claims in
+// headers and metadata.
 type claimForwarding struct {
 	payloadHeader        string // forward_payload_header; may be empty
 	padPayloadBase64     bool
@@ -123,7 +123,7 @@ func claimHeaderValue(v *structpb.Value) string {
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// normalizeClaims returns the claims as policies see them, with each
+// splitSpaceDelimitedClaims returns the claims as policies see them, with each
 // space-delimited claim split into a list. It does not modify claims.
 func (o *claimForwarding) splitSpaceDelimitedClaims(claims *structpb.Struct) *structpb.Struct {
 	out := claims

@@ -103,7 +103,7 @@ type requirementRule struct {
 	requirement *requirement
 }
 
-// A routeRequirement is a compiled PerRouteConfig. It is the name of a
+// A routeRequirementName is a compiled PerRouteConfig. It is the name of a
 // requirement, or empty if the route requires no token.
 type routeRequirementName string
 
@@ -196,15 +196,15 @@ type requestVerification struct {
 	filter        *httpFilter
 	now           time.Time
 	clientAborted bool // the client disconnected during a JWKS fetch
-	// lastClaims holds the unverified claims of the most recently checked
+	// lastTokenClaims holds the unverified claims of the most recently checked
 	// token. It is nil if no token could be parsed.
 	lastTokenClaims *registeredClaims
-	// jwksFailure describes why the keys for a token could not be fetched. It
-	// is empty if keys were available.
+	// jwksFailureReason describes why the keys for a token could not be
+	// fetched. It is empty if keys were available.
 	jwksFailureReason string
-	// invalidHeader is the name of a header that cannot be set because a claim
-	// of a valid token is not a legal header value. It is empty if there is no
-	// such header.
+	// invalidClaimHeaderName is the name of a header that cannot be set because
+	// a claim of a valid token is not a legal header value. It is empty if
+	// there is no such header.
 	invalidClaimHeaderName string
 }
 
@@ -325,8 +325,8 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 	return r
 }
 
-// invalidHeaderReply returns Envoy's local reply for a claim that cannot be
-// copied to header, for example because it contains a line break.
+// invalidClaimHeaderReply returns Envoy's local reply for a claim that cannot
+// be copied to header, for example because it contains a line break.
 func invalidClaimHeaderReply(header string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header,
@@ -340,9 +340,9 @@ func invalidClaimHeaderReply(header string) filter.Reply {
 // appear in the www-authenticate realm.
 const maxRealmPathLen = 256
 
-// challengeRealm returns the URL that the client originally requested, for use
-// as the www-authenticate realm. Quotes and backslashes are escaped, so that
-// the value cannot terminate the quoted string.
+// wwwAuthenticateRealm returns the URL that the client originally requested,
+// for use as the www-authenticate realm. Quotes and backslashes are escaped, so
+// that the value cannot terminate the quoted string.
 func wwwAuthenticateRealm(h *message.Head, path string) string {
 	if original, ok := h.Get("x-envoy-original-path"); ok {
 		path = original
@@ -371,8 +371,8 @@ func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	}
 }
 
-// recordFetch counts a JWKS fetch that ended with err. c is nil for background
-// fetches, which are not counted.
+// recordJWKSFetch counts a JWKS fetch that ended with err. c is nil for
+// background fetches, which are not counted.
 func (c *filterCounters) recordJWKSFetch(err error) {
 	switch {
 	case c == nil:

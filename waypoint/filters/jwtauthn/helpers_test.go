@@ -95,7 +95,8 @@ func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
 	return string(b)
 }
 
-// A testEnv compiles filters that share fetched keys and the token cache.
+// A jwtFilterFixture compiles filters that share fetched keys and the token
+// cache.
 type jwtFilterFixture struct {
 	filter.Compiler[filter.HTTP]
 	testIssuer

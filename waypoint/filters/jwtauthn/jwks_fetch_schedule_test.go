@@ -27,7 +27,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// A fetchSimulation is a test environment with an in-memory JWKS endpoint,
+// A jwksFetchSimulation is a test environment with an in-memory JWKS endpoint,
 // running in simulated time.
 type jwksFetchSimulation struct {
 	*jwtFilterFixture
@@ -42,7 +42,8 @@ type jwksFetchSimulation struct {
 	fetchTimes     []time.Duration // relative to startTime
 }
 
-// runFetchSimulation runs test with a new fetchSimulation in simulated time.
+// runFetchSimulation runs test with a new jwksFetchSimulation in simulated
+// time.
 func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -60,8 +61,8 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 	})
 }
 
-// pushCluster configures a cluster with the given name for the JWKS endpoint.
-// The cluster's address is never really dialed.
+// configureJWKSCluster configures a cluster with the given name for the JWKS
+// endpoint. The cluster's address is never really dialed.
 func (s *jwksFetchSimulation) configureJWKSCluster(name string) {
 	const at, many = "127.0.0.1:1", 1 << 30
 	s.clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{name: {
@@ -112,7 +113,7 @@ func (s *jwksFetchSimulation) advanceTo(d time.Duration) {
 	synctest.Wait()
 }
 
-// observedFetches returns the times at which the JWKS endpoint has received
+// observedFetchTimes returns the times at which the JWKS endpoint has received
 // requests.
 func (s *jwksFetchSimulation) observedFetchTimes() []time.Duration {
 	synctest.Wait()

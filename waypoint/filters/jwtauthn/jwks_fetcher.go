@@ -26,10 +26,10 @@ const (
 	// defaultCacheDuration is how long fetched keys stay valid if
 	// cache_duration is unset. It is Envoy's default.
 	defaultCacheDuration = 10 * time.Minute
-	// renewalLeadTime is how long before their expiry keys are fetched again.
-	// The lead time is a tenth of the cache duration if that is longer, but at
-	// most half of the cache duration. Requests keep using the existing keys
-	// during the fetch.
+	// jwksRenewalLeadTime is how long before their expiry keys are fetched
+	// again. The lead time is a tenth of the cache duration if that is longer,
+	// but at most half of the cache duration. Requests keep using the existing
+	// keys during the fetch.
 	jwksRenewalLeadTime = 5 * time.Second
 	// defaultFetchTimeout limits a fetch if http_uri.timeout is unset. It is
 	// the value that istiod sets.
@@ -38,7 +38,7 @@ const (
 	// next one. It is Envoy's default for async_fetch. Without async_fetch,
 	// Envoy would fetch again for every request.
 	defaultRefetchDelay = time.Second
-	// unknownKeyRefetchAge is the minimum age that keys must have before a
+	// minJWKSAgeForRefetch is the minimum age that keys must have before a
 	// token with an unknown key triggers a new fetch. The limit is needed
 	// because any client can create such tokens.
 	minJWKSAgeForRefetch = 10 * time.Second
@@ -123,7 +123,7 @@ var errNoKeys = errors.New("JWKS is not available")
 
 // refetchKeys tries to get a newer JWKS because the key set in the argument
 // stale has no key for a token. It fetches the keys again if they are at least
-// unknownKeyRefetchAge old. It returns nil if there is no newer set.
+// minJWKSAgeForRefetch old. It returns nil if there is no newer set.
 func (r *jwksFetcher) refetchKeys(
 	x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {

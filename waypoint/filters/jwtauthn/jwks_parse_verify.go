@@ -143,7 +143,7 @@ func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 	return set, nil
 }
 
-// verify checks the signature of t against the keys in s. It returns
+// verifySignature checks the signature of t against the keys in s. It returns
 // statusValid if a key verifies the signature, statusUnknownKey if no key
 // matches the token's kid and alg, and statusVerificationFailed otherwise.
 func (s *keySet) verifySignature(t *parsedToken) verifyStatus {

@@ -14,17 +14,19 @@ import (
 // would blame the client's token, as the response does.
 
 const (
-	// placeholderModulusPrefix starts the RSA modulus of the placeholder key in
-	// older Istio releases. The URL of the JWKS endpoint follows it.
+	// istiodPlaceholderModulusPrefix starts the RSA modulus of the placeholder
+	// key in older Istio releases. The URL of the JWKS endpoint follows it.
 	istiodPlaceholderModulusPrefix = "Error-IstiodFailedToFetchJwksUri-"
-	// placeholderModulusSHA256 is the SHA-256 hash of the RSA modulus of the
-	// placeholder key in newer Istio releases, which is the same for every URL.
+	// istiodPlaceholderModulusSHA256 is the SHA-256 hash of the RSA modulus of
+	// the placeholder key in newer Istio releases, which is the same for every
+	// URL.
 	istiodPlaceholderModulusSHA256 = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
 )
 
-// placeholderReason returns an explanation if s is the placeholder that istiod
-// sends for keys that it could not fetch. The explanation includes the JWKS URL
-// if istiod provided it. For a real key set, placeholderReason returns "".
+// explainIstiodPlaceholderKey returns an explanation if s is the placeholder
+// that istiod sends for keys that it could not fetch. The explanation includes
+// the JWKS URL if istiod provided it. For a real key set,
+// explainIstiodPlaceholderKey returns "".
 func (s *keySet) explainIstiodPlaceholderKey() string {
 	k, isRSA := s.keys[0].keyMaterial.(*rsa.PublicKey)
 	if !isRSA {

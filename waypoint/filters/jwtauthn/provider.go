@@ -267,7 +267,7 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 	return a
 }
 
-// applyToRequest adds the headers and metadata of a verified token to the
+// addClaimsToRequest adds the headers and metadata of a verified token to the
 // request. Unless the provider forwards tokens, it also removes the token from
 // its location f.
 func (p *provider) addClaimsToRequest(c *requestVerification, f *extractedToken, a *verifiedToken) {

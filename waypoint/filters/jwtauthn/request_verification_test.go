@@ -41,9 +41,9 @@ func (w *jwtFilterFixture) hmacProviderJSON(t *testing.T, issuer, fields string)
 		`}` + fields + `}`
 }
 
-// filterRequiring returns a filter that applies one JWT requirement to all
-// requests. The arguments providers and requires hold the JSON of the providers
-// and of the requirement.
+// buildFilterWithRequirement returns a filter that applies one JWT requirement
+// to all requests. The arguments providers and requires hold the JSON of the
+// providers and of the requirement.
 func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, requires string) filter.HTTP {
 	t.Helper()
 	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},

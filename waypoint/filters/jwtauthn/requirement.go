@@ -19,9 +19,9 @@ type requirementKind uint8
 const (
 	requireNothing requirementKind = iota
 	requireOneProvider
-	// requireIfPresent is an allow_missing or allow_missing_or_failed without
-	// other alternatives. It checks the tokens of all providers but requires
-	// none.
+	// requireValidIfPresent is an allow_missing or allow_missing_or_failed
+	// without other alternatives. It checks the tokens of all providers but
+	// requires none.
 	requireValidIfPresent
 	requireAny
 	requireAll
@@ -34,7 +34,7 @@ type requirement struct {
 	audiences audienceList // overrides the provider's audiences
 	children  []requirement
 	// allowMissing applies to requireAny. allowFailed applies to requireAny and
-	// to requireIfPresent, which always allows a missing token.
+	// to requireValidIfPresent, which always allows a missing token.
 	allowMissing, allowFailed bool
 }
 
@@ -120,10 +120,10 @@ func (r *requirement) evaluate(c *requestVerification) verifyStatus {
 	return statusValid
 }
 
-// evaluateAny evaluates a requires_any, which succeeds if any child succeeds.
-// If all children fail, it returns the most specific status. An invalid token
-// takes precedence over an unknown issuer, which takes precedence over a
-// missing token.
+// evaluateRequiresAny evaluates a requires_any, which succeeds if any child
+// succeeds. If all children fail, it returns the most specific status. An
+// invalid token takes precedence over an unknown issuer, which takes precedence
+// over a missing token.
 func (r *requirement) evaluateRequiresAny(c *requestVerification) verifyStatus {
 	worst := statusTokenMissing
 	for i := range r.children {
@@ -141,8 +141,8 @@ func (r *requirement) evaluateRequiresAny(c *requestVerification) verifyStatus {
 	return worst
 }
 
-// typicalMaxTokens is the number of tokens per request that can be extracted
-// without allocating. Requests rarely have more.
+// typicalMaxTokensPerRequest is the number of tokens per request that can be
+// extracted without allocating. Requests rarely have more.
 const typicalMaxTokensPerRequest = 4
 
 // evaluateProvider requires a valid token from r.provider. All tokens in the
@@ -166,8 +166,8 @@ func (r *requirement) evaluateProvider(c *requestVerification) verifyStatus {
 	return statusValid
 }
 
-// evaluateIfPresent verifies the tokens that the request has in any provider's
-// locations. It succeeds if there are no tokens.
+// verifyPresentTokens verifies the tokens that the request has in any
+// provider's locations. It succeeds if there are no tokens.
 func (r *requirement) verifyPresentTokens(c *requestVerification) verifyStatus {
 	var list [typicalMaxTokensPerRequest]extractedToken
 	tokens := c.filter.tokenLocations.findTokens(c.exchange.Request, list[:0])

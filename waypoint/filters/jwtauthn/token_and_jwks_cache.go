@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// sharedState holds the state that all JWT filters share and that outlives a
-// configuration: fetched keys and verified tokens.
+// keyAndTokenCaches holds the state that all JWT filters share and that
+// outlives a configuration: fetched keys and verified tokens.
 type keyAndTokenCaches struct {
 	clusters   *cluster.Manager
 	outages    *callout.OutageTracker

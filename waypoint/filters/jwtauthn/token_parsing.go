@@ -116,8 +116,8 @@ func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 	return statusValid
 }
 
-// checkTimes checks the token's nbf and exp claims against now, which is in
-// Unix seconds. It tolerates a clock skew of skew seconds.
+// checkValidityPeriod checks the token's nbf and exp claims against now, which
+// is in Unix seconds. It tolerates a clock skew of skew seconds.
 func (t *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
 	if now+skew < t.notBefore {
 		return statusNotYetValid
@@ -130,10 +130,10 @@ func (t *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
 
 // asciiWhitespace holds the characters that Envoy's base64 decoder skips. A
 // token that contains any of them always fails signature verification; see
-// [keySet.verify].
+// [keySet.verifySignature].
 const asciiWhitespace = " \t\r\n\v\f"
 
-// decodeSegment decodes one base64url segment of a token, with or without
+// decodeTokenSegment decodes one base64url segment of a token, with or without
 // padding. It returns false if the segment is invalid.
 func decodeTokenSegment(section string) ([]byte, bool) {
 	if strings.ContainsAny(section, asciiWhitespace) {

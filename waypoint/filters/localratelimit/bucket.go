@@ -43,14 +43,14 @@ func newBucket(s bucketConfig, now time.Duration) *bucket {
 	return &bucket{bucketConfig: s, tokens: s.maxTokens, lastRefill: now}
 }
 
-// tokenEpsilon is the amount by which a token may be incomplete and still count
-// as whole. It compensates for the rounding errors of adding tokens in small
-// fractions.
+// tokenRoundingTolerance is the amount by which a token may be incomplete and
+// still count as whole. It compensates for the rounding errors of adding tokens
+// in small fractions.
 const tokenRoundingTolerance = 1e-6
 
-// take removes n tokens and returns true, or removes nothing and returns false
-// if fewer are available. As in Envoy, it returns false if n is 0, so a request
-// that costs nothing is rate limited.
+// tryTakeTokens removes n tokens and returns true, or removes nothing and
+// returns false if fewer are available. As in Envoy, it returns false if n is
+// 0, so a request that costs nothing is rate limited.
 func (b *bucket) tryTakeTokens(n float64, now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -71,8 +71,8 @@ func (b *bucket) refill(now time.Duration) {
 	}
 }
 
-// peek returns the number of whole tokens in the bucket, and the number of
-// seconds until a token is available.
+// remainingAndWaitSeconds returns the number of whole tokens in the bucket, and
+// the number of seconds until a token is available.
 func (b *bucket) remainingAndWaitSeconds(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -106,10 +106,11 @@ type rateLimitSettings struct {
 	rateLimitStage       uint32
 	virtualHostLimitMode route.HostLimitMode
 
-	rejectionStatus                       int
-	grpcStatus                            telemetry.GRPCStatus
-	responseHeaders                       route.HeaderOps // response_headers_to_add
-	headersWhenNotEnforced                route.HeaderOps // request_headers_to_add_when_not_enforced
+	rejectionStatus int
+	grpcStatus      telemetry.GRPCStatus
+	responseHeaders route.HeaderOps // response_headers_to_add
+	// request_headers_to_add_when_not_enforced.
+	headersWhenNotEnforced                route.HeaderOps
 	sendXRateLimitHeaders, sendRetryAfter bool
 
 	// These fields are the filter's counters.
@@ -265,9 +266,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	})
 }
 
-// descriptors returns the rate limit descriptors of the request x. It returns
-// nil if no descriptor limits are configured, because the result would be
-// unused.
+// requestDescriptors returns the rate limit descriptors of the request x. It
+// returns nil if no descriptor limits are configured, because the result would
+// be unused.
 func (s *rateLimitSettings) requestDescriptors(x *filter.Exchange) (list []route.Descriptor) {
 	if len(s.limitConfig.descriptorLimits) == 0 {
 		return nil
@@ -293,7 +294,7 @@ func (s *rateLimitSettings) requestDescriptors(x *filter.Exchange) (list []route
 	return list
 }
 
-// replyHeaders returns the headers of the local reply to a rate-limited
+// limitedReplyHeaders returns the headers of the local reply to a rate-limited
 // request, as alternating names and values. b is the bucket that limited the
 // request and may be nil.
 func (s *rateLimitSettings) limitedReplyHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {

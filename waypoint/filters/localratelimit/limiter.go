@@ -91,8 +91,8 @@ type limiter struct {
 	mu              sync.Mutex
 	exactBuckets    map[int]*bucket    // keyed by index into limits
 	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
-	// bytes is the limiter's estimated memory use. It is included in totalBytes
-	// as long as the limiter is in its [limiterSet].
+	// memoryBytes is the limiter's estimated memory use. It is included in
+	// limiterSetMemoryBytes as long as the limiter is in its [limiterSet].
 	memoryBytes           int
 	limiterSetMemoryBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }

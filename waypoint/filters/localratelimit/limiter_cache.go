@@ -47,12 +47,12 @@ type limiterKey struct {
 }
 
 const (
-	// minSweepThreshold is the minimum number of limiters that a set holds
+	// minIdleSweepThreshold is the minimum number of limiters that a set holds
 	// before it is swept for idle limiters.
 	minIdleSweepThreshold = 64
-	// idleTimeout is how long a limiter's buckets must have been full before
-	// the limiter is removed. The delay is needed because a request that has
-	// just looked the limiter up may still take a token.
+	// limiterIdleTimeout is how long a limiter's buckets must have been full
+	// before the limiter is removed. The delay is needed because a request that
+	// has just looked the limiter up may still take a token.
 	limiterIdleTimeout = time.Minute
 	// maxConnLimiterBytes limits the memory used by the per-connection limiters
 	// of a set. Above this limit, some limiters are evicted and later start

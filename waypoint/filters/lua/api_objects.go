@@ -87,12 +87,12 @@ func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptCallSize).Value())
 }
 
-// runningCall returns the script call that the Lua thread t is running. Lua API
-// objects exist only within script calls.
+// runningScriptCall returns the script call that the Lua thread t is running.
+// Lua API objects exist only within script calls.
 func runningScriptCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptCall) }
 
-// receiverData returns the data of the Lua object whose method is being called.
-// It raises an error if the data is not a T.
+// methodReceiverData returns the data of the Lua object whose method is being
+// called. It raises an error if the data is not a T.
 func methodReceiverData[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
@@ -103,15 +103,16 @@ func methodReceiverData[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// receiverCall returns the script invocation that owns the receiver (self) of
-// the current Lua method call. The receiver is the stream handle or an object
-// that describes the handle's request. receiverCall raises a Lua error if the
-// receiver belongs to an invocation other than the running one.
+// scriptCallOfReceiver returns the script invocation that owns the receiver
+// (self) of the current Lua method call. The receiver is the stream handle or
+// an object that describes the handle's request. scriptCallOfReceiver raises a
+// Lua error if the receiver belongs to an invocation other than the running
+// one.
 func scriptCallOfReceiver(t *vm.Thread) *scriptCall {
 	return methodReceiverData[*scriptCall](t).checkIsRunningCall(t)
 }
 
-// objectGetterMethod returns the implementation of a Lua getter such as
+// newObjectGetter returns the implementation of a Lua getter such as
 // connection:ssl(). The getter returns an API object of the given class, which
 // belongs to the same script invocation as the getter's receiver.
 func newObjectGetter(of objectClass) vm.NativeFunc {

@@ -62,8 +62,8 @@ func bufferMethods() vm.Library {
 	}
 }
 
-// replacementSize returns the size of the buffer if the script has replaced its
-// contents, and 0 otherwise.
+// replacedContentBytes returns the size of the buffer if the script has
+// replaced its contents, and 0 otherwise.
 func (b *bodyBuffer) replacedContentBytes() int {
 	if b.changedByScript {
 		return len(b.bytes)

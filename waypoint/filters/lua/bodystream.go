@@ -17,7 +17,8 @@ type bodyStream struct {
 	awaitedPart awaitedBodyPart
 	bodyEnded   bool           // no further chunk follows
 	trailers    *header.Fields // set together with ended
-	// replacedBytes is the size of the last chunk if the script replaced it.
+	// replacedChunkBytes is the size of the last chunk if the script replaced
+	// it.
 	replacedChunkBytes int
 	err                error // the script's error, if it failed
 }
@@ -30,7 +31,7 @@ const (
 	awaitsTrailers
 )
 
-// startStream arranges for the suspended script to receive the request or
+// startBodyStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
 func (c *scriptCall) startBodyStream() {
 	if c.luaState.script.mayChangeBodies {

@@ -43,14 +43,14 @@ func importPublicKey(t *vm.Thread) int {
 		256+imported.sizeBytes).Value())
 }
 
-// keyMethods returns the methods of an imported public key. The only method is
-// get, whose result is the key argument of verifySignature.
+// publicKeyMethods returns the methods of an imported public key. The only
+// method is get, whose result is the key argument of verifySignature.
 func publicKeyMethods() vm.Library {
 	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
 }
 
-// bytesArg returns string argument i, truncated to the length given by argument
-// i+1.
+// truncatedBytesArg returns string argument i, truncated to the length given by
+// argument i+1.
 func truncatedBytesArg(t *vm.Thread, i int) []byte {
 	s := t.CheckString(i)
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// detachedCallbacks implements [filter.Callbacks] for a script that runs while
-// a body streams. Such a script might run outside the request's goroutine, so
-// it gets a copy of the [filter.Exchange]. The copy's callbacks provide only
-// the route and the trace headers.
+// bodyStreamCallbacks implements [filter.Callbacks] for a script that runs
+// while a body streams. Such a script might run outside the request's
+// goroutine, so it gets a copy of the [filter.Exchange]. The copy's callbacks
+// provide only the route and the trace headers.
 type bodyStreamCallbacks struct {
 	filter.Callbacks
 	route        any
@@ -32,9 +32,9 @@ func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 	}
 }
 
-// detach replaces the request state (c.x) and the headers of the script
-// invocation with copies, so that the script can keep running outside the
-// request's goroutine.
+// detachFromRequest replaces the request state (c.x) and the headers of the
+// script invocation with copies, so that the script can keep running outside
+// the request's goroutine.
 func (c *scriptCall) detachFromRequest() {
 	x, d, traced := c.exchange, &bodyStreamCallbacks{}, &message.Head{}
 	d.route, d.cluster = x.Route()
@@ -60,8 +60,8 @@ func (c *scriptCall) detachFromRequest() {
 	c.exchange, c.head = clone, head
 }
 
-// A stateEntryKey identifies an entry of the dynamic metadata or of the filter
-// state.
+// A metadataOrFilterStateKey identifies an entry of the dynamic metadata or of
+// the filter state.
 type metadataOrFilterStateKey struct {
 	isFilterState  bool
 	namespace, key string
@@ -75,11 +75,11 @@ type pendingMetadataWrites struct {
 	changes map[metadataOrFilterStateKey]func(*filter.Exchange)
 }
 
-// setStateEntry writes one entry of the dynamic metadata or the filter state.
-// The callback apply performs the write, and size bytes are counted as the
-// script's memory for the value. If the script runs on a copy of the request
-// state (see [scriptCall.detach]), the callback is also queued to run on the
-// original.
+// setMetadataOrFilterState writes one entry of the dynamic metadata or the
+// filter state. The callback apply performs the write, and size bytes are
+// counted as the script's memory for the value. If the script runs on a copy of
+// the request state (see [scriptCall.detachFromRequest]), the callback is also
+// queued to run on the original.
 func (c *scriptCall) setMetadataOrFilterState(
 	t *vm.Thread, key metadataOrFilterStateKey, size int, apply func(*filter.Exchange),
 ) {

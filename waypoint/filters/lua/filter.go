@@ -152,7 +152,7 @@ func (f *httpFilter) Notes() (notes []string) {
 	return notes
 }
 
-// programFor returns the Lua script to run for the request x and the
+// scriptForRequest returns the Lua script to run for the request x and the
 // filter_context value to pass to it. As in Envoy, no script runs if the route
 // names a script that does not exist.
 func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *structpb.Struct) {

@@ -16,11 +16,11 @@ type headerView struct {
 	isRequest bool
 }
 
-// headerOverhead is the memory that a header uses in addition to its name and
-// value, in bytes.
+// headerOverheadBytes is the memory that a header uses in addition to its name
+// and value, in bytes.
 const headerOverheadBytes = 96
 
-// receiverHeaders returns the script call and the headers behind the Lua
+// headersOfReceiver returns the script call and the headers behind the Lua
 // headers object whose method is being called. It charges execution steps for
 // searching the headers.
 func headersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
@@ -36,8 +36,8 @@ func headersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	return c, h
 }
 
-// mutableReceiverHeaders is like receiverHeaders, for methods that modify the
-// headers. It raises an error if the headers have already been forwarded.
+// mutableHeadersOfReceiver is like headersOfReceiver, for methods that modify
+// the headers. It raises an error if the headers have already been forwarded.
 func mutableHeadersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	c, h := headersOfReceiver(t)
 	if h.Head != nil {
@@ -113,8 +113,8 @@ func setHeader(t *vm.Thread, add bool) int {
 	return 0
 }
 
-// headerPairs implements pairs(headers). It iterates over a copy, so the script
-// may change the headers during the iteration, which Envoy forbids.
+// iterateHeaders implements pairs(headers). It iterates over a copy, so the
+// script may change the headers during the iteration, which Envoy forbids.
 func iterateHeaders(t *vm.Thread) int {
 	_, h := headersOfReceiver(t)
 	lines := t.NewTable(2*h.Fields.Len()+8, 0)
@@ -133,9 +133,9 @@ func iterateHeaders(t *vm.Thread) int {
 	}, lines.Value()))
 }
 
-// eachHeader calls yield for each header in a Lua table whose values are
-// strings or lists of strings. It returns the memory that these headers use, in
-// bytes.
+// forEachTableHeader calls yield for each header in a Lua table whose values
+// are strings or lists of strings. It returns the memory that these headers
+// use, in bytes.
 func forEachTableHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
 	line := func(key, value vm.Value) {
 		name, nameOK := key.AsString()

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// maxAsyncCalls limits a filter's asynchronous HTTP calls in flight, like a
-	// circuit breaker. A script never learns the result of such a call, so
-	// dropping one cannot change a decision.
+	// maxAsyncHTTPCalls limits a filter's asynchronous HTTP calls in flight,
+	// like a circuit breaker. A script never learns the result of such a call,
+	// so dropping one cannot change a decision.
 	maxAsyncHTTPCalls = 100
 	// asyncCallOverheadBytes is the memory of a call's goroutine and stream, in
 	// bytes.
@@ -76,7 +76,7 @@ func httpCall(t *vm.Thread) int {
 	return o.sendAndWait(t, c)
 }
 
-// readHeaders reads the headers of the outbound request from the script's
+// readHeadersArg reads the headers of the outbound request from the script's
 // arguments, and returns their size in bytes.
 func (o *outboundCall) readHeadersArg(t *vm.Thread) int {
 	h := &message.Head{Scheme: "http"}
@@ -193,8 +193,9 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	return 1 + t.Return(t.Bytes(body))
 }
 
-// pushHeaders pushes the response headers as a Lua table. For a repeated header
-// it keeps only the last value, unless the script has requested all values.
+// pushResponseHeaders pushes the response headers as a Lua table. For a
+// repeated header it keeps only the last value, unless the script has requested
+// all values.
 func (o *outboundCall) pushResponseHeaders(t *vm.Thread, h *message.Head) {
 	table := t.NewTable(0, h.Fields.Len()+1)
 	t.Push(table.Value())
@@ -213,8 +214,8 @@ func (o *outboundCall) pushResponseHeaders(t *vm.Thread, h *message.Head) {
 	})
 }
 
-// startAsync sends o on a new goroutine and ignores the result. size is the
-// size of the request in bytes.
+// startAsyncHTTPCall sends o on a new goroutine and ignores the result. size is
+// the size of the request in bytes.
 func (f *httpFilter) startAsyncHTTPCall(o *outboundCall, size int) {
 	if !o.reserveMemory(asyncCallOverheadBytes + size) {
 		vm.Abort(vm.ErrMemoryLimit)

@@ -22,10 +22,11 @@ const (
 	// with many CPUs, because the states share the memory that the script may
 	// retain.
 	maxLuaStates = 8
-	// baseStepLimit is the number of interpreter steps that one call of a
-	// script may use, which is a few tenths of a second. stepsPerBodyByte is
-	// added for each byte of a body that the script receives, which is enough
-	// to parse or hash the body in Lua. Waiting costs no steps.
+	// baseExecutionStepLimit is the number of interpreter steps that one call
+	// of a script may use, which is a few tenths of a second.
+	// executionStepsPerBodyByte is added for each byte of a body that the
+	// script receives, which is enough to parse or hash the body in Lua.
+	// Waiting costs no steps.
 	baseExecutionStepLimit    = 50_000_000
 	executionStepsPerBodyByte = 300
 )
@@ -42,7 +43,7 @@ type loadedScript struct {
 	hasOnRequest, hasOnResponse bool // the script defines these functions
 	mayChangeBodies             bool // the source mentions setBytes
 	unsupportedFeatureWarnings  []string
-	stepLimit                   int // baseStepLimit, except in tests
+	stepLimit                   int // baseExecutionStepLimit, except in tests
 	// metricBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricBytes int
@@ -59,7 +60,7 @@ type lazyLuaState struct {
 	state  atomic.Pointer[scriptState]
 }
 
-// newProgram loads the Lua script in source. It validates the script by running
+// loadScript loads the Lua script in source. It validates the script by running
 // its top-level code once.
 func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
 	if len(source) > maxSourceBytes {
@@ -81,7 +82,7 @@ func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
 	return p, nil
 }
 
-// acquireState locks and returns the Lua state that serves conn.
+// lockLuaState locks and returns the Lua state that serves conn.
 func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
@@ -114,9 +115,9 @@ func (p *loadedScript) initLazyLuaState(slot *lazyLuaState) error {
 	return err
 }
 
-// noteUnsupported records a message for the unsupported-configuration report if
-// r, a name that the script uses, is a feature that this proxy does not
-// support.
+// recordUnsupportedFeature records a message for the unsupported-configuration
+// report if r, a name that the script uses, is a feature that this proxy does
+// not support.
 func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	const maxNotes = 20
 	problem := r.UnsupportedMessage()

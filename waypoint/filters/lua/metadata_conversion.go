@@ -6,7 +6,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// toLua converts a metadata value to a Lua value.
+// metadataValueToLua converts a metadata value to a Lua value.
 func metadataValueToLua(t *vm.Thread, v *structpb.Value) vm.Value {
 	t.ChargeExecutionSteps(10)
 	switch k := v.GetKind().(type) {

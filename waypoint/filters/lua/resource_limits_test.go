@@ -31,7 +31,7 @@ func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget)
 	return f, budget
 }
 
-// maxIdleBytes is an upper bound on the memory that a Lua state reserves
+// maxIdleStateBytes is an upper bound on the memory that a Lua state reserves
 // between requests.
 const maxIdleStateBytes = 150 << 10
 

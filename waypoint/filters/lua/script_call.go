@@ -30,15 +30,15 @@ type scriptCall struct {
 	headersChanged bool
 	abortAction    filter.Action // set together with errRequestEnded
 	body           *bodyBuffer   // nil until the script calls body
-	// stream is nil until the script waits for chunks or trailers.
+	// bodyStream is nil until the script waits for chunks or trailers.
 	bodyStream *bodyStream
-	// pendingChanges is set once the headers have been forwarded. From then on,
-	// x and head are copies.
+	// pendingMetadata is set once the headers have been forwarded. From then
+	// on, x and head are copies.
 	pendingMetadata *pendingMetadataWrites
 
-	// addedBytes is the number of bytes that the script has added to the
-	// request. entrySizes holds the part of that total for each metadata or
-	// filter state key.
+	// bytesAddedToRequest is the number of bytes that the script has added to
+	// the request. metadataEntryBytes holds the part of that total for each
+	// metadata or filter state key.
 	bytesAddedToRequest int
 	metadataEntryBytes  map[metadataOrFilterStateKey]int
 
@@ -60,8 +60,8 @@ func (c *scriptCall) abortWith(a filter.Action) {
 	vm.Abort(errRequestEnded)
 }
 
-// abortf aborts the script and fails the request. It is used when the script
-// does something that Envoy permits and this proxy does not.
+// abortScriptf aborts the script and fails the request. It is used when the
+// script does something that Envoy permits and this proxy does not.
 func abortScriptf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
 
 // run runs the script until it returns or waits for a part of the body, and
@@ -89,9 +89,9 @@ func (c *scriptCall) run(p *loadedScript) filter.Action {
 	return action
 }
 
-// closeTask closes the Lua thread that ran this script invocation, which ended
-// with the error err. Closing it may reset the Lua state. The request does not
-// fail in that case, because its script has already run.
+// closeLuaThread closes the Lua thread that ran this script invocation, which
+// ended with the error err. Closing it may reset the Lua state. The request
+// does not fail in that case, because its script has already run.
 func (c *scriptCall) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.filter.errors.Inc()
@@ -196,9 +196,10 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// checkScope verifies that c is the script invocation that the Lua thread t is
-// running, and returns c. Otherwise it raises the same Lua error as Envoy,
-// because an API object is valid only during the invocation that created it.
+// checkIsRunningCall verifies that c is the script invocation that the Lua
+// thread t is running, and returns c. Otherwise it raises the same Lua error as
+// Envoy, because an API object is valid only during the invocation that created
+// it.
 func (c *scriptCall) checkIsRunningCall(t *vm.Thread) *scriptCall {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")

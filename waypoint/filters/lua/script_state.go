@@ -48,8 +48,8 @@ func (p *loadedScript) newState(memory *memoryAccount, observe func(vm.Undeclare
 
 var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
-// pinFunction returns the global function with the given name and keeps it
-// reachable. It returns Lua's nil if there is no such function.
+// pinGlobalFunction returns the global function with the given name and keeps
+// it reachable. It returns Lua's nil if there is no such function.
 func (s *scriptState) pinGlobalFunction(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
@@ -64,8 +64,8 @@ func (s *scriptState) startLuaThread(c *scriptCall) *vm.Thread {
 	return s.NewRootThread(c)
 }
 
-// closeTask closes the Lua thread of one script invocation, which ended with
-// the error err. If the script's global variables now exceed their memory
+// closeLuaThread closes the Lua thread of one script invocation, which ended
+// with the error err. If the script's global variables now exceed their memory
 // limit, it returns an error and prevents further invocations on this Lua
 // state.
 func (s *scriptState) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {

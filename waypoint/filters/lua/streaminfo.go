@@ -28,7 +28,7 @@ func routeMethods() vm.Library {
 	}
 }
 
-// structPairs pushes a Lua iterator over a copy of s.
+// pushStructIterator pushes a Lua iterator over a copy of s.
 func pushStructIterator(t *vm.Thread, s *structpb.Struct) int {
 	return t.Return(t.NewFunction(vm.NextTableEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
 }

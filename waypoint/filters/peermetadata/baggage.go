@@ -100,7 +100,7 @@ func Baggage(node *corev3.Node) string {
 	return strings.Join(parts, ",")
 }
 
-// ownerKind returns the workload kind in an owner reference such as
+// workloadKindFromOwner returns the workload kind in an owner reference such as
 // "kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint". It returns
 // "pod" if the kind is not recognized.
 func workloadKindFromOwner(owner, workload string) string {

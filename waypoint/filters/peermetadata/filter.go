@@ -49,15 +49,15 @@ import (
 
 // Options holds the dependencies of the filters.
 type Options struct {
-	// Peer returns the workload with the given address, or nil if the address
-	// is unknown. It must return the same pointer as long as the workload is
-	// unchanged, because metrics use the pointer as a key.
+	// LookupPeer returns the workload with the given address, or nil if the
+	// address is unknown. It must return the same pointer as long as the
+	// workload is unchanged, because metrics use the pointer as a key.
 	LookupPeer func(netip.Addr) *telemetry.Peer
-	// Network is the name of this proxy's network, from the node metadata
-	// NETWORK. It may be empty.
+	// LocalNetworkName is the name of this proxy's network, from the node
+	// metadata NETWORK. It may be empty.
 	LocalNetworkName string
-	// Baggage is the value of the baggage header that describes this proxy. See
-	// [Baggage].
+	// LocalBaggageHeader is the value of the baggage header that describes this
+	// proxy. See [Baggage].
 	LocalBaggageHeader string
 }
 
@@ -134,7 +134,7 @@ func (r *configReader) readPeerMethods(name string, known ...string) (list []str
 	return list
 }
 
-// collectNotes returns the sorted warnings about unsupported configuration.
+// collectWarnings returns the sorted warnings about unsupported configuration.
 // They include a warning for each field that was never read.
 func (r *configReader) collectWarnings() []string {
 	for name := range r.fields {

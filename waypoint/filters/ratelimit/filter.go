@@ -144,9 +144,10 @@ type httpFilter struct {
 
 	enabledFraction, enforcedFraction, failureModeDeny callout.Fraction
 
-	overLimitStatus, errorStatus                                      int
-	grpcStatus                                                        telemetry.GRPCStatus
-	responseHeaders                                                   route.HeaderOps // response_headers_to_add
+	overLimitStatus, errorStatus int
+	grpcStatus                   telemetry.GRPCStatus
+	// response_headers_to_add.
+	responseHeaders                                                   route.HeaderOps
 	sendEnvoyRateLimitedHeader, sendXRateLimitHeaders, sendRetryAfter bool
 	metadataNamespace, statPrefix                                     string
 

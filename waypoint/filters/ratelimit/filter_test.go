@@ -67,7 +67,7 @@ func (s *fakeService) ShouldRateLimit(
 	return a, err
 }
 
-// update calls change with the service's lock held.
+// updateWithLock calls change with the service's lock held.
 func (s *fakeService) updateWithLock(change func(s *fakeService)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 // describe requests other than gRPC calls.
 type auditLine struct {
 	Timestamp time.Time `json:"timestamp"`
-	// Filter is the name of the filter that made the decision. gRPC uses this
-	// field for the name of its policy file.
+	// FilterName is the name of the filter that made the decision. gRPC uses
+	// this field for the name of its policy file.
 	FilterName       string `json:"policy_name"`
 	MatchedRule      string `json:"matched_rule"` // empty if no policy matched
 	Authorized       bool   `json:"authorized"`

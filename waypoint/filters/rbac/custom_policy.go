@@ -13,14 +13,14 @@ import (
 // that the ext_authz filter checks, and that filter reports the result.
 const extAuthzStatPrefix = "istio_ext_authz_"
 
-// NewCustomOutcome returns a [PolicyOutcome] that represents one result of a
-// CUSTOM authorization policy, for which an external service makes the
+// NewCustomPolicyOutcome returns a [PolicyOutcome] that represents one result
+// of a CUSTOM authorization policy, for which an external service makes the
 // decision. The outcome is counted in the given decision metric, which may be
 // nil. If dryRun is true, the outcome is only reported and has no effect on the
 // request.
 //
-// Call NewCustomOutcome once for each policy and result, and reuse the returned
-// value.
+// Call NewCustomPolicyOutcome once for each policy and result, and reuse the
+// returned value.
 func NewCustomPolicyOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *PolicyOutcome {
 	v := &PolicyOutcome{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {

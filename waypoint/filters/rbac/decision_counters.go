@@ -18,8 +18,8 @@ type decisionCounters struct {
 	allowed, denied *metrics.Counter
 
 	mu sync.RWMutex
-	// perPolicy holds the denied and the allowed counters, by policy name. As
-	// in Envoy, each counter is created on first use.
+	// countersByPolicy holds the denied and the allowed counters, by policy
+	// name. As in Envoy, each counter is created on first use.
 	countersByPolicy [2]map[string]*metrics.Counter
 }
 

@@ -36,12 +36,12 @@ const (
 	// evaluated to explain one decision. It is enough for a few hundred typical
 	// rules.
 	maxClausesPerExplanation = 1000
-	// clausesPerSecond limits the rate at which policy clauses are evaluated
-	// for explanations. At half a microsecond per clause, that is 5% of one
-	// CPU.
+	// explainedClausesPerSecond limits the rate at which policy clauses are
+	// evaluated for explanations. At half a microsecond per clause, that is 5%
+	// of one CPU.
 	explainedClausesPerSecond = 100_000
-	// explanationBaseCost is the fixed cost of one explanation, measured in
-	// clauses. Formatting the sentence takes as long as evaluating that many
+	// baseClausesPerExplanation is the fixed cost of one explanation, measured
+	// in clauses. Formatting the sentence takes as long as evaluating that many
 	// clauses.
 	baseClausesPerExplanation = 20
 )

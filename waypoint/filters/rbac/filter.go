@@ -88,11 +88,11 @@ type Options struct {
 	// AuditWriter receives the lines of the StdoutAuditLog logger, one per call
 	// to Write. It must not block. The default is standard output.
 	AuditWriter io.Writer
-	// Decisions collects the metric of decisions by policy. If it is nil, that
-	// metric is not exported.
+	// DecisionMetrics collects the metric of decisions by policy. If it is nil,
+	// that metric is not exported.
 	DecisionMetrics *metrics.Decisions
-	// Denials explains decisions and logs denials. If it is nil, decisions are
-	// explained but denials are not logged.
+	// DenialLogger explains decisions and logs denials. If it is nil, decisions
+	// are explained but denials are not logged.
 	DenialLogger *DenialLogger
 }
 
@@ -205,8 +205,8 @@ type rbacFilterCore struct {
 	denialLogger                     *DenialLogger
 }
 
-// newFilterBase returns a rbacFilterCore for the compiled rules f. The names of
-// its counters start with base.
+// newRBACFilterCore returns a rbacFilterCore for the compiled rules f. The
+// names of its counters start with base.
 func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
 	base += "rbac."
 	return rbacFilterCore{
@@ -279,7 +279,7 @@ type httpFilter struct{ rbacFilterCore }
 // for the requests of one route.
 type routeConfig struct{ policySets }
 
-// logHintValues holds the false and true values of the access_log_hint
+// accessLogHintValues holds the false and true values of the access_log_hint
 // metadata, in that order.
 var accessLogHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
 

@@ -105,11 +105,11 @@ func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOu
 	return d, v
 }
 
-// shouldReplace reports whether the outcome v should overwrite the outcome that
-// an earlier RBAC filter has stored in the request's telemetry. A denial always
-// does. Otherwise, a policy that allowed the request takes precedence over an
-// outcome in which no policy matched. Outcomes of LOG rules are never stored,
-// because they decide nothing.
+// shouldReplaceEarlierOutcome reports whether the outcome v should overwrite
+// the outcome that an earlier RBAC filter has stored in the request's
+// telemetry. A denial always does. Otherwise, a policy that allowed the request
+// takes precedence over an outcome in which no policy matched. Outcomes of LOG
+// rules are never stored, because they decide nothing.
 func (v *PolicyOutcome) shouldReplaceEarlierOutcome(current *telemetry.Authz, action authz.Action) bool {
 	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
 }

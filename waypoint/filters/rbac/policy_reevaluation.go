@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// dryRunPrefix is the start of the stat prefix that istiod uses for dry-run
+// dryRunStatPrefix is the start of the stat prefix that istiod uses for dry-run
 // policies.
 const dryRunStatPrefix = "istio_dry_run_"
 

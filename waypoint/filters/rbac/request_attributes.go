@@ -75,9 +75,9 @@ func newConnQuery(c *filter.Conn) *authzQuery {
 	return q
 }
 
-// Allows reports whether the given chain of authorization policies allows the
-// request x. It updates no metrics and logs nothing, so other filters can use a
-// policy as a match condition.
+// PolicyChainAllowsRequest reports whether the given chain of authorization
+// policies allows the request x. It updates no metrics and logs nothing, so
+// other filters can use a policy as a match condition.
 func PolicyChainAllowsRequest(chain authz.Chain, x *filter.Exchange) bool {
 	q := newRequestQuery(x)
 	defer q.release()

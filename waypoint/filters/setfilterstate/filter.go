@@ -86,15 +86,15 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 	})
 }
 
-// addressKeys lists the filter state keys whose value Envoy parses as an
-// address. If the value is not a valid address, the key is not set.
+// addressValuedStateKeys lists the filter state keys whose value Envoy parses
+// as an address. If the value is not a valid address, the key is not set.
 var addressValuedStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey:                            true,
 	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
-// stringFactories lists the values of factory_key for which Envoy stores a
+// stringFactoryKeys lists the values of factory_key for which Envoy stores a
 // filter state value as a string. In Envoy, hashable strings also affect which
 // upstream connection is reused. That is unnecessary here, because tunnels
 // never share an inner connection.
@@ -165,8 +165,8 @@ const (
 	actionKeep
 )
 
-// eval computes a filter state value from the request attributes in r. It
-// returns the value and whether to set, remove or keep the key. The callback
+// computeValue computes a filter state value from the request attributes in r.
+// It returns the value and whether to set, remove or keep the key. The callback
 // converts the formatted bytes to a string. It can avoid an allocation, because
 // most values equal a string that the request or connection already has.
 func (e *filterStateEntry) computeValue(
@@ -199,7 +199,7 @@ func (e *filterStateEntry) computeValue(
 	return string(*buf), actionSet
 }
 
-// scratchPool holds the buffers in which values are formatted.
+// formatBufferPool holds the buffers in which values are formatted.
 var formatBufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // internString returns b as a string. If b equals one of candidates, it returns

@@ -14,8 +14,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 )
 
-// connectAuthority is the filter configuration that istiod sends for the
-// connect_terminate listener.
+// connectTerminateConfigJSON is the filter configuration that istiod sends for
+// the connect_terminate listener.
 const connectTerminateConfigJSON = `{"on_request_headers":[
 	{"object_key":"envoy.filters.listener.original_dst.local_ip","format_string":{"text_format_source":{"inline_string":"%REQ(:AUTHORITY)%"}},"shared_with_upstream":"ONCE"},
 	{"object_key":"io.istio.connect_authority","factory_key":"istio.hashable_string","format_string":{"text_format_source":{"inline_string":"%REQ(:AUTHORITY)%"}},"shared_with_upstream":"ONCE"},

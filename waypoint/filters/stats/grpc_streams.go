@@ -37,14 +37,15 @@ type grpcStream struct {
 	shardIndex int
 	prev, next *grpcStream
 
-	messageCounts                                     *filter.GRPCMessageCounts
-	messageCountsGeneration                           uint64 // generation of messages for this request
+	messageCounts *filter.GRPCMessageCounts
+	// Generation of messages for this request.
+	messageCountsGeneration                           uint64
 	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
 
-	// forwarded is set when the request starts to be sent upstream. From then
-	// on, the data that labelRecord needs is known. That data does not change
-	// while the body is streaming, because a request is retried only after its
-	// body has ended.
+	// sentUpstream is set when the request starts to be sent upstream. From
+	// then on, the data that peerLabelSnapshot needs is known. That data does
+	// not change while the body is streaming, because a request is retried only
+	// after its body has ended.
 	sentUpstream      atomic.Bool
 	peerLabelSnapshot telemetry.Record // only the source and destination fields
 	labelValues       metrics.Values   // results of the label expressions

@@ -33,7 +33,7 @@ type hostFunction struct {
 	// for a 64-bit integer, p and l for the address and the length of bytes in
 	// the plugin's memory, and o for the address at which a result is stored.
 	paramTypes string
-	// call implements the function. Its arguments have passed
+	// implementation implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].
 	implementation func(in *moduleInstance, a []uint64) abiStatus
 }

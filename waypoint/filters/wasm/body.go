@@ -28,7 +28,7 @@ type pluginBody struct {
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
 	pendingRead chan readResult
-	wake        <-chan struct{} // see messageState.wake
+	wake        <-chan struct{} // see messageState.wakeSignal
 	readyBytes  []byte          // released by the plugin, not yet read
 	trailers    *header.Fields
 	err         error // nil until the body ends or fails

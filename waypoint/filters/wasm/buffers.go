@@ -11,7 +11,7 @@ const (
 	bufferCallData             = 8
 )
 
-// findBuffer returns the buffer of the given type, or nil if it is not
+// findBufferByType returns the buffer of the given type, or nil if it is not
 // available in the current callback. body is true for a request or response
 // body, the only buffers that a plugin may modify.
 func findBufferByType(in *moduleInstance, bufferType uint64) (b *[]byte, body bool) {

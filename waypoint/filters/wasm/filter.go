@@ -7,9 +7,9 @@
 // compiled into the binary instead (package extension).
 //
 // Modules are fetched, compiled and started in the background. Meanwhile, the
-// filter reports a [filter.Pending], and its chain keeps its previous version.
-// If a plugin cannot be loaded or traps, its failure policy applies. If it
-// exceeds one of the proxy's limits, the request fails regardless of the
+// filter reports a [filter.PendingResource], and its chain keeps its previous
+// version. If a plugin cannot be loaded or traps, its failure policy applies.
+// If it exceeds one of the proxy's limits, the request fails regardless of the
 // policy. Network plugins do not run, and reject connections unless they are
 // FAIL_OPEN.
 //
@@ -65,9 +65,9 @@ func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
 	}
 }
 
-// compile returns the filter for the plugin configuration c. It returns a
-// *pluginNotReadyError while the module is being fetched or the plugin is
-// starting, and if either has failed.
+// compilePluginFilter returns the filter for the plugin configuration c. It
+// returns a *pluginNotReadyError while the module is being fetched or the
+// plugin is starting, and if either has failed.
 func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
 	if builtIn, ok := extensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)
@@ -226,7 +226,7 @@ func Network() filter.Compiler[filter.Network] {
 	}
 }
 
-// displayName returns the plugin's name for logs and error messages.
+// pluginDisplayName returns the plugin's name for logs and error messages.
 func pluginDisplayName(name string, plugin *wasmv3.PluginConfig) string {
 	// istiod appends the resource kind.
 	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~")

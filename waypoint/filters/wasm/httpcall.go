@@ -24,9 +24,9 @@ const (
 	defaultCallTimeout = 15 * time.Second
 )
 
-// minCallResponseLimit is the lower bound of the size limit for the response
-// body of a plugin's HTTP call, in bytes. It applies even if the request's
-// buffer limit is lower.
+// minCalloutBodyLimitBytes is the lower bound of the size limit for the
+// response body of a plugin's HTTP call, in bytes. It applies even if the
+// request's buffer limit is lower.
 const minCalloutBodyLimitBytes = 4 << 20
 
 // A calloutResult is the response or the failure of an HTTP or gRPC call that a

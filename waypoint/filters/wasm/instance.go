@@ -42,8 +42,8 @@ const (
 	numCallbacks
 )
 
-// messageCallbacks lists the callbacks for the headers, body and trailers of a
-// message, indexed by direction.
+// callbacksByDirection lists the callbacks for the headers, body and trailers
+// of a message, indexed by direction.
 var callbacksByDirection = [...]struct{ head, body, trailers pluginCallback }{
 	directionRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
 	directionResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
@@ -74,8 +74,8 @@ func (r randomSource) Read(p []byte) (int, error) {
 	return rand.Read(p)
 }
 
-// busyInstanceTimeout is how long a new request waits for a Wasm instance that
-// is executing a single callback. After that, the request tries another
+// busyInstanceWaitTimeout is how long a new request waits for a Wasm instance
+// that is executing a single callback. After that, the request tries another
 // instance of the plugin.
 const busyInstanceWaitTimeout = 10 * time.Millisecond
 
@@ -97,12 +97,12 @@ type moduleInstance struct {
 	callbacks [numCallbacks]api.Function
 
 	mu *instanceLock
-	// broken is set when the instance has been terminated, for example because
-	// a call failed midway and may have corrupted its memory. The failure
-	// policy applies to its requests.
+	// terminated is set when the instance has been terminated, for example
+	// because a call failed midway and may have corrupted its memory. The
+	// failure policy applies to its requests.
 	terminated atomic.Bool
-	// exceededLimit is set before broken if one of the proxy's limits was the
-	// cause.
+	// exceededResourceLimit is set before broken if one of the proxy's limits
+	// was the cause.
 	exceededResourceLimit atomic.Bool
 	// startupMemoryBytes is the memory that the instance needed to start.
 	startupMemoryBytes int64
@@ -110,7 +110,7 @@ type moduleInstance struct {
 	// The following fields are guarded by mu.
 	callbackArgsBuf            [8]uint64
 	allocFuncArgsBuf           [1]uint64 // argument and result of alloc
-	remainingHostCallCopyBytes int       // see maxHostCopyBytes
+	remainingHostCallCopyBytes int       // see maxCopyBytesPerCallback
 	isStartingUp               bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
@@ -123,7 +123,7 @@ type moduleInstance struct {
 	currentStream        *streamContext
 	grpcCalls            map[uint64]*grpcCallState // gRPC calls in flight, by token
 	currentCalloutResult *calloutResult            // the result being delivered, or nil
-	// config is the configuration that the plugin may read now.
+	// readableConfig is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
 	readableConfig   []byte
@@ -136,7 +136,7 @@ type moduleInstance struct {
 type instanceContextKey struct{}
 
 // Value implements [context.Context]. It returns the instance for the key
-// instanceKey{}.
+// instanceContextKey{}.
 func (in *moduleInstance) Value(key any) any {
 	if key == (instanceContextKey{}) {
 		return in
@@ -253,7 +253,7 @@ func (in *moduleInstance) shutDown() {
 	in.terminate()
 }
 
-// pluginDone implements proxy_done. As in Envoy, only the root context can
+// handleProxyDone implements proxy_done. As in Envoy, only the root context can
 // delay its own shutdown.
 func handleProxyDone(in *moduleInstance, _ []uint64) abiStatus {
 	if in.shutdownDone == nil || in.currentStream != nil {
@@ -297,9 +297,9 @@ func (in *moduleInstance) initialize() error {
 	return err
 }
 
-// invoke calls the plugin's callback e for the request s, or for the root
-// context if s is nil. It returns 0 if the plugin does not export the callback.
-// An error terminates the instance. The caller must hold in.mu.
+// invokePluginCallback calls the plugin's callback e for the request s, or for
+// the root context if s is nil. It returns 0 if the plugin does not export the
+// callback. An error terminates the instance. The caller must hold in.mu.
 func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
 	f := in.callbacks[e]
 	if f == nil {
@@ -360,7 +360,7 @@ func (in *moduleInstance) describeError(err error) error {
 
 // lockUnlessBusy locks the Wasm instance and returns true. It returns false,
 // without the lock, if the instance has been terminated or a single call into
-// the plugin holds the lock for longer than busyInstanceTimeout.
+// the plugin holds the lock for longer than busyInstanceWaitTimeout.
 func (in *moduleInstance) lockUnlessBusy() bool {
 	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.keepLockIfHealthy()
 }
@@ -374,8 +374,8 @@ func (in *moduleInstance) lockIfHealthy() bool {
 	return in.keepLockIfHealthy()
 }
 
-// unlockIfBroken releases the lock and returns false if the instance is broken.
-// Otherwise it keeps the lock and returns true.
+// keepLockIfHealthy releases the lock and returns false if the instance is
+// broken. Otherwise it keeps the lock and returns true.
 func (in *moduleInstance) keepLockIfHealthy() bool {
 	if in.terminated.Load() {
 		in.unlock()

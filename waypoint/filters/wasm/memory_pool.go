@@ -15,8 +15,8 @@ import (
 // memory limit. It is the limit that Istio gives to a waypoint.
 const defaultMemoryLimit = 1 << 30
 
-// instanceOverhead estimates the memory that an instance needs in addition to
-// its linear memory and its tables. Most of it is a call stack for each
+// instanceOverheadBytes estimates the memory that an instance needs in addition
+// to its linear memory and its tables. Most of it is a call stack for each
 // callback.
 const instanceOverheadBytes = 256 << 10
 
@@ -49,7 +49,7 @@ func newMemoryPool(limit func() int64) *memoryPool {
 	return p
 }
 
-// limit returns the memory limit of the process.
+// processMemoryLimit returns the memory limit of the process.
 func (p *memoryPool) processMemoryLimit() int64 {
 	if p.processMemoryLimitFunc != nil {
 		if limit := p.processMemoryLimitFunc(); limit > 0 {
@@ -136,8 +136,8 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 	return nil
 }
 
-// collectUnusedPlugins runs the garbage collector, which releases the plugins
-// and modules that are no longer configured.
+// garbageCollectUnusedPlugins runs the garbage collector, which releases the
+// plugins and modules that are no longer configured.
 func garbageCollectUnusedPlugins() { runtime.GC() }
 
 // linearMemory is the Wasm linear memory of an instance. It implements wazero's

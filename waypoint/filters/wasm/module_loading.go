@@ -29,8 +29,8 @@ import (
 type module struct {
 	runtime        wazero.Runtime
 	compiledModule wazero.CompiledModule
-	// legacyABI is true for ABI 0.1.0, in which a missing header reads as an
-	// empty string.
+	// usesLegacyABI is true for ABI 0.1.0, in which a missing header reads as
+	// an empty string.
 	usesLegacyABI bool
 	hasCallback   [numCallbacks]bool
 	size          meter.ModuleSize
@@ -41,8 +41,8 @@ type module struct {
 	calledUnimplementedCount atomic.Int32
 }
 
-// compileWithinLimit compiles a module and reserves its memory from pool. It
-// returns a *memoryError if the pool has too little memory.
+// compileWithinMemoryLimit compiles a module and reserves its memory from pool.
+// It returns a *memoryError if the pool has too little memory.
 func compileWithinMemoryLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
 	size, err := meter.Measure(bytes)
 	if err != nil {

@@ -229,8 +229,8 @@ func (p *plugin) reportError(err error) {
 	}
 }
 
-// recordUnimplemented records that the plugin has called an unimplemented host
-// function. The first call of each function is logged.
+// recordUnimplementedHostCall records that the plugin has called an
+// unimplemented host function. The first call of each function is logged.
 func (p *plugin) recordUnimplementedHostCall(function string) {
 	if _, known := p.module.calledUnimplementedFuncs.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
@@ -239,8 +239,8 @@ func (p *plugin) recordUnimplementedHostCall(function string) {
 	}
 }
 
-// unimplementedFuncNotes returns a warning for each unimplemented host function
-// that the Wasm module has called.
+// unimplementedFuncWarnings returns a warning for each unimplemented host
+// function that the Wasm module has called.
 func (m *module) unimplementedFuncWarnings() (out []string) {
 	m.calledUnimplementedFuncs.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))

@@ -29,7 +29,7 @@ type Options struct {
 	// CEL resolves the attributes that plugins read with proxy_get_property. If
 	// it is nil, those attributes are not found.
 	CEL *cel.Env
-	// Secrets holds the pull secrets of the plugins' images.
+	// PullSecrets holds the pull secrets of the plugins' images.
 	PullSecrets *Secrets
 	// Fetcher downloads modules. If it is nil, a default Fetcher is used.
 	Fetcher *fetch.Fetcher

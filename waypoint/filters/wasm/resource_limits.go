@@ -26,31 +26,35 @@ func isOutOfMemory(err error) bool {
 	return ok
 }
 
-// The CPU time of a callback is counted in slices of [meter.IterationsPerSlice]
-// rounds. A slice takes about half a millisecond.
+// The CPU time of a callback is counted in slices of
+// [meter.IterationsPerCPUTimeSlice] rounds. A slice takes about half a
+// millisecond.
 const (
-	// maxCPUSlices limits a callback to about one second of CPU time, which
-	// covers a garbage collection in a plugin with a large heap.
+	// maxCPUTimeSlicesPerCallback limits a callback to about one second of CPU
+	// time, which covers a garbage collection in a plugin with a large heap.
 	maxCPUTimeSlicesPerCallback = 2000
 	// bodyBytesPerCPUSlice is the number of body bytes for which a callback
 	// gets one extra slice. The allowance grows with the bodies that the plugin
 	// has seen, because a web application firewall matches hundreds of regular
 	// expressions against them.
 	bodyBytesPerCPUSlice = 2
-	// maxBodyCPUSlices limits the extra slices for bodies to about a minute.
+	// maxCPUTimeSlicesForBody limits the extra slices for bodies to about a
+	// minute.
 	maxCPUTimeSlicesForBody = 120_000
 )
 
-// maxHostCopyBytes limits the bytes that host functions copy during one plugin
-// callback, not counting bodies. The CPU limit covers only the plugin's own
-// code, so without this limit a loop of host calls could run for minutes.
+// maxCopyBytesPerCallback limits the bytes that host functions copy during one
+// plugin callback, not counting bodies. The CPU limit covers only the plugin's
+// own code, so without this limit a loop of host calls could run for minutes.
 const maxCopyBytesPerCallback = 64 << 20
 
-// maxStartupHostCopyBytes replaces maxHostCopyBytes while a plugin starts.
+// maxCopyBytesDuringStartup replaces maxCopyBytesPerCallback while a plugin
+// starts.
 const maxCopyBytesDuringStartup = 16 * maxCopyBytesPerCallback
 
 // hostCallCostBytes is the fixed number of bytes that every host call counts
-// toward maxHostCopyBytes. It lets a callback make about 65,000 host calls.
+// toward maxCopyBytesPerCallback. It lets a callback make about 65,000 host
+// calls.
 const hostCallCostBytes = 1 << 10
 
 // setCallLimits sets the limits for the next call into the plugin: the number
@@ -91,9 +95,9 @@ func (s *streamContext) failOnLimit(resource string) {
 	}
 }
 
-// reserveAddedBytes accounts for n bytes that the plugin adds to the current
-// request's headers or local reply. If no memory is available, it fails the
-// request and returns false.
+// reserveHeaderOrReplyBytes accounts for n bytes that the plugin adds to the
+// current request's headers or local reply. If no memory is available, it fails
+// the request and returns false.
 func (in *moduleInstance) reserveHeaderOrReplyBytes(n int) bool {
 	s := in.currentStream
 	if s == nil || s.finished {

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// maxSharedBytes limits the data that plugins share with each other: names,
+// maxSharedDataBytes limits the data that plugins share with each other: names,
 // values and queued messages. Each item is charged entryOverheadBytes extra
 // bytes, which is about the memory that an empty item uses.
 const (

@@ -10,18 +10,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// quickStartTimeout is how long the configuration compiler waits for a plugin
-// to start. Most plugins start within milliseconds, and take effect with the
-// push that configures them. A slower plugin delays only its own filter chains.
+// synchronousStartTimeout is how long the configuration compiler waits for a
+// plugin to start. Most plugins start within milliseconds, and take effect with
+// the push that configures them. A slower plugin delays only its own filter
+// chains.
 const synchronousStartTimeout = 250 * time.Millisecond
 
 // A pluginStartup holds the progress and the result of starting a Wasm plugin
 // in the background. The resulting filter keeps a reference to it, so a plugin
 // starts only once for as long as its configuration is in use.
 type pluginStartup struct {
-	result                atomic.Pointer[startupResult] // nil until the first attempt ends
-	hasWaitingFilterChain atomic.Bool                   // a chain has been compiled without a filter
-	firstAttemptDone      chan struct{}                 // closed when result is first set
+	result atomic.Pointer[startupResult] // nil until the first attempt ends
+	// A chain has been compiled without a filter.
+	hasWaitingFilterChain atomic.Bool
+	firstAttemptDone      chan struct{} // closed when result is first set
 }
 
 type startupResult struct {

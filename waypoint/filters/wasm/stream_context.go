@@ -22,14 +22,14 @@ type streamContext struct {
 	exchange  *filter.Exchange
 	instance  *moduleInstance
 	contextID uint32
-	// messages holds the state of the request and of the response, indexed by
-	// direction.
+	// stateByDirection holds the state of the request and of the response,
+	// indexed by direction.
 	stateByDirection [2]messageState
-	// onRequestGoroutine is true while the request's own goroutine is running
-	// in the instance or waiting for the plugin. The exchange x may be used
-	// only then.
+	// runningOnRequestGoroutine is true while the request's own goroutine is
+	// running in the instance or waiting for the plugin. The exchange x may be
+	// used only then.
 	runningOnRequestGoroutine bool
-	// recordSnapshot is a copy of the telemetry record from when the last
+	// telemetrySnapshot is a copy of the telemetry record from when the last
 	// headers were forwarded. Body callbacks use it, because they may run on
 	// another goroutine.
 	telemetrySnapshot *telemetry.Record
@@ -38,19 +38,20 @@ type streamContext struct {
 	inLogPhase    bool
 	properties    map[string]string // set by proxy_set_property
 	propertyBytes int               // see maxPropertyBytes
-	// addedBytes is the size of the headers and local replies that the plugin
-	// has added. memory reserves these bytes, and is nil until it is needed.
+	// addedHeaderAndReplyBytes is the size of the headers and local replies
+	// that the plugin has added. memory reserves these bytes, and is nil until
+	// it is needed.
 	addedHeaderAndReplyBytes int
 	memory                   *filter.Reservation
-	// bodyBytes is the size of the bodies that the plugin has seen.
+	// seenBodyBytes is the size of the bodies that the plugin has seen.
 	seenBodyBytes     int
 	pendingLocalReply *filter.Reply
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
-	// bypassed is true if the plugin has failed and its failure policy lets the
-	// request continue without it. It is atomic because bodies read it without
-	// the instance's lock.
+	// bypassedAfterFailure is true if the plugin has failed and its failure
+	// policy lets the request continue without it. It is atomic because bodies
+	// read it without the instance's lock.
 	bypassedAfterFailure atomic.Bool
 	// finishCalled is like finished, but is used only by the request's own
 	// goroutine, without the lock.
@@ -188,8 +189,8 @@ func (s *streamContext) interceptBody(direction int) *pluginBody {
 	return d.pluginBody
 }
 
-// readWhilePaused passes the body to the plugin while the headers are paused.
-// It returns when the plugin resumes or ends the message.
+// streamBodyWhileHeadersPaused passes the body to the plugin while the headers
+// are paused. It returns when the plugin resumes or ends the message.
 func (s *streamContext) streamBodyWhileHeadersPaused(direction int) error {
 	b := s.interceptBody(direction)
 	b.holdsHeaders, b.wake = true, s.wakeChannel(direction)
@@ -323,8 +324,8 @@ func (s *streamContext) telemetryRecord() *telemetry.Record {
 	return &r
 }
 
-// snapshotRecord copies the request's telemetry record, from which the plugin
-// reads request properties during its body callbacks.
+// snapshotTelemetry copies the request's telemetry record, from which the
+// plugin reads request properties during its body callbacks.
 func (s *streamContext) snapshotTelemetry() {
 	copyOf := func(h *message.Head) *message.Head {
 		out := &message.Head{}
@@ -339,9 +340,9 @@ func (s *streamContext) snapshotTelemetry() {
 	s.telemetrySnapshot = &seen
 }
 
-// takeReply returns and clears the local reply that the plugin has sent. It
-// returns a 503 if the plugin has closed the stream without a reply, and nil if
-// the request continues.
+// takeLocalReply returns and clears the local reply that the plugin has sent.
+// It returns a 503 if the plugin has closed the stream without a reply, and nil
+// if the request continues.
 func (s *streamContext) takeLocalReply() (r *filter.Reply) {
 	if r, s.pendingLocalReply = s.pendingLocalReply, nil; r == nil && s.closeRequested {
 		r = newLocalReply(s.filter.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)

@@ -297,8 +297,8 @@ func measureScenario(
 	return nil
 }
 
-// maxExtraRounds is the maximum number of additional times that a benchmark
-// scenario is measured after it has missed a performance target.
+// maxRetriesAfterMissedTarget is the maximum number of additional times that a
+// benchmark scenario is measured after it has missed a performance target.
 const maxRetriesAfterMissedTarget = 4
 
 // writeMarkdown writes the Markdown report to o.reportFile, if that is set.

@@ -33,7 +33,7 @@ type upvalueSource struct {
 // An instruction is one operation of the register machine. In the list of
 // opcodes, R[x] is a register and K[x] is a constant. RK[x] is R[x] if x is not
 // negative, and K[^x] otherwise. A count of allResults means "up to
-// Thread.top".
+// Thread.stackTop".
 type instruction struct {
 	op   opcode
 	a    uint16

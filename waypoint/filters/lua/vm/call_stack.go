@@ -12,16 +12,17 @@ type Thread struct {
 	*State
 	stack  []Value
 	frames []frame
-	// top is the first free stack slot while a NativeFunc runs. After a call or
-	// "..." with a variable number of results, it is the end of those values.
+	// stackTop is the first free stack slot while a NativeFunc runs. After a
+	// call or "..." with a variable number of results, it is the end of those
+	// values.
 	stackTop int
-	// base and argCount locate the arguments of the running NativeFunc.
+	// argBase and argCount locate the arguments of the running NativeFunc.
 	argBase, argCount int
 
 	rootThread *Thread // the task that last resumed this thread
 	status     threadStatus
-	// nativeCalls is the number of natives that are waiting in [Thread.Call].
-	// The thread cannot yield while it is positive.
+	// nestedNativeCallCount is the number of natives that are waiting in
+	// [Thread.Call]. The thread cannot yield while it is positive.
 	nestedNativeCallCount int
 	// yieldedValueCount is the number of values that the last yield left below
 	// top.
@@ -31,7 +32,7 @@ type Thread struct {
 
 	// These fields are used only by tasks.
 	hostData                           any
-	retainedBytes                      int  // see ChargeTaskMemory
+	retainedBytes                      int  // see ChargeRootThreadMemory
 	allocatedBytes                     int  // bytes, in total
 	visibleToScript                    bool // the script has a reference to the task
 	nextRootThread, previousRootThread *Thread
@@ -54,15 +55,15 @@ type frame struct {
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
 	varargCount       int32 // how many extra arguments lie just below base
-	// lastConcatSlot is the stack slot of the last operand of a concatenation
-	// that a metamethod has interrupted, or 0 if there is none.
+	// lastConcatOperandSlot is the stack slot of the last operand of a
+	// concatenation that a metamethod has interrupted, or 0 if there is none.
 	lastConcatOperandSlot int32
 	resultTarget          callResultTarget
 	catchMode             errorCatchMode
 }
 
-// A resultTarget describes where the results of a call are stored and how the
-// caller continues.
+// A callResultTarget describes where the results of a call are stored and how
+// the caller continues.
 type callResultTarget struct {
 	firstStackSlot      int32
 	expectedResultCount int32 // or allResults
@@ -71,19 +72,21 @@ type callResultTarget struct {
 
 const allResults = -1
 
-// A continuation identifies the step that the interpreter performs in the
+// An afterReturnAction identifies the step that the interpreter performs in the
 // calling function when a Lua call returns, such as finishing a pcall. The step
 // is stored as data because a coroutine may yield during the call, and Go code
 // that waits for the call could not be suspended.
 type afterReturnAction uint8
 
 const (
-	afterReturnContinue    afterReturnAction = iota
-	afterReturnFinishPcall                   // the caller is pcall, and returns true and the results
-	// thenSkipIfTrue means that the caller is in a comparison, and skips its
-	// jump if the result is truthy.
+	afterReturnContinue afterReturnAction = iota
+	// The caller is pcall, and returns true and the results.
+	afterReturnFinishPcall
+	// afterReturnSkipIfTrue means that the caller is in a comparison, and skips
+	// its jump if the result is truthy.
 	afterReturnSkipIfTrue
-	// thenSkipIfFalse is like thenSkipIfTrue, with the opposite condition.
+	// afterReturnSkipIfFalse is like afterReturnSkipIfTrue, with the opposite
+	// condition.
 	afterReturnSkipIfFalse
 	afterReturnConcat // the caller resumes its concatenation
 )
@@ -109,8 +112,8 @@ const (
 	// an estimate of the stack memory that one level uses.
 	maxGoStackDepth      = 1000
 	bytesPerGoStackLevel = 2 << 10
-	// stepsPerError is the number of steps charged for the Go panic that raises
-	// an error.
+	// executionStepsPerError is the number of steps charged for the Go panic
+	// that raises an error.
 	executionStepsPerError = 300
 )
 
@@ -193,7 +196,7 @@ func (t *Thread) enterCall(slot, args int, results callResultTarget) {
 	}
 }
 
-// insertCallHandler prepares a call of a value that is not a function. It
+// insertCallMetamethod prepares a call of a value that is not a function. It
 // inserts the value's __call metamethod at the given stack slot, so that the
 // value becomes the first argument, and returns the metamethod.
 func (t *Thread) insertCallMetamethod(slot int) *function {
@@ -349,9 +352,9 @@ func (t *Thread) tryCall(fn Value, args ...Value) (Value, *Error) {
 	return t.tryCallWithPushedArgs(slot)
 }
 
-// tryCallPushed calls the function in the given stack slot with the values that
-// were pushed after it, and pops the function and those values. It returns the
-// first result or the error.
+// tryCallWithPushedArgs calls the function in the given stack slot with the
+// values that were pushed after it, and pops the function and those values. It
+// returns the first result or the error.
 func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 	base, args := t.argBase, t.argCount
 	t.incGoStackDepth()

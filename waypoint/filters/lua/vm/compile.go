@@ -148,9 +148,9 @@ func (c *compiler) recordRegisterUse(end, line int) {
 	c.proto.registerCount = max(c.proto.registerCount, end)
 }
 
-// bindVariables assigns consecutive registers to the given local variables,
-// starting at register number first. A variable that a closure captures is
-// moved into an upvalue cell, which the closure can share.
+// assignVariableRegisters assigns consecutive registers to the given local
+// variables, starting at register number first. A variable that a closure
+// captures is moved into an upvalue cell, which the closure can share.
 func (c *compiler) assignVariableRegisters(variables []*variable, first, line int) {
 	for i, v := range variables {
 		if v.register = first + i; v.capturedByClosure {

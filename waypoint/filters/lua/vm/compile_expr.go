@@ -86,8 +86,8 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 	return int32(len(list))
 }
 
-// pushFixedExprs evaluates a list of expressions into exactly n registers. It
-// drops extra values and pads with nil.
+// pushExprsAdjustedToCount evaluates a list of expressions into exactly n
+// registers. It drops extra values and pads with nil.
 func (c *compiler) pushExprsAdjustedToCount(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
 	c.recordRegisterUse(end, line)

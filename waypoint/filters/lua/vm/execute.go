@@ -216,8 +216,8 @@ func shouldContinueForLoop(i, limit float64, step Value) bool {
 	return i <= limit
 }
 
-// checkLoopValues converts the three control values of a for loop to numbers,
-// or raises an error.
+// checkForLoopValues converts the three control values of a for loop to
+// numbers, or raises an error.
 func (t *Thread) checkForLoopValues(control []Value) {
 	for i, v := range control {
 		n, ok := t.toNumber(v)

@@ -33,7 +33,7 @@ type lexer struct {
 	previousTokenLine int     // the line of the previous token
 }
 
-// fail raises a syntax error at the current token.
+// raiseSyntaxError raises a syntax error at the current token.
 func (l *lexer) raiseSyntaxError(format string, args ...any) {
 	near := l.source[l.tokenStart:min(l.pos, l.tokenStart+80)]
 	if l.tokenStart == len(l.source) {

@@ -70,7 +70,7 @@ func (s *State) newPairsFunction(e metaEvent, iterator, start Value) Value {
 	}, iterator)
 }
 
-// NextEntry implements Lua's next function.
+// NextTableEntry implements Lua's next function.
 func NextTableEntry(t *Thread) int {
 	key, value := t.Next(t.CheckTable(1), t.Arg(2))
 	if key.IsNil() {
@@ -105,8 +105,8 @@ func baseError(t *Thread) int {
 	return 0
 }
 
-// raiseAtLevel raises v as an error. If v is a string or a number and level is
-// positive, it adds the source position of that stack level as a prefix.
+// raiseAtCallLevel raises v as an error. If v is a string or a number and level
+// is positive, it adds the source position of that stack level as a prefix.
 func (t *Thread) raiseAtCallLevel(v Value, level int) {
 	if text, ok := v.AsString(); ok && level > 0 {
 		b := stringBuilder{thread: t}
@@ -155,7 +155,8 @@ func baseSelect(t *Thread) int {
 	return max(t.argCount-i, 0)
 }
 
-// maxResults is LuaJIT's limit on the values that a library function returns.
+// maxReturnValues is LuaJIT's limit on the values that a library function
+// returns.
 const maxReturnValues = 8000
 
 func unpack(t *Thread) int {
@@ -316,7 +317,7 @@ func readSourceFromReader(t *Thread, reader Value) string {
 	}
 }
 
-// chunkName shortens the name of a chunk for error messages.
+// shortenChunkName shortens the name of a chunk for error messages.
 func shortenChunkName(name string) string {
 	const longest = 45
 	if strings.HasPrefix(name, "=") || strings.HasPrefix(name, "@") {
@@ -388,7 +389,7 @@ func collectGarbage(t *Thread) int {
 	return t.Return(Int(0))
 }
 
-// proxyData is the data of a userdata object that newproxy has created.
+// newproxyUserdata is the data of a userdata object that newproxy has created.
 type newproxyUserdata struct{}
 
 func baseNewproxy(t *Thread) int {

@@ -61,8 +61,8 @@ func stringFormat(t *Thread) int {
 	}
 }
 
-// write formats one argument of the current string.format call according to c
-// and appends it to out. arg is the argument's index.
+// writeArg formats one argument of the current string.format call according to
+// c and appends it to out. arg is the argument's index.
 func (c formatSpec) writeArg(out *stringBuilder, arg int) {
 	t := out.thread
 	if arg > t.argCount {

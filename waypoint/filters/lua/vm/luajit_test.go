@@ -16,8 +16,8 @@ var (
 	firstSeed    = flag.Uint64("seed", 1, "seed of the first program")
 )
 
-// luajitMain is a Lua script that runs the programs on standard input. Each
-// program ends with a form feed.
+// luajitDriverScript is a Lua script that runs the programs on standard input.
+// Each program ends with a form feed.
 const luajitDriverScript = `
 local run = dofile("testdata/driver.lua")
 for source in io.read("*a"):gmatch("(.-)\f") do io.write(run(source), "\n") end`

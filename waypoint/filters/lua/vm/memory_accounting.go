@@ -48,7 +48,7 @@ type memoryAccount struct {
 	persistentBytes     int // the part of live that does not depend on a task
 	usedBytes           int // live plus later allocations
 	totalAllocatedBytes int // allocated since the state was created
-	// closedTaskBytes is the memory allocated by the tasks that were closed
+	// closedThreadBytes is the memory allocated by the tasks that were closed
 	// since the last measurement.
 	closedThreadBytes int
 	gcMarkEpoch       uint32
@@ -89,10 +89,10 @@ func (s *State) setReservation(total int) bool {
 	return true
 }
 
-// RetainsMoreThan reports whether the Lua global variables keep more than limit
-// bytes alive. Such memory is not freed when a script invocation ends. The
-// result is based on the last measurement of the Lua heap, so recent growth may
-// be missed.
+// GlobalsExceedBytes reports whether the Lua global variables keep more than
+// limit bytes alive. Such memory is not freed when a script invocation ends.
+// The result is based on the last measurement of the Lua heap, so recent growth
+// may be missed.
 func (s *State) GlobalsExceedBytes(limit int) bool {
 	if s.persistentBytes > limit {
 		// The script may have dropped the data since.
@@ -301,9 +301,9 @@ func (t *Thread) ChargeTemporaryMemory(n int) {
 	t.temporaryBytes += n
 }
 
-// ChargeTaskMemory counts n bytes of Go memory against the script's memory
-// limit until the top-level Lua thread is closed with [State.CloseTask]. A
-// negative n undoes an earlier call.
+// ChargeRootThreadMemory counts n bytes of Go memory against the script's
+// memory limit until the top-level Lua thread is closed with
+// [State.CloseRootThread]. A negative n undoes an earlier call.
 func (t *Thread) ChargeRootThreadMemory(n int) {
 	t.chargeAllocation(max(n, 0))
 	t.rootThread.retainedBytes += n

@@ -37,7 +37,7 @@ func (t *Thread) Return(values ...Value) int {
 	return len(values)
 }
 
-// CheckAny returns argument i, which may be nil but must be present.
+// CheckArgPresent returns argument i, which may be nil but must be present.
 func (t *Thread) CheckArgPresent(i int) Value {
 	if i > t.argCount {
 		t.ArgError(i, "value expected")
@@ -190,8 +190,8 @@ func (t *Thread) operandName(level, operand int) string {
 	return ""
 }
 
-// positionAt returns "chunk:line: " for the given level of the call stack, or
-// "" if that level is not a Lua function.
+// errorPositionPrefixAt returns "chunk:line: " for the given level of the call
+// stack, or "" if that level is not a Lua function.
 func (t *Thread) errorPositionPrefixAt(level int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil {
@@ -200,8 +200,8 @@ func (t *Thread) errorPositionPrefixAt(level int) string {
 	return ""
 }
 
-// position returns "chunk:line: " for the innermost Lua function on the call
-// stack, or "" if there is none.
+// errorPositionPrefix returns "chunk:line: " for the innermost Lua function on
+// the call stack, or "" if there is none.
 func (t *Thread) errorPositionPrefix() string {
 	for level := range t.frames {
 		if where := t.errorPositionPrefixAt(level); where != "" {

@@ -25,10 +25,10 @@ func formatNumber(n float64) string {
 	return strconv.FormatFloat(n, 'g', 14, 64)
 }
 
-// roundTieUp formats n, rounded away from zero, if n lies exactly halfway
-// between two results and strconv would round it toward zero. LuaJIT rounds all
-// such ties away from zero. verb ('e' or 'f') and precision have the same
-// meaning as in strconv. For any other number it returns false.
+// formatTieAwayFromZero formats n, rounded away from zero, if n lies exactly
+// halfway between two results and strconv would round it toward zero. LuaJIT
+// rounds all such ties away from zero. verb ('e' or 'f') and precision have the
+// same meaning as in strconv. For any other number it returns false.
 func formatTieAwayFromZero(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
 	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")

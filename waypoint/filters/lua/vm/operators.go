@@ -38,7 +38,8 @@ func (e metaEvent) String() string {
 	}[e]
 }
 
-// maxIndexChain is LuaJIT's limit on a chain of __index or __newindex tables.
+// maxIndexMetamethodChain is LuaJIT's limit on a chain of __index or __newindex
+// tables.
 const maxIndexMetamethodChain = 100
 
 func (s *State) metatable(v Value) *Table {
@@ -58,7 +59,8 @@ func (s *State) metamethod(v Value, e metaEvent) Value {
 	return Value{}
 }
 
-// eitherMetamethod returns the metamethod e of x, or that of y if x has none.
+// metamethodOfEitherOperand returns the metamethod e of x, or that of y if x
+// has none.
 func (s *State) metamethodOfEitherOperand(x, y Value, e metaEvent) Value {
 	if handler := s.metamethod(x, e); !handler.IsNil() {
 		return handler
@@ -84,11 +86,11 @@ func (t *Thread) startMetamethod(results callResultTarget, handler Value, args .
 	t.enterCall(slot, len(args), results)
 }
 
-// lookupIndex evaluates object[key] as far as it can without calling a
-// function, following __index metamethods that are tables. If it finds the
-// value, it returns that value and a nil handler. If it reaches an __index
-// function, it returns the function as handler and the object to pass to it as
-// v.
+// lookupValueOrMetamethod evaluates object[key] as far as it can without
+// calling a function, following __index metamethods that are tables. If it
+// finds the value, it returns that value and a nil handler. If it reaches an
+// __index function, it returns the function as handler and the object to pass
+// to it as v.
 func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 	t.chargeStepsForCompare(key)
 	operand := 0
@@ -127,8 +129,8 @@ func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
 	return false
 }
 
-// index returns object[key], and calls an __index metamethod if necessary. It
-// is for library functions implemented in Go.
+// indexWithMetamethods returns object[key], and calls an __index metamethod if
+// necessary. It is for library functions implemented in Go.
 func (t *Thread) indexWithMetamethods(object, key Value) Value {
 	v, handler := t.lookupValueOrMetamethod(object, key)
 	if handler.IsNil() {
@@ -194,8 +196,8 @@ func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 	}
 }
 
-// length stores the length of v (Lua's #v) in the stack slot dst. It returns
-// false if it started a metamethod call instead.
+// evalLengthOperator stores the length of v (Lua's #v) in the stack slot dst.
+// It returns false if it started a metamethod call instead.
 func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
 	if s := v.asLuaString(); s != nil {
 		t.stack[dst] = Int(len(s.text))
@@ -315,7 +317,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 	return true
 }
 
-// concatError raises the error for operand i of the current opConcat. The
+// raiseConcatError raises the error for operand i of the current opConcat. The
 // compiler stores the names of all its operands consecutively.
 func (t *Thread) raiseConcatError(v Value, i int) {
 	f := t.frameAt(0)
@@ -325,8 +327,8 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 	t.typeError(v, "concatenate", noOperand)
 }
 
-// longStringLen is the minimum length at which the result of a concatenation
-// gets spare capacity.
+// minConcatLenForSpareCap is the minimum length at which the result of a
+// concatenation gets spare capacity.
 const minConcatLenForSpareCap = 256
 
 // joinStrings concatenates strings and numbers. It overwrites the numbers in

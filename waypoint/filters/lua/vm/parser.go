@@ -21,7 +21,7 @@ type parser struct {
 	lexer
 	currentFunction  *functionNode
 	visibleVariables []*variable // the visible variables, innermost last
-	// firstLocal is the index in scope of the current function's first
+	// firstLocalIndex is the index in scope of the current function's first
 	// variable.
 	firstLocalIndex       int
 	nestingDepth          int
@@ -396,7 +396,7 @@ func (p *parser) parseOperand() *expr {
 	return p.newExpr(e)
 }
 
-// parseKey parses a name that is used as a string key.
+// parseNameAsStringKey parses a name that is used as a string key.
 func (p *parser) parseNameAsStringKey() *expr {
 	return p.newExpr(expr{kind: exprString, text: p.parseName()})
 }

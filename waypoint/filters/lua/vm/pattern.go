@@ -215,9 +215,9 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 	return noMatch
 }
 
-// classEnd returns the index just after the character class that starts at
-// index i of the pattern. A class is a single character, an escape such as %d,
-// or a set in brackets.
+// charClassEndIndex returns the index just after the character class that
+// starts at index i of the pattern. A class is a single character, an escape
+// such as %d, or a set in brackets.
 func (p *patternMatcher) charClassEndIndex(i int) int {
 	switch p.pattern[i] {
 	case '%':
@@ -260,7 +260,7 @@ func (p *patternMatcher) matchesClassAt(s int, class string) bool {
 	}
 }
 
-// inSet reports whether c is in a set, which includes its brackets.
+// inBracketSet reports whether c is in a set, which includes its brackets.
 func inBracketSet(c byte, set string) bool {
 	set, negated := strings.CutPrefix(set[1:len(set)-1], "^")
 	for set != "" {
@@ -278,7 +278,7 @@ func inBracketSet(c byte, set string) bool {
 	return negated
 }
 
-// inClass reports whether c is in the class that a letter after % names. An
+// inCharClass reports whether c is in the class that a letter after % names. An
 // uppercase letter negates the class.
 func inCharClass(c, class byte) bool {
 	visible := c > ' ' && c < 0x7f
@@ -366,7 +366,7 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 	return 0, noMatch
 }
 
-// firstLiteral returns the byte that every match starts with, or -1.
+// requiredFirstByte returns the byte that every match starts with, or -1.
 func (p *patternMatcher) requiredFirstByte() int {
 	if p.pattern == "" || strings.IndexByte(patternSpecialChars+")", p.pattern[0]) >= 0 ||
 		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {

@@ -21,8 +21,8 @@ type Error struct {
 	// AbortReason is the argument of Abort, or nil for an error that scripts
 	// can catch.
 	AbortReason error
-	// Unsupported is true if the script used a feature of LuaJIT that this
-	// interpreter does not provide.
+	// IsUnsupportedFeature is true if the script used a feature of LuaJIT that
+	// this interpreter does not provide.
 	IsUnsupportedFeature bool
 
 	value    Value
@@ -47,7 +47,7 @@ func (e *Error) Unwrap() error { return e.AbortReason }
 func Abort(reason error) { panic(&Error{AbortReason: reason}) }
 
 // A State is a set of Lua globals together with the tasks that run on them. A
-// task is a Lua thread that the host runs; see [State.NewTask].
+// task is a Lua thread that the host runs; see [State.NewRootThread].
 //
 // A State is not safe for concurrent use. Callers hold its lock while they use
 // the state or any of its values. Tasks interleave only where one of them
@@ -76,7 +76,7 @@ type State struct {
 	reusableRootThread *Thread // a closed task, for reuse
 	reusableGCGrayList []Value // for reuse by measure
 
-	// lastConcat is the result of the last long concatenation, and
+	// lastConcatResult is the result of the last long concatenation, and
 	// lastConcatBuf is its backing memory. See [State.joinStrings].
 	lastConcatResult *luaString
 	lastConcatBuf    []byte
@@ -98,26 +98,27 @@ func New(budget Budget) *State {
 func (s *State) Globals() *Table { return s.globals }
 
 // Close returns all memory that the Lua state has reserved to its [Budget]. All
-// threads created with [State.NewTask] must already be closed.
+// threads created with [State.NewRootThread] must already be closed.
 func (s *State) Close() { s.setReservation(0) }
 
-// bytesPerStep is the number of bytes that can be copied or compared in about
-// the time of one instruction.
+// bytesPerExecutionStep is the number of bytes that can be copied or compared
+// in about the time of one instruction.
 const bytesPerExecutionStep = 32
 
-// SpendSteps counts n execution steps against the running script's step limit,
-// which bounds its CPU time. It aborts the script if the limit is exceeded.
+// ChargeExecutionSteps counts n execution steps against the running script's
+// step limit, which bounds its CPU time. It aborts the script if the limit is
+// exceeded.
 func (s *State) ChargeExecutionSteps(n int) {
 	if s.remainingSteps -= n; s.remainingSteps < 0 && s.runningThread != nil {
 		Abort(ErrStepLimit)
 	}
 }
 
-// SpendStepsForBytes counts the cost of copying or comparing n bytes against
+// ChargeStepsForBytes counts the cost of copying or comparing n bytes against
 // the running script's limit on execution steps.
 func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesPerExecutionStep) }
 
-// spendStepsForCompare counts the cost of comparing v with another value
+// chargeStepsForCompare counts the cost of comparing v with another value
 // against the running script's limit on execution steps.
 func (s *State) chargeStepsForCompare(v Value) {
 	if o := v.asLuaString(); o != nil {
@@ -125,11 +126,11 @@ func (s *State) chargeStepsForCompare(v Value) {
 	}
 }
 
-// GrantSteps raises the running script's limit on execution steps by n.
+// RaiseStepLimit raises the running script's limit on execution steps by n.
 func (s *State) RaiseStepLimit(n int) { s.remainingSteps += n }
 
-// NewTask returns a new task, which is a top-level Lua thread on which Go code
-// can run a Lua function. The argument is an arbitrary value that library
+// NewRootThread returns a new task, which is a top-level Lua thread on which Go
+// code can run a Lua function. The argument is an arbitrary value that library
 // functions can retrieve with [Thread.HostData]. The caller must close the
 // task.
 func (s *State) NewRootThread(host any) *Thread {
@@ -146,12 +147,12 @@ func (s *State) NewRootThread(host any) *Thread {
 	return t
 }
 
-// HostData returns the value that was passed to [State.NewTask] when t, or the
-// top-level thread that resumed the coroutine t, was created.
+// HostData returns the value that was passed to [State.NewRootThread] when t,
+// or the top-level thread that resumed the coroutine t, was created.
 func (t *Thread) HostData() any { return t.rootThread.hostData }
 
-// IsTask reports whether t is a top-level thread created by [State.NewTask]
-// rather than a coroutine created by the script.
+// IsRootThread reports whether t is a top-level thread created by
+// [State.NewRootThread] rather than a coroutine created by the script.
 func (t *Thread) IsRootThread() bool { return t.rootThread == t }
 
 // Resume starts the top-level Lua thread t or continues it after a yield, and
@@ -190,7 +191,7 @@ func (t *Thread) RunUnlocked(f func()) {
 	f()
 }
 
-// CloseTask ends a task and releases the memory that only it was using.
+// CloseRootThread ends a task and releases the memory that only it was using.
 func (s *State) CloseRootThread(t *Thread) {
 	if t.nextRootThread != nil {
 		t.nextRootThread.previousRootThread = t.previousRootThread

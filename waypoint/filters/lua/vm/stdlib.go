@@ -9,7 +9,7 @@ import (
 // A Library is a set of [NativeFunc] functions, keyed by name.
 type Library map[string]NativeFunc
 
-// register adds the functions of a library to a table.
+// registerLibrary adds the functions of a library to a table.
 func (s *State) registerLibrary(t *Table, library Library) {
 	for _, name := range slices.Sorted(maps.Keys(library)) {
 		s.SetField(t, name, s.NewFunction(library[name]))
@@ -79,8 +79,8 @@ func unsupportedFunctions() [4]unsupportedFeature {
 	}
 }
 
-// Unsupported returns a message if r refers to a part of LuaJIT that is not
-// available, and "" otherwise.
+// UnsupportedMessage returns a message if r refers to a part of LuaJIT that is
+// not available, and "" otherwise.
 func (r UndeclaredReference) UnsupportedMessage() string {
 	if module, ok := strings.CutPrefix(r.Name, "require "); ok {
 		if slices.Contains(strings.Fields(builtinModules), module) {

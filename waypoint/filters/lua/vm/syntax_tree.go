@@ -81,6 +81,6 @@ type stmt struct {
 	blocks                [][]*stmt
 }
 
-// nodeSize is the memory charged for each syntax tree node while a chunk is
-// compiled, in bytes. It includes the code that is generated for the node.
+// syntaxNodeBytes is the memory charged for each syntax tree node while a chunk
+// is compiled, in bytes. It includes the code that is generated for the node.
 const syntaxNodeBytes = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32

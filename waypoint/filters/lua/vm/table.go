@@ -12,8 +12,8 @@ import (
 // len(array)+1 never has a value, so len(array) is always a valid length.
 type Table struct {
 	array []Value
-	// entries keeps the key of a removed value until the next rehash, so that a
-	// traversal can continue from it.
+	// hashEntries keeps the key of a removed value until the next rehash, so
+	// that a traversal can continue from it.
 	hashEntries []tableEntry
 	// hashIndex is an open-addressing hash table whose elements are positions
 	// in entries, plus one. It is nil if entries is short enough for a linear
@@ -29,8 +29,8 @@ type tableEntry struct {
 	hash       uint32
 }
 
-// maxLinearEntries is the largest number of entries that are searched without
-// an index.
+// maxLinearSearchEntries is the largest number of entries that are searched
+// without an index.
 const maxLinearSearchEntries = 8
 
 // NewTable returns an empty table with capacity for the given number of array
@@ -222,9 +222,9 @@ func (t *Table) trimArray() {
 	t.array = t.array[:n]
 }
 
-// removeKey deletes a numeric key from the hash part of the table and returns
-// its value. Unlike assigning nil, it does not keep the key for traversals that
-// are in progress.
+// removeNumericKey deletes a numeric key from the hash part of the table and
+// returns its value. Unlike assigning nil, it does not keep the key for
+// traversals that are in progress.
 func (t *Table) removeNumericKey(key Value) Value {
 	i := t.findEntry(key, hashOf(key))
 	if i < 0 {
@@ -236,10 +236,10 @@ func (t *Table) removeNumericKey(key Value) Value {
 	return v
 }
 
-// moveToArray moves entries from the hash part of t to its array part, for as
-// long as their integer keys continue the array. It checks the memory limit
-// last, because exceeding the limit aborts the script and must leave the table
-// consistent.
+// moveEntriesToArrayPart moves entries from the hash part of t to its array
+// part, for as long as their integer keys continue the array. It checks the
+// memory limit last, because exceeding the limit aborts the script and must
+// leave the table consistent.
 func (s *State) moveEntriesToArrayPart(t *Table) {
 	capacity := cap(t.array)
 	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {
@@ -280,7 +280,7 @@ func (s *State) resizeArray(t *Table, capacity int) {
 	t.array = append(make([]Value, 0, capacity), t.array...)
 }
 
-// growEntries drops removed keys and makes room for at least n more entries.
+// growHashPart drops removed keys and makes room for at least n more entries.
 func (s *State) growHashPart(t *Table, n int) {
 	used := 0
 	for i := range t.hashEntries {

@@ -74,8 +74,8 @@ func (v Value) Truthy() bool { return v.objectPtr != nil || v.kindOrNumberBits =
 func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberTag) }
 func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
 
-// object returns the object pointer of v if v has kind k, and nil otherwise.
-// All conversions from v.p use this check.
+// objectPtrIfKind returns the object pointer of v if v has kind k, and nil
+// otherwise. All conversions from v.p use this check.
 func (v Value) objectPtrIfKind(k Kind) unsafe.Pointer {
 	if v.kindOrNumberBits != uint64(k) || v.isNumber() {
 		return nil
@@ -206,7 +206,7 @@ func (s *State) allocBytes(n int) []byte {
 	return make([]byte, n)
 }
 
-// adoptString turns b into a Lua string without copying it. The caller must
+// newStringNoCopy turns b into a Lua string without copying it. The caller must
 // already have counted b against the script's memory limit, and must not change
 // its first len(b) bytes afterwards.
 func newStringNoCopy(b []byte) Value {
@@ -251,7 +251,7 @@ func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
 type Userdata struct {
 	Data      any
 	Metatable *Table
-	// Size is the memory that Data keeps alive, in bytes.
+	// DataBytes is the memory that Data keeps alive, in bytes.
 	DataBytes int
 	gcMark    uint32
 }

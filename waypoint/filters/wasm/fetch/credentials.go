@@ -62,8 +62,8 @@ var (
 	queryPattern    = regexp.MustCompile(`\?(?:[^"\\]|\\.)*`)
 )
 
-// Redact removes the user information and the query from a URL, or from the
-// quoted URLs in a message. Both often hold credentials.
+// RedactURLCredentials removes the user information and the query from a URL,
+// or from the quoted URLs in a message. Both often hold credentials.
 func RedactURLCredentials(text string) string {
 	return queryPattern.ReplaceAllString(userInfoPattern.ReplaceAllString(text, "://"), "")
 }

@@ -28,8 +28,8 @@ import (
 	"time"
 )
 
-// MaxBytes is the default size limit of a module, both compressed and
-// uncompressed. It matches Istio's agent.
+// DefaultMaxModuleBytes is the default size limit of a module, both compressed
+// and uncompressed. It matches Istio's agent.
 const DefaultMaxModuleBytes = 256 << 20
 
 // MaxAttempts is the number of times that a download is attempted if it fails
@@ -52,7 +52,8 @@ type Source struct {
 	// Timeout limits each attempt. If it is 0, Istio's default of 30 seconds
 	// applies.
 	Timeout time.Duration
-	// MaxBytes lowers the Fetcher's size limit for this module, unless it is 0.
+	// MaxModuleBytes lowers the Fetcher's size limit for this module, unless it
+	// is 0.
 	MaxModuleBytes int64
 }
 
@@ -68,7 +69,7 @@ type Fetcher struct {
 	// BlockedRanges lists address ranges that are never dialed, in addition to
 	// cloud metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
 	BlockedRanges []netip.Prefix
-	// MaxBytes is the size limit of a module
+	// MaxModuleBytes is the size limit of a module
 	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant MaxBytes
 	// applies.
 	MaxModuleBytes int64

@@ -127,7 +127,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 }
 
 // conditionalTrapCode returns code that pops a condition and, if the condition
-// is true, sets [FuelSlicesGlobal] to reason and traps.
+// is true, sets [CPUTimeSlicesGlobalName] to reason and traps.
 func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.fuelGlobalIndex())+1), opUnreachable, opEnd)

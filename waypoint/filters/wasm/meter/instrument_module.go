@@ -9,8 +9,8 @@
 // Instead, a module is rewritten before it is compiled. Each loop iteration and
 // each function call is one round, and decrements a fuel counter. When the fuel
 // runs out, the code briefly returns to Go and starts a new slice of
-// [IterationsPerSlice] rounds. It traps when it has used as many slices as the
-// global [FuelSlicesGlobal] allows.
+// [IterationsPerCPUTimeSlice] rounds. It traps when it has used as many slices
+// as the global [CPUTimeSlicesGlobalName] allows.
 package meter
 
 import (
@@ -21,24 +21,24 @@ import (
 	"slices"
 )
 
-// FuelSlicesGlobal is the name of an i32 global that [Instrument] exports. The
-// global holds the module's remaining CPU budget, in slices of
-// [IterationsPerSlice] loop iterations and function calls. The host sets it
-// before each call.
+// CPUTimeSlicesGlobalName is the name of an i32 global that [Instrument]
+// exports. The global holds the module's remaining CPU budget, in slices of
+// [IterationsPerCPUTimeSlice] loop iterations and function calls. The host sets
+// it before each call.
 const CPUTimeSlicesGlobalName = "gowaypoint.slices"
 
-// StackSizeGlobal is the name of an i32 global that [Instrument] exports. It
-// holds an estimate of the size of the call stack. The host resets it before
+// StackSizeGlobalName is the name of an i32 global that [Instrument] exports.
+// It holds an estimate of the size of the call stack. The host resets it before
 // each call.
 const StackSizeGlobalName = "gowaypoint.stack"
 
-// StartupFuelSlices is the initial value of [FuelSlicesGlobal], about a minute
-// of CPU time. It is enough for plugins that compile thousands of rules when
-// they start.
+// StartupCPUTimeSlices is the initial value of [CPUTimeSlicesGlobalName], about
+// a minute of CPU time. It is enough for plugins that compile thousands of
+// rules when they start.
 const StartupCPUTimeSlices = 120_000
 
-// These are the values of [FuelSlicesGlobal] after a module has trapped on a
-// limit other than CPU time.
+// These are the values of [CPUTimeSlicesGlobalName] after a module has trapped
+// on a limit other than CPU time.
 const (
 	TrapStackExceeded = -1
 	TrapTableExceeded = -2
@@ -55,9 +55,10 @@ const (
 	maxTableGrowth = 1 << 16
 )
 
-// IterationsPerSlice is the number of loop iterations and function calls that a
-// module may execute in one CPU time slice. A slice takes a fraction of a
-// millisecond, which is the longest that other goroutines may wait for the CPU.
+// IterationsPerCPUTimeSlice is the number of loop iterations and function calls
+// that a module may execute in one CPU time slice. A slice takes a fraction of
+// a millisecond, which is the longest that other goroutines may wait for the
+// CPU.
 const IterationsPerCPUTimeSlice = 100_000
 
 // These are the IDs of a module's sections. Sections appear in the order of
@@ -110,14 +111,14 @@ type moduleInfo struct {
 	importedFuncCount, importedGlobalCount uint32
 	definedGlobalCount                     uint32
 	hasMemory                              bool
-	// tableClamped records for each table whether its maximum size has been
+	// tableMaxLowered records for each table whether its maximum size has been
 	// lowered.
 	tableMaxLowered []bool
 }
 
 // fuelGlobalIndex returns the index of the added Wasm global that counts the
 // loop iterations and calls left in the current CPU time slice. The next two
-// globals are FuelSlicesGlobal and StackSizeGlobal.
+// globals are CPUTimeSlicesGlobalName and StackSizeGlobalName.
 func (m *moduleInfo) fuelGlobalIndex() uint32 { return m.importedGlobalCount + m.definedGlobalCount }
 
 // refuelFuncIndex returns the index of the added Wasm function that runs
@@ -244,8 +245,8 @@ func appendToVector(vector, entry []byte) []byte {
 }
 
 // addGlobals returns the global section body with the fuel counter,
-// FuelSlicesGlobal and StackSizeGlobal appended. r must be at the start of the
-// section.
+// CPUTimeSlicesGlobalName and StackSizeGlobalName appended. r must be at the
+// start of the section.
 func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
 	if len(r.unread) > 0 {
 		m.definedGlobalCount = r.readU32()
