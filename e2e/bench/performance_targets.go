@@ -271,7 +271,8 @@ type TargetOutcome struct {
 
 // EvaluateTargets compares the report's measurements with the given performance
 // targets and returns one outcome for each. If the benchmark scenarios of a
-// target were not measured, both Measured and Met are false in its outcome.
+// target were not measured, both HasMeasurement and TargetMet are false in its
+// outcome.
 func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 	find := func(scenarioName, proxyName string) Summary {
 		i := slices.IndexFunc(r.Summary, func(s Summary) bool {
@@ -306,7 +307,7 @@ func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 // has no measurement, and for each cost that grows too fast with its input
 // size. It skips targets that depend on a benchmark outside the given
 // scenarios. If allowSlack is true, values may miss their target by a third,
-// and targets marked Noisy are ignored.
+// and targets marked NotEnforcedWithSlack are ignored.
 func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 	bad := r.checkCostScaling()
 	for _, o := range r.missedTargets(scenarios, allowSlack) {
@@ -323,7 +324,7 @@ func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 
 // ScenariosFailingTargets returns those of the given benchmark scenarios whose
 // results miss a performance target. If allowSlack is true, values may miss
-// their target by a third, and targets marked Noisy are ignored.
+// their target by a third, and targets marked NotEnforcedWithSlack are ignored.
 func (r *Report) ScenariosFailingTargets(scenarios []Scenario, allowSlack bool) []Scenario {
 	missed := r.missedTargets(scenarios, allowSlack)
 	return slices.DeleteFunc(slices.Clone(scenarios), func(scenarioName Scenario) bool {

@@ -161,7 +161,8 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "old"), 0o750); err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(filepath.Join(dir, "mesh.yaml")) // written by Init above
+	// Written by WriteDefaultManifests above.
+	text, err := os.ReadFile(filepath.Join(dir, "mesh.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ import (
 // are cached. The compiler, by contrast, compares bytes before it reuses a
 // part.
 //
-// A Checker is not safe for concurrent use.
+// A ResourceValidator is not safe for concurrent use.
 type ResourceValidator struct {
 	hashSeed maphash.Seed
 	// recentValidConfigHashes and olderValidConfigHashes are the two
@@ -37,7 +37,7 @@ type ResourceValidator struct {
 	protoFieldSplitter
 }
 
-// NewResourceValidator returns a Checker with an empty cache.
+// NewResourceValidator returns a ResourceValidator with an empty cache.
 func NewResourceValidator() *ResourceValidator {
 	return &ResourceValidator{
 		hashSeed: maphash.MakeSeed(), recentValidConfigHashes: map[uint64]struct{}{},
@@ -45,10 +45,10 @@ func NewResourceValidator() *ResourceValidator {
 	}
 }
 
-// maxValidationCacheEntries limits the Checker's cache of configuration parts,
-// such as filter chains, that are known to be valid. The cache consists of a
-// recent and an older set of hashes, and this is the capacity of each. A mesh
-// of 10,000 Services has 30,000 parts.
+// maxValidationCacheEntries limits the ResourceValidator's cache of
+// configuration parts, such as filter chains, that are known to be valid. The
+// cache consists of a recent and an older set of hashes, and this is the
+// capacity of each. A mesh of 10,000 Services has 30,000 parts.
 const maxValidationCacheEntries = 1 << 17
 
 func (c *ResourceValidator) hash(kind byte, parts ...[]byte) uint64 {
@@ -105,8 +105,8 @@ const (
 
 var errUnsupportedType = errors.New("unsupported resource type")
 
-// filterChainValidationErrors returns the errors that a Checker found in
-// individual filter chains of the listener r.
+// filterChainValidationErrors returns the errors that a ResourceValidator found
+// in individual filter chains of the listener r.
 func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	if r.lazyListener != nil {
 		for i := range r.lazyListener.chains {

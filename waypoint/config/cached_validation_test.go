@@ -30,8 +30,8 @@ func (c *ResourceValidator) checkSerializedResource(typeURL, name string, raw []
 	return append(problems, filterChainValidationErrors(r)...)
 }
 
-// validateUncached is the reference implementation for testing the Checker. It
-// validates a fully decoded message without caching.
+// validateUncached is the reference implementation for testing the
+// ResourceValidator. It validates a fully decoded message without caching.
 func validateUncached(name string, m proto.Message) []*ValidationError {
 	v := &validator{typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
@@ -50,8 +50,9 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 	return v.errs
 }
 
-// TestCheckerMatchesUncachedValidation verifies that a Checker reports the same
-// errors as validateUncached, regardless of the contents of its cache.
+// TestCheckerMatchesUncachedValidation verifies that a ResourceValidator
+// reports the same errors as validateUncached, regardless of the contents of
+// its cache.
 func TestCheckerMatchesUncachedValidation(t *testing.T) {
 	base := loadSampleResources(t)
 	old := NewResourceValidator()

@@ -36,7 +36,7 @@ type compiledChain struct {
 	tls                 *compiled.ServerTLS
 	isDefault           bool // default_filter_chain
 	hasFilterChainMatch bool // filter_chain_match is set
-	failedValidation    bool // rejected by a Checker
+	failedValidation    bool // rejected by a ResourceValidator
 	secrets             []SecretRef
 	// clusterNames lists the destination clusters that the chain's
 	// configuration names.
@@ -86,7 +86,7 @@ func (c *chainCompiler) addReportNote(format string, args ...any) {
 }
 
 // compileSerializedChain decodes and compiles the serialized filter chain f.
-// The chain fails closed if it is malformed or a Checker rejected it.
+// The chain fails closed if it is malformed or a ResourceValidator rejected it.
 func (g *resourceGraph) compileSerializedChain(f *serializedFilterChain) *compiledChain {
 	fc, err := decodeChain(f.messageBytes())
 	if err != nil {

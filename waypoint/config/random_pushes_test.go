@@ -17,11 +17,11 @@ import (
 )
 
 // TestRandomPushesMatchFreshCompile verifies that a series of pushes through
-// one Checker and one Compiler yields the same result as a new Compiler. The
-// pushes add and remove Services, and move, change, duplicate and corrupt
-// chains and ranges. For odd seeds, listeners are sent as SerializedFields that
-// share unchanged memory. Earlier Configs must not be modified, because they
-// stay in use for a while.
+// one ResourceValidator and one Compiler yields the same result as a new
+// Compiler. The pushes add and remove Services, and move, change, duplicate and
+// corrupt chains and ranges. For odd seeds, listeners are sent as
+// SerializedFields that share unchanged memory. Earlier Configs must not be
+// modified, because they stay in use for a while.
 func TestRandomPushesMatchFreshCompile(t *testing.T) {
 	for seed := range uint64(randomCaseCount(60)) {
 		r := rand.New(rand.NewPCG(seed, 1))

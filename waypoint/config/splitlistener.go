@@ -18,12 +18,12 @@ var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_
 type serializedFilterChain struct {
 	bytesWithTag     []byte // includes the tag and length
 	tagAndLengthSize int    // size of the tag and length
-	// nameHash and valid are set by a Checker. nameHash is the hash of the
-	// chain's name.
+	// nameHash and valid are set by a ResourceValidator. nameHash is the hash
+	// of the chain's name.
 	nameHash         uint64
 	passedValidation bool
-	// validationErr holds the errors that a Checker found. They make only this
-	// chain fail closed.
+	// validationErr holds the errors that a ResourceValidator found. They make
+	// only this chain fail closed.
 	validationErr error
 }
 
@@ -98,9 +98,9 @@ type lazyDecodedListener struct {
 }
 
 // takeListenerAndChains returns the decoded listener and its serialized chains
-// for the compiler. The first call takes over the result of a Checker, if any,
-// so that the decoded message does not outlive the compilation. Later calls
-// split the resource again.
+// for the compiler. The first call takes over the result of a
+// ResourceValidator, if any, so that the decoded message does not outlive the
+// compilation. Later calls split the resource again.
 func (r Resource) takeListenerAndChains() (*listenerv3.Listener, []serializedFilterChain, error) {
 	if r.lazyListener != nil && r.lazyListener.listener != nil {
 		l := r.lazyListener.listener

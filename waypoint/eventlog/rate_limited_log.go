@@ -111,8 +111,8 @@ func New(log *slog.Logger) *Log {
 
 // CountEvent counts one occurrence of the kind of event that k identifies. Each
 // log line shows one example occurrence. If the next line for k has no example
-// yet, CountEvent returns the Counter for k, and the caller must pass the event
-// to [EventCounter.SetSampleEvent]. Otherwise it returns nil.
+// yet, CountEvent returns the EventCounter for k, and the caller must pass the
+// event to [EventCounter.SetSampleEvent]. Otherwise it returns nil.
 func (l *Log) CountEvent(k EventKey) *EventCounter {
 	now := time.Now()
 	l.mu.Lock()
@@ -128,8 +128,8 @@ func (l *Log) CountEvent(k EventKey) *EventCounter {
 	return t
 }
 
-// SetSampleEvent stores e as the example of the events that the Counter counts,
-// and queues a log line for writing.
+// SetSampleEvent stores e as the example of the events that the EventCounter
+// counts, and queues a log line for writing.
 func (t *EventCounter) SetSampleEvent(e Event) {
 	l := t.log
 	l.mu.Lock()
@@ -142,9 +142,9 @@ func (t *EventCounter) SetSampleEvent(e Event) {
 	}
 }
 
-// getOrCreateCounterLocked returns the Counter for k, creating it if necessary.
-// If maxEventKeys or maxReasonsPerCause is reached, it returns the Counter of a
-// more general key. The caller must hold l.mu.
+// getOrCreateCounterLocked returns the EventCounter for k, creating it if
+// necessary. If maxEventKeys or maxReasonsPerCause is reached, it returns the
+// EventCounter of a more general key. The caller must hold l.mu.
 func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter {
 	if t := l.counters[k]; t != nil {
 		return t

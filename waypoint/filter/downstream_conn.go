@@ -26,8 +26,8 @@ type Conn struct {
 	// RemoteAddr is the client's address, which is that of the TLS peer. Inside
 	// a tunnel it is restored from filter state.
 	RemoteAddr netip.AddrPort
-	// RemoteAddrString caches Remote.String for connections that need it often.
-	// Otherwise it is empty.
+	// RemoteAddrString caches RemoteAddr.String for connections that need it
+	// often. Otherwise it is empty.
 	RemoteAddrString string
 	// ListenerName is the name of the listener that accepted the connection.
 	ListenerName string

@@ -3,7 +3,7 @@ package filter
 // PendingResource describes a resource that a filter is waiting for, such as a
 // plugin that is being fetched. When the wait ends, the configuration that
 // contains the filter is compiled again. A waiting filter, or the error
-// returned in its place, has a method Pending() *Pending.
+// returned in its place, has a method Pending() *PendingResource.
 type PendingResource struct {
 	// Description names the resource, in words that complete the phrase "waits
 	// for".

@@ -42,7 +42,7 @@ type ConnError struct {
 	// SentByPeer is true if the peer sent the GOAWAY, and false if the local
 	// side did.
 	SentByPeer bool
-	// Reason is a human-readable explanation. If Remote is true, it is the
+	// Reason is a human-readable explanation. If SentByPeer is true, it is the
 	// peer's GOAWAY debug data.
 	Reason string
 }

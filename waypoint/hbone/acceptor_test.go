@@ -348,8 +348,8 @@ func TestManyGoroutinesSpeedUpParking(t *testing.T) {
 }
 
 // TestDrainTiming verifies that a connection with a stream gets a GOAWAY
-// immediately, and that others get it after NewConnGoAwayDelay. The Grace
-// period starts with the GOAWAY.
+// immediately, and that others get it after NewConnGoAwayDelay. The
+// StreamGracePeriod period starts with the GOAWAY.
 func TestDrainTiming(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		used, unused := p.newClient(), p.newClient()

@@ -53,7 +53,7 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// SupportsBulk implements [h2.BulkTransport].
+// SupportsBulkIO implements [h2.BulkTransport].
 func (c *TLSConn) SupportsBulkIO() bool { return c.batcher != nil }
 
 // RoundTrip implements [h2.RTTReporter].
@@ -64,8 +64,8 @@ func (c *TLSConn) RoundTrip() time.Duration {
 	return c.batcher.minRTT()
 }
 
-// ReadReady implements [h2.BulkTransport]. Only the reading goroutine may call
-// it.
+// ReadNonBlocking implements [h2.BulkTransport]. Only the reading goroutine may
+// call it.
 func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
 	c.batcher.nonBlockingReads = true
 	n, err := c.Conn.Read(p)

@@ -28,7 +28,7 @@ type VerifyError struct {
 	// are reported as "chain".
 	FailedCheck string
 	// ClaimedPeerIdentity is the identity that the certificate claims. It is
-	// not authenticated if Stage is "chain".
+	// not authenticated if FailedCheck is "chain".
 	ClaimedPeerIdentity string
 	Err                 error
 }

@@ -23,8 +23,8 @@ type SecretStatus struct {
 	// the reason that the secret is not ready.
 	Warming bool
 	Err     error
-	// Chain is the certificate chain, leaf first, and Anchors holds the trusted
-	// CAs. Only one of the two is set.
+	// Chain is the certificate chain, leaf first, and TrustedRoots holds the
+	// trusted CAs. Only one of the two is set.
 	Chain, TrustedRoots []*x509.Certificate
 }
 

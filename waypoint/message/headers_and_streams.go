@@ -215,7 +215,7 @@ const (
 type ResetError struct {
 	Code ResetCode
 	// ResetByPeer is true if the peer reset the stream with RST_STREAM. If
-	// neither Remote nor ConnLost is true, the stream was reset locally.
+	// neither ResetByPeer nor ConnLost is true, the stream was reset locally.
 	ResetByPeer bool
 	// ConnLost is true if the underlying connection was closed or failed.
 	ConnLost bool

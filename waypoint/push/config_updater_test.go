@@ -49,8 +49,8 @@ type testUpdater struct {
 	*Updater
 	t *testing.T
 
-	changedClusters []string // passed to the last call of Activate
-	activateErr     error    // returned by Activate
+	changedClusters []string // passed to the last call of ActivateConfig
+	activateErr     error    // returned by ActivateConfig
 }
 
 // withUpdater calls test with a new testUpdater, in simulated time.

@@ -36,7 +36,7 @@ const maxMessageSize = 4 << 20
 
 // A Service is a compiled grpc_service. It is immutable.
 type Service struct {
-	Cluster   string // only a name for logs if Direct is set
+	Cluster   string // only a name for logs if DirectTarget is set
 	Authority string
 	// DirectTarget is set if the service is configured by address
 	// (google_grpc).

@@ -221,7 +221,7 @@ func (t *Table) addRule(r *Rule) error {
 
 // DefaultRuleForUnlistedField returns the default rule for a path that
 // fields.txt does not list. Its class is FailClosed if message is security
-// sensitive, and Reported otherwise.
+// sensitive, and IgnoredAndReported otherwise.
 func (t *Table) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.failClosedPrefixes {
 		if strings.HasPrefix(string(message), p) {

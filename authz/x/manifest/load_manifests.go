@@ -31,8 +31,8 @@ type Options struct {
 	// path, a base name, or a [path.Match] pattern for either.
 	Exclude []string
 	// BuildKustomization builds the kustomization in a directory that was
-	// passed to Load. If Kustomize is nil or returns an error, the directory's
-	// files are read unmodified.
+	// passed to Load. If BuildKustomization is nil or returns an error, the
+	// directory's files are read unmodified.
 	BuildKustomization func(folder string) ([]byte, error)
 	// SkipUnreadableInput makes Load skip unreadable input that it finds in
 	// directories, even if that input could change a decision. Such input is

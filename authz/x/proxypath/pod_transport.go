@@ -28,9 +28,9 @@ const (
 	mtlsModeConditionPrefix    = "the mTLS mode is "
 )
 
-// IsPortCondition reports whether condition, the Condition of a [Path],
-// concerns the mutual TLS mode of a port or whether a sidecar intercepts the
-// port.
+// IsPortCondition reports whether condition, the ConditionDescription of a
+// [Path], concerns the mutual TLS mode of a port or whether a sidecar
+// intercepts the port.
 func IsPortCondition(condition string) bool {
 	return strings.Contains(condition, sidecarBypassConditionText) ||
 		strings.Contains(condition, mtlsModeConditionPrefix)

@@ -57,7 +57,7 @@ type Options struct {
 	DefaultRequest query.Query
 	// JWTIssuers lists the token issuers that the target's
 	// RequestAuthentications accept. A request with any other token is rejected
-	// before policies are evaluated. If Issuers is nil, any issuer is used.
+	// before policies are evaluated. If JWTIssuers is nil, any issuer is used.
 	JWTIssuers []string
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// used.

@@ -9,7 +9,7 @@ import (
 )
 
 // A DelayedLink is a TCP relay that simulates a long network path to a server.
-// It delays data by Delay and limits its throughput to Rate.
+// It delays data by OneWayDelay and limits its throughput to BytesPerSecond.
 //
 // The relay runs in this process, so the real TCP connections on both sides
 // have no latency and never need to probe the path's capacity. A measurement

@@ -29,8 +29,8 @@ type jsonObject = map[string]any
 // enabled only on the case's routes, and the requests to send to those routes.
 type filterCase struct {
 	Name string `json:"name"`
-	// FilterConfig is the filter's configuration, and Route holds its per-route
-	// overrides.
+	// FilterConfig is the filter's configuration, and PerRouteConfig holds its
+	// per-route overrides.
 	FilterConfig   jsonObject `json:"filter"`
 	PerRouteConfig jsonObject `json:"route"`
 	// UseGoogleGRPC makes the filter address the ext_proc server with

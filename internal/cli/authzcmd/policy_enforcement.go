@@ -17,8 +17,8 @@ type policyEnforcement struct {
 	File             string           `json:"file,omitempty"`
 	Line             int              `json:"line,omitempty"`
 	EnforcingProxies []enforcingProxy `json:"by"` // empty if the policy is not enforced
-	// OmittedProxyCount is the number of proxies left out of Enforcers. A
-	// policy in a large mesh can have thousands.
+	// OmittedProxyCount is the number of proxies left out of EnforcingProxies.
+	// A policy in a large mesh can have thousands.
 	OmittedProxyCount int `json:"more,omitempty"`
 	// MissingResources names the resources that determine where the policy is
 	// enforced but are not in the input.

@@ -26,7 +26,7 @@ type Result struct {
 	Request
 	Outcome     Outcome `json:"outcome"`
 	HTTPStatus  int     `json:"status,omitempty"`
-	Explanation string  `json:"got,omitempty"` // explanation, unless Outcome is Agrees
+	Explanation string  `json:"got,omitempty"` // explanation, unless Outcome is OutcomeAsExpected
 
 	connReset bool // the TCP connection was reset
 }

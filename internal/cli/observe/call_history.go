@@ -25,7 +25,7 @@ import (
 // queries.
 type HistoryOptions struct {
 	Namespaces []string
-	// The period ends at Now and has the length Since.
+	// The period ends at Now and has the length LookbackPeriod.
 	Now            time.Time
 	LookbackPeriod time.Duration
 	// QueryStep is the query resolution and must be a whole number of seconds.

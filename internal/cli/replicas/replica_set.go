@@ -309,7 +309,7 @@ func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*
 	return results
 }
 
-// GetFromAll requests an admin endpoint from every replica and returns the
+// GetFromAllPods requests an admin endpoint from every replica and returns the
 // response bodies by pod name. It fails only if no replica responds
 // successfully.
 func (s *Set) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {

@@ -15,7 +15,7 @@ type Options struct {
 	// ServiceAccount is the service account whose pods will use the waypoint.
 	ServiceAccount string
 	// WaypointName is the name of the Gateway. The default is the
-	// [WaypointName] of Account.
+	// [WaypointName] of ServiceAccount.
 	WaypointName string
 	// TrafficType is the traffic type that the waypoint handles, in Istio's
 	// terms: "service", "workload" (traffic sent to pod IPs) or "all".

@@ -3,7 +3,10 @@
 // it.
 //
 //	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, "shop")
-//	steps, notes, err := rollout.Apply(state, rollout.Options{Account: "cart", For: "service", Percent: 100, Image: "registry.example/gowaypoint/waypoint:0.1.0"})
+//	steps, notes, err := rollout.Apply(state, rollout.Options{
+//		ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
+//		Image: "registry.example/gowaypoint/waypoint:0.1.0",
+//	})
 //	for _, s := range steps {
 //		fmt.Println(s.ShellCommand(kubectl.DefaultCommand))
 //	}

@@ -38,9 +38,9 @@ type RouteStats struct {
 	RequestsPerSecond float64 `json:"requests_per_second"`
 	DeniedPerSecond   float64 `json:"denied_per_second"`
 	ErrorRatio        float64 `json:"error_share"` // errors per request that was not denied
-	// P50LatencyMillis and P99 are latency quantiles, in milliseconds, of the
-	// requests that were not denied. They overestimate by at most one eighth,
-	// and are -1 if there were no such requests.
+	// P50LatencyMillis and P99LatencyMillis are latency quantiles, in
+	// milliseconds, of the requests that were not denied. They overestimate by
+	// at most one eighth, and are -1 if there were no such requests.
 	P50LatencyMillis float64 `json:"p50_ms"`
 	P99LatencyMillis float64 `json:"p99_ms"`
 }

@@ -80,7 +80,7 @@ type Dependencies struct {
 	// AuditLogWriter receives the output of RBAC audit loggers. See
 	// [rbac.Options].
 	AuditLogWriter io.Writer
-	// AuthzDecisionMetrics and Denials record the results of authorization
+	// AuthzDecisionMetrics and DenialLogger record the results of authorization
 	// policies. See [rbac.Options].
 	AuthzDecisionMetrics *metrics.Decisions
 	DenialLogger         *rbac.DenialLogger

@@ -24,8 +24,8 @@ type Deps struct {
 	// Outages tracks when those services fail and recover, and may be nil.
 	Clusters      *cluster.Manager
 	OutageTracker *callout.OutageTracker
-	// AuthzDecisionMetrics and Denials record the decisions of authorization
-	// services. Both may be nil.
+	// AuthzDecisionMetrics and DenialLogger record the decisions of
+	// authorization services. Both may be nil.
 	AuthzDecisionMetrics *metrics.Decisions
 	DenialLogger         *rbac.DenialLogger
 	// MemoryBudget accounts for memory that outlives a request, such as the
@@ -37,8 +37,8 @@ type Deps struct {
 	Log *slog.Logger
 }
 
-// WithDefaults returns a copy of p in which Log and Denials are not nil. All
-// filters of one compiler share the copy.
+// WithDefaults returns a copy of p in which Log and DenialLogger are not nil.
+// All filters of one compiler share the copy.
 func (p Deps) WithDefaults() *Deps {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)

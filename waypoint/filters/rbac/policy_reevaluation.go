@@ -17,9 +17,9 @@ var (
 	_ filter.Policy = (*networkFilter)(nil)
 )
 
-// MarksRequests implements [filter.Policy]. It reports whether the filter
-// writes metadata that a later filter, such as ext_authz, may use to select
-// requests. That is assumed for all shadow rules except those of Istio's
+// WritesRequestMetadata implements [filter.Policy]. It reports whether the
+// filter writes metadata that a later filter, such as ext_authz, may use to
+// select requests. That is assumed for all shadow rules except those of Istio's
 // dry-run policies.
 func (j *rbacFilterCore) WritesRequestMetadata() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)

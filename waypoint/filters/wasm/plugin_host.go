@@ -39,8 +39,8 @@ type Options struct {
 	// Budget limits the memory of the plugins' calls. If it is nil, there is no
 	// limit.
 	Budget *h2.Budget
-	// If Offline is true, no modules are fetched, and each Wasm plugin compiles
-	// to a no-op filter as if it had loaded.
+	// If SkipModuleFetch is true, no modules are fetched, and each Wasm plugin
+	// compiles to a no-op filter as if it had loaded.
 	SkipModuleFetch bool
 	// OnChange, if non-nil, is called from any goroutine when a filter that was
 	// waiting for its module must be compiled again.

@@ -70,8 +70,8 @@ type Fetcher struct {
 	// cloud metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
 	BlockedRanges []netip.Prefix
 	// MaxModuleBytes is the size limit of a module
-	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant MaxBytes
-	// applies.
+	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant
+	// DefaultMaxModuleBytes applies.
 	MaxModuleBytes int64
 
 	// testBlockedAddr is treated like a cloud metadata address. Tests run a
