@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
@@ -25,7 +26,7 @@ type ResponseRecording struct {
 }
 
 // errStaleRecording is wrapped by every error that requires a new recording.
-var errStaleRecording = errors.New("`make record` asks again")
+var errStaleRecording = errors.New("run `make record` to update it")
 
 func (l Release) recordingPath() string {
 	return filepath.Join("testdata", "answers", l.Name+".json.gz")
@@ -94,10 +95,28 @@ func (l Release) SaveRecording(requests []*builder.Request, responses []*builder
 // ResponseFor returns the recorded response to request, or an error if that
 // request was not recorded.
 func (r *ResponseRecording) ResponseFor(request *builder.Request) (*builder.Response, error) {
+	want := withoutYAMLComments(request)
 	for i, recorded := range r.Requests {
-		if reflect.DeepEqual(recorded, request) {
+		if reflect.DeepEqual(withoutYAMLComments(recorded), want) {
 			return r.Responses[i], nil
 		}
 	}
-	return nil, fmt.Errorf("istiod %s was never asked this: %w", r.Istio, errStaleRecording)
+	return nil, fmt.Errorf("the recording of istiod %s does not contain this request: %w", r.Istio, errStaleRecording)
+}
+
+var yamlCommentRegexp = regexp.MustCompile(`(?m)^#.*\n`)
+
+// withoutYAMLComments returns a copy of request without unindented comment
+// lines. They do not affect istiod, so editing one must not require a new
+// recording.
+func withoutYAMLComments(request *builder.Request) builder.Request {
+	r := *request
+	r.Objects, r.Cases = slices.Clone(r.Objects), slices.Clone(r.Cases)
+	for i, object := range r.Objects {
+		r.Objects[i] = yamlCommentRegexp.ReplaceAllString(object, "")
+	}
+	for i, c := range r.Cases {
+		r.Cases[i].Mesh = yamlCommentRegexp.ReplaceAllString(c.Mesh, "")
+	}
+	return r
 }
