@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"math/big"
 	"net/url"
 	"time"
 
@@ -22,6 +23,7 @@ type CA struct {
 // NewCA returns a CA with a new self-signed root certificate.
 func NewCA() (*CA, error) {
 	template := testpki.CATemplate("")
+	template.SerialNumber = big.NewInt(1) // access log fixtures expect this length
 	template.Subject.Organization = []string{"cluster.local"}
 	template.NotBefore = time.Now().Add(-time.Minute)
 	root := testpki.SelfSigned(template)

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"math/big"
 	"net"
 	"net/url"
 	"time"
@@ -59,6 +60,9 @@ func (c certificateService) CreateCertificate(
 func (ca *CA) certificateTemplate(lifetime time.Duration, uris ...*url.URL) x509.Certificate {
 	template := testpki.WorkloadTemplate()
 	template.URIs = uris
+	// Unlike a random serial number, this one always has the 16 hex digits that
+	// access log fixtures expect.
+	template.SerialNumber = big.NewInt(time.Now().UnixNano())
 	template.NotBefore, template.NotAfter = ca.root.Leaf.NotBefore, ca.root.Leaf.NotAfter
 	if now := time.Now(); lifetime > 0 && now.Add(lifetime).Before(template.NotAfter) {
 		// istiod backdates certificates by two minutes to allow for clock skew.
