@@ -23,7 +23,7 @@ type (
 	ValueBool bool
 	// ValueNull matches an explicit null value.
 	ValueNull struct{}
-	// ValuePresent, if true, matches any value that is present. If false, it
+	// ValuePresent matches any value that is present. ValuePresent(false)
 	// never matches, as in Envoy.
 	ValuePresent bool
 	// ValueListHas matches a list in which at least one element passes the test

@@ -103,8 +103,9 @@ func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool
 	}
 	b.defaultTransportSocket, b.transportSocketMatches = newest.defaultTransportSocket, newest.transportSocketMatches
 	b.secrets, b.clusterTemplate.SendsProxyHeader = newest.secrets, newest.clusterTemplate.SendsProxyHeader
-	b.clusterTemplate.AutoSNI, b.clusterTemplate.AutoSANValidation, b.clusterTemplate.SNIHeader = newest.clusterTemplate.AutoSNI,
-		newest.clusterTemplate.AutoSANValidation, newest.clusterTemplate.SNIHeader
+	b.clusterTemplate.AutoSNI = newest.clusterTemplate.AutoSNI
+	b.clusterTemplate.AutoSANValidation = newest.clusterTemplate.AutoSANValidation
+	b.clusterTemplate.SNIHeader = newest.clusterTemplate.SNIHeader
 	if b.clusterTemplate.DynamicDNS != nil {
 		own := *b.clusterTemplate.DynamicDNS
 		b.clusterTemplate.DynamicDNS = &own

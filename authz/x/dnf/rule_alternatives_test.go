@@ -14,7 +14,7 @@ import (
 
 // A rule with two from entries and one to entry expands into two alternatives.
 // Each of them has the conditions of the rule.
-func ExampleExpand() {
+func ExampleExpandRules() {
 	policies := []istio.Policy{{Namespace: "shop", Name: "readers", Spec: &securityv1beta1.AuthorizationPolicy{
 		Rules: []*securityv1beta1.Rule{{
 			From: []*securityv1beta1.Rule_From{

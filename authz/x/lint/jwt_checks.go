@@ -138,7 +138,9 @@ func isTokenConstraint(t dnf.Constraint) bool {
 // the RequestAuthentications for the same target. It returns the policies whose
 // tokens some RequestAuthentication verifies, and the RequestAuthentications
 // whose tokens some enforced policy depends on.
-func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool) {
+func (l *linter) pairPoliciesWithAuthentications() (
+	policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool,
+) {
 	policies, demanded = map[*lintedPolicy]bool{}, map[*manifest.RequestAuthentication]bool{}
 	var tokenPolicies, anywhere []*lintedPolicy
 	byNamespace := map[string][]*lintedPolicy{} // policies confined to their namespace

@@ -148,7 +148,7 @@ func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 	}
 }
 
-// Name returns the waypoint's name as GATEWAY.NAMESPACE.
+// WaypointName returns the waypoint's name as GATEWAY.NAMESPACE.
 func (s *Set) WaypointName() string { return s.gateway + "." + s.namespace }
 
 // Close stops all kubectl processes and waits for them to exit.

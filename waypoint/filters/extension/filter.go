@@ -108,8 +108,8 @@ type recoveredPanic struct {
 // isErrAbortHandler reports whether the panic is [http.ErrAbortHandler], with
 // which net/http handlers abort a request without a response.
 func (m *recoveredPanic) isErrAbortHandler() bool {
-	return m.value == http.ErrAbortHandler
-} //nolint:errorlint // only this exact value
+	return m.value == http.ErrAbortHandler //nolint:errorlint // only this exact value
+}
 
 func (p *baseFilter) logPanic(m *recoveredPanic) {
 	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))

@@ -264,8 +264,9 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 		}
 		r := f.requirementsByName[string(name)]
 		if r == nil {
+			//nolint:staticcheck // same message as Envoy
 			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
-				f.joinedRequirementNames) //nolint:staticcheck // same message as Envoy
+				f.joinedRequirementNames)
 		}
 		return r, nil
 	}

@@ -108,7 +108,8 @@ func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 		head.CopyFrom(s.exchange.Request)
 		migrated.stateByDirection[directionRequest].head = head
 		_, err = in.invokePluginCallback(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
-		migrated.stateByDirection[directionRequest], migrated.pendingLocalReply, migrated.closeRequested = messageState{}, nil, false
+		migrated.stateByDirection[directionRequest] = messageState{}
+		migrated.pendingLocalReply, migrated.closeRequested = nil, false
 	}
 	if err != nil {
 		in.unlock()

@@ -79,9 +79,9 @@ const allResults = -1
 type afterReturnAction uint8
 
 const (
-	afterReturnContinue afterReturnAction = iota
-	// The caller is pcall, and returns true and the results.
-	afterReturnFinishPcall
+	// afterReturnFinishPcall means that the caller is pcall, which returns true
+	// and the results. With the zero value, the caller simply continues.
+	afterReturnFinishPcall afterReturnAction = iota + 1
 	// afterReturnSkipIfTrue means that the caller is in a comparison, and skips
 	// its jump if the result is truthy.
 	afterReturnSkipIfTrue
