@@ -180,8 +180,9 @@ func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxySide) {
 	}
 	counts := map[string]int{}
 	for range requestsPerCase {
+		//nolint:bodyclose // sendAndDrain closes the body
 		counts[outcome(sendAndDrain(t, client, c.name,
-			c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
+			c.headers...))]++
 	}
 	checkOutcomeFractions(t, s.Name, counts, c.want)
 }
@@ -194,8 +195,9 @@ func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
 		s.SetEndpoints(c.name, b.buildLocalityEndpoints(c.after))
 		counts := map[string]int{}
 		for n := 0; n < requestsPerCase; {
+			//nolint:bodyclose // sendAndDrain closes the body
 			backend := respondingBackendName(sendAndDrain(t, client,
-				c.name)) //nolint:bodyclose // sendAndDrain closes the body
+				c.name))
 			if time.Now().After(deadline) {
 				break
 			}
@@ -256,8 +258,9 @@ func TestTCPProportions(t *testing.T) {
 		// connection. That must not be mistaken for a rapid reset attack.
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		for range requestsPerCase {
+			//nolint:bodyclose // sendAndDrain closes the body
 			counts[respondingBackendName(sendAndDrain(t, client,
-				""))]++ //nolint:bodyclose // sendAndDrain closes the body
+				""))]++
 			client.CloseIdleConnections()
 		}
 		checkOutcomeFractions(t, s.Name, counts, fractionByOutcome{"a": 0.6, "b": 0.2, "c": 0.2})
