@@ -9,8 +9,8 @@
 // by Cluster.Name, endpoint state by Endpoint.Key, and tunnel connections by
 // the hops that lead to them.
 //
-//	exchange ── Manager.Get ──► Cluster ── Pick ──► Host ── Acquire ──► Lease{Stream} ── Release ──► idle pool
-//	tcpproxy ── Manager.Get ──► Cluster ── Pick ──► Host ── Connect ──► message.Conn
+//	exchange ── Manager.Get ──► Cluster ── PickHost ──► Host ── AcquireStream ──► StreamLease
+//	tcpproxy ── Manager.Get ──► Cluster ── PickHost ──► Host ── Connect ──► message.Conn
 //
 // A connection may be tied to one server name that TLS has verified, or to one
 // client named in a PROXY header. Its [ConnReuseConstraint] records this, and
