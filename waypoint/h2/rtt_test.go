@@ -113,14 +113,14 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 				}
 				oneWayDelay.Store(int64(c.to / 2))
 				// A fast upload may finish before enough PINGs have been
-				// measured, so allow two.
-				for range 2 {
+				// measured, so allow at least two uploads and two seconds.
+				for i, changed := 0, time.Now(); i < 2 || time.Since(changed) < 2*time.Second; i++ {
 					if n := upload(); n > c.maxRoundTrips {
 						t.Errorf("%d round trips when the path had become longer", n)
 					}
 				}
 				if n := upload(); n > 20 {
-					t.Errorf("%d round trips when that was known", n)
+					t.Errorf("got %d round trips after the new RTT was measured, want at most 20", n)
 				}
 				client.Close(nil)
 				server.Close(nil)
