@@ -156,7 +156,7 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 			ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error(),
 		},
 		{
-			name: "an identity beside a certificate that nobody verified",
+			name: "an identity with an unverified certificate",
 			o:    grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(unverified)),
 		},
 		{name: "a certificate of two identities", ctx: incomingContext(tcpPeer(two)), wantReason: "2 SPIFFE IDs"},

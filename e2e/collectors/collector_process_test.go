@@ -35,12 +35,12 @@ const (
 // These constants are the behaviors of a collector subprocess and the lines
 // that it prints.
 const (
-	behaviorAccept            = "takes spans"
+	behaviorAccept            = "accepts spans"
 	behaviorSlow              = "takes 200 ms for each batch"
-	behaviorReject            = "refuses what comes"      // 503 or UNAVAILABLE
-	behaviorResourceExhausted = "has no room"             // RESOURCE_EXHAUSTED
-	behaviorUnresponsive      = "reads and never answers" //
-	collectorReadyLine        = "ready"                   // the first line of output
+	behaviorReject            = "rejects spans" // 503 or UNAVAILABLE
+	behaviorResourceExhausted = "is exhausted"  // RESOURCE_EXHAUSTED
+	behaviorUnresponsive      = "never responds"
+	collectorReadyLine        = "ready" // the first line of output
 	// batchRejectedLine is printed once for each rejected batch. All other
 	// lines after collectorReadyLine hold the trace ID and span ID of an
 	// accepted span.

@@ -51,7 +51,7 @@ func TestReadLogFormats(t *testing.T) {
 		{"of PowerShell", utf16Text(istioLogLine + "\r\n" + istioLogLine), traffic.LogReaderOptions{}, 0},
 		{"with CR alone", istioLogLine + "\r" + istioLogLine, traffic.LogReaderOptions{}, 0},
 		{
-			"a sidecar's, of what came in", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local",
+			"sidecar inbound entry", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local",
 				"inbound|8080||", ":50024 -",
 				":50024 outbound_.80_._.cart.shop.svc.cluster.local").Replace(istioLogLine),
 			traffic.LogReaderOptions{}, traffic.Identity,

@@ -172,7 +172,7 @@ func (v *Subcommand) run(ctx context.Context, binaryPath string, args []string) 
 	}
 	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
 	if !ok {
-		return CommandResourceUsage{}, errors.New("the system does not say what a process took")
+		return CommandResourceUsage{}, errors.New("process resource usage is not available")
 	}
 	return CommandResourceUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024},
 		nil

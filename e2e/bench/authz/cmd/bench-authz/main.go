@@ -44,7 +44,7 @@ func main() {
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "how long one run of a benchmark takes")
 	flag.IntVar(&o.envoyRounds, "rounds", 3, "how often each listener of Envoy is measured")
 	flag.DurationVar(&o.envoyMeasureDuration, "window", 2*time.Second, "how long one round takes")
-	flag.IntVar(&o.subcommandRounds, "folders", 1, "how often waypoint authz runs with each folder")
+	flag.IntVar(&o.subcommandRounds, "folders", 1, "runs of waypoint authz per policy directory")
 	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute,
 		"how long the whole may take; on two idle processors it is three minutes")
 	flag.Parse()
