@@ -41,9 +41,6 @@ type bodyBufferingCase struct {
 	// continuesOverMemoryBudget is true if requests continue when the memory
 	// budget is exhausted.
 	continuesOverMemoryBudget bool
-	// extraPeerBytes is additional memory that the test's own servers hold.
-	// They share the heap with the proxy.
-	extraPeerBytes int64
 }
 
 func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
@@ -105,9 +102,7 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 			name: "ext_proc response", configureMesh: processor(`"response_body_mode": "BUFFERED"`, ""),
 			buffersResponse: true,
 		},
-		// The stalled processor holds a 64 KiB window for each of the 64
-		// streams. After it times out, the pod receives all bodies at once.
-		{name: "ext_proc streamed", continuesOverMemoryBudget: true, extraPeerBytes: 8 << 20,
+		{name: "ext_proc streamed", continuesOverMemoryBudget: true,
 			configureMesh: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
 		{name: "ext_proc observing", continuesOverMemoryBudget: true,
 			configureMesh: processor(`"request_body_mode": "STREAMED"`,
@@ -231,9 +226,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				return nil
 			})
 			// The heap also has the buffers of the test's clients and servers.
-			limit := 2*budget + holder.extraPeerBytes
-			if t.Logf("peak %d MiB; %d requests failed", peak>>20, failed.Load()); peak > limit {
-				t.Errorf("the peak is %d MiB, want at most %d", peak>>20, limit>>20)
+			if t.Logf("peak %d MiB; %d requests failed", peak>>20, failed.Load()); peak > 2*budget {
+				t.Errorf("the peak is %d MiB, want at most %d", peak>>20, 2*budget>>20)
 			}
 
 			for _, conn := range conns {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/experimental"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -64,8 +66,9 @@ func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	// A fixed window makes the proxy's writes block when the processor stops
-	// reading.
-	server := grpc.NewServer(grpc.StaticStreamWindowSize(64 << 10))
+	// reading. Pooled buffers are rounded up, which would inflate the heap that
+	// memory tests measure.
+	server := grpc.NewServer(grpc.StaticStreamWindowSize(64<<10), experimental.BufferPool(mem.NopBufferPool{}))
 	procv3.RegisterExternalProcessorServer(server, p)
 	go func() { _ = server.Serve(l) }()
 	m.t.Cleanup(server.Stop)

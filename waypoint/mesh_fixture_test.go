@@ -239,11 +239,11 @@ func connectTunnelToApp(t message.Conn, app func(net.Conn)) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if _, err := io.Copy(tcp, t); err == nil {
+		if _, err := copyWithSmallBuffer(tcp, t); err == nil {
 			_ = tcp.CloseWrite()
 		}
 	}()
-	if _, err := io.Copy(t, tcp); err != nil {
+	if _, err := copyWithSmallBuffer(t, tcp); err != nil {
 		t.Reset(message.Cancel)
 	} else {
 		_ = t.CloseWrite()
@@ -566,3 +566,10 @@ func (w testLogWriter) Write(p []byte) (int, error) {
 }
 
 var errConditionNotMet = errors.New("not yet")
+
+// copyWithSmallBuffer is like [io.Copy] with an 8 KiB buffer. Test pods share
+// the heap with the proxy, so their buffers count against memory limits.
+func copyWithSmallBuffer(dst io.Writer, src io.Reader) (int64, error) {
+	// The wrappers hide ReadFrom and WriteTo, which allocate their own buffers.
+	return io.CopyBuffer(struct{ io.Writer }{dst}, struct{ io.Reader }{src}, make([]byte, 8<<10))
+}
