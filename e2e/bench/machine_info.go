@@ -18,6 +18,7 @@ type Machine struct {
 	Kernel            string    `json:"kernel"`
 	GoVersion         string    `json:"go"`
 	EnvoyVersion      string    `json:"envoy"`
+	HAProxyVersion    string    `json:"haproxy,omitempty"`
 	// LoadAverage is the system load at the start of the run. Other processes
 	// distort the results.
 	LoadAverage string `json:"load_average"`

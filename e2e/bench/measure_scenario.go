@@ -76,6 +76,9 @@ type Sample struct {
 	Round     int       `json:"round"`
 	StartTime time.Time `json:"at"`
 
+	// OfferedRate is the scenario's [Scenario.OfferedRate].
+	OfferedRate int `json:"offered_rate,omitempty"`
+
 	Requests        uint64  `json:"requests,omitempty"`
 	DurationSeconds float64 `json:"seconds,omitempty"`
 	RequestsPerSec  float64 `json:"requests_per_second,omitempty"`
@@ -86,6 +89,15 @@ type Sample struct {
 	// LoadGeneratorDelayP99Micros is the part of the open-loop latency that the
 	// load generator causes, in microseconds.
 	LoadGeneratorDelayP99Micros float64 `json:"generator_late_p99_us,omitempty"`
+
+	// ContextSwitchesPerReq counts the voluntary and involuntary context
+	// switches of all of the proxy's threads.
+	ContextSwitchesPerReq float64 `json:"context_switches_per_request,omitempty"`
+
+	// IdleCPUMicrosPerSec and IdleWakeupsPerSec are the proxy's CPU time and
+	// thread wake-ups per second while it receives no requests.
+	IdleCPUMicrosPerSec float64 `json:"idle_cpu_us_per_second,omitempty"`
+	IdleWakeupsPerSec   float64 `json:"idle_wakeups_per_second,omitempty"`
 
 	GigabitsPerSecond    float64 `json:"gbps,omitempty"` // body throughput
 	CPUMicrosPerMegabyte float64 `json:"cpu_us_per_mb,omitempty"`
@@ -131,6 +143,7 @@ type scenarioRun struct {
 	proxyCPUs                   []int // the proxy's CPUs; empty means all
 	sharesCPUsWithLoadGenerator bool  // the load also runs on some of cpus
 	proxy                       proxyproc.Proxy
+	isRelay                     bool // see [proxyproc.ProxyKind.IsRelay]
 	target                      load.Target
 	request                     *load.Request
 	conns                       []*load.Conn
@@ -143,6 +156,7 @@ type scenarioRun struct {
 
 type resourceUsage struct {
 	proxyCPU, loadGeneratorCPU, busyCPU time.Duration
+	switches                            proxyproc.ContextSwitches
 	allocs                              uint64
 }
 
@@ -150,6 +164,9 @@ type resourceUsage struct {
 // the benchmark scenario against it. It returns a [*SkipError] if the scenario
 // cannot be measured on this machine or with that proxy.
 func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
+	if !scenario.AppliesTo(s) {
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: "it does not apply to a relay"}
+	}
 	if scenario.measureOverride != nil {
 		return scenario.measureOverride(ctx, l, s, scenario)
 	}
@@ -180,6 +197,9 @@ func (l *Lab) measureOnCPUs(
 		ConnectAuthority: c.Authority(),
 		Host:             "helloworld:8080",
 		LocalAddr:        &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
+	}
+	if s.IsRelay {
+		target.ConnectAuthority = netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String()
 	}
 	get := defaultRequest(target)
 	if scenario.UseJWT {
@@ -226,8 +246,10 @@ func (l *Lab) measureOnCPUs(
 	}
 	se := &scenarioRun{
 		lab: l, proxyCPUs: cpus, sharesCPUsWithLoadGenerator: sharedWithLoad, proxy: proxy,
-		target: target, request: get,
-		sample: &Sample{Scenario: scenario.Name, ProxyName: s.Name, StartTime: time.Now().UTC()},
+		isRelay: s.IsRelay, target: target, request: get,
+		sample: &Sample{
+			Scenario: scenario.Name, ProxyName: s.Name, StartTime: time.Now().UTC(), OfferedRate: scenario.OfferedRate,
+		},
 	}
 	defer func() { load.CloseAll(se.conns) }()
 	if err := se.warmUp(ctx, scenario.warmUp); err != nil {
@@ -252,11 +274,23 @@ func (l *Lab) measureOnCPUs(
 	return se.sample, nil
 }
 
+// measurementWindow returns a window that records the resource usage at its
+// start and end. Reading the allocation count costs the proxy milliseconds of
+// CPU time, so it happens outside of the period whose CPU time is measured.
 func (s *scenarioRun) measurementWindow() load.MeasurementWindow {
 	return load.MeasurementWindow{
 		Warmup: s.lab.WarmupDuration, Duration: s.lab.MeasureDuration,
-		OnStart: func() { s.startProfile("profile", s.lab.MeasureDuration); s.startUsage = s.readResourceUsage() },
-		OnEnd:   func() { s.endUsage = s.readResourceUsage(); s.startProfile("heap", 0) },
+		OnStart: func() {
+			s.startProfile("profile", s.lab.MeasureDuration)
+			allocs := s.readAllocations()
+			s.startUsage = s.readResourceUsage()
+			s.startUsage.allocs = allocs
+		},
+		OnEnd: func() {
+			s.endUsage = s.readResourceUsage()
+			s.endUsage.allocs = s.readAllocations()
+			s.startProfile("heap", 0)
+		},
 	}
 }
 
@@ -288,12 +322,25 @@ func (s *scenarioRun) readResourceUsage() (u resourceUsage) {
 	// Includes external load generators.
 	u.loadGeneratorCPU, errs[1] = proxyproc.CPUTimeWithChildren(os.Getpid())
 	u.busyCPU, errs[2] = proxyproc.CPUBusyTime(s.proxyCPUs)
-	if a, ok := s.proxy.(proxyproc.AllocationCounter); ok {
-		u.allocs, errs[3] = a.Allocations()
-	}
+	u.switches, errs[3] = proxyproc.ContextSwitchesOf(s.proxy.PID())
 	s.err = errors.Join(append(errs[:], s.err)...)
 	return u
 }
+
+// readAllocations returns the proxy's allocation count, or 0 if the proxy does
+// not report one. It also returns 0 in an open loop, where the query would delay
+// requests and could allocate more than all of them together.
+func (s *scenarioRun) readAllocations() uint64 {
+	counter, ok := s.proxy.(proxyproc.AllocationCounter)
+	if !ok || s.sample.OfferedRate > 0 {
+		return 0
+	}
+	n, err := counter.Allocations()
+	s.err = errors.Join(s.err, err)
+	return n
+}
+
+func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
 var errNoResponses = errors.New("not one request was answered in time")
 
@@ -306,16 +353,19 @@ func (s *scenarioRun) recordResult(r *load.Result, err error) error {
 	if r.RequestCount == 0 {
 		return errNoResponses
 	}
-	micros := func(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 	percent := func(d time.Duration) float64 { return 100 * d.Seconds() / r.Elapsed.Seconds() }
 	o := s.sample
 	o.Requests, o.DurationSeconds, o.RequestsPerSec = r.RequestCount, r.Elapsed.Seconds(), r.RequestsPerSecond()
 	proxy := s.endUsage.proxyCPU - s.startUsage.proxyCPU
-	o.CPUMicrosPerReq = micros(proxy) / float64(r.RequestCount)
-	o.P50Micros, o.P99Micros, o.P999Micros = micros(r.Latency.Quantile(0.5)), micros(r.Latency.Quantile(0.99)),
-		micros(r.Latency.Quantile(0.999))
+	o.CPUMicrosPerReq = microseconds(proxy) / float64(r.RequestCount)
+	o.P50Micros = microseconds(r.Latency.Quantile(0.5))
+	o.P99Micros = microseconds(r.Latency.Quantile(0.99))
+	o.P999Micros = microseconds(r.Latency.Quantile(0.999))
+	start, end := s.startUsage.switches, s.endUsage.switches
+	o.ContextSwitchesPerReq = float64(end.Voluntary+end.Involuntary-start.Voluntary-start.Involuntary) /
+		float64(r.RequestCount)
 	if r.ScheduleDelay != nil {
-		o.LoadGeneratorDelayP99Micros = micros(r.ScheduleDelay.Quantile(0.99))
+		o.LoadGeneratorDelayP99Micros = microseconds(r.ScheduleDelay.Quantile(0.99))
 	}
 	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.RequestCount)
 	o.ProxyCPUPercent, o.LoadGeneratorCPUPercent = percent(proxy),

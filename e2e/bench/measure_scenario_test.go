@@ -5,6 +5,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -13,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// TestRowsWithEnvoy verifies that every kind of load runs against a real Envoy
+// TestScenariosWithEnvoy verifies that every kind of load runs against a real Envoy
 // and fills in the expected sample fields. It does not check the values.
-func TestRowsWithEnvoy(t *testing.T) {
+func TestScenariosWithEnvoy(t *testing.T) {
 	lab, err := NewLab()
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +25,8 @@ func TestRowsWithEnvoy(t *testing.T) {
 	rows := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(),
 		telemetryScenarios()[:2], wrkScenarios(),
 		filterScenarios(), []Scenario{
-			{Name: "closed", runLoad: closedLoopLoad(2, 5)}, {Name: "open", runLoad: openLoopLoad(2, 5, 200)},
+			{Name: "closed", runLoad: closedLoopLoad(2, 5)},
+			{Name: "open", OfferedRate: 200, runLoad: openLoopLoad(2, 5)},
 			{Name: "churn", runLoad: tunnelChurnLoad(1, 5)},
 			{Name: "bodies", runLoad: downloadLoop(1, 2, 1<<20)},
 			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)},
@@ -36,26 +38,62 @@ func TestRowsWithEnvoy(t *testing.T) {
 		})
 	for _, row := range rows {
 		t.Run(row.Name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-			defer cancel()
-			var s *Sample
-			err := errNoResponses
-			for lab.MeasureDuration = 300 * time.Millisecond; errors.Is(err, errNoResponses) &&
-				// A busy machine needs longer.
-				lab.MeasureDuration < 10*time.Second; lab.MeasureDuration *= 4 {
-				s, err = lab.Measure(ctx, proxyproc.Envoy(""), row)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			if s.Requests == 0 || s.RequestsPerSec == 0 || s.P50Micros == 0 || s.P99Micros < s.P50Micros ||
-				s.Memory.ResidentBytes == 0 || s.UpstreamTunnels == 0 {
-				t.Errorf("figures are missing: %+v", s)
-			}
+			s := measureBriefly(t, lab, proxyproc.Envoy(""), row)
 			if big := row.Name == "bodies" || row.Name == "downloads" ||
 				row.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
-				t.Errorf("%v Gb/s", s.GigabitsPerSecond)
+				t.Errorf("got %v Gbit/s; want a value only for large bodies", s.GigabitsPerSecond)
 			}
 		})
 	}
+}
+
+// TestScenariosWithHAProxy verifies that HTTP and TCP loads pass through a real
+// HAProxy, and that scenarios that need a waypoint are skipped.
+func TestScenariosWithHAProxy(t *testing.T) {
+	binary, _, err := proxyproc.FindHAProxy(t.Context())
+	if err != nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatal(err)
+		}
+		t.Skip(err)
+	}
+	lab, err := NewLab()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lab.WarmupDuration = 50 * time.Millisecond
+	scenarios, err := SelectScenarios("1x1,open-500,l4,bodies-1MiB", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	relay := proxyproc.HAProxyRelay(binary)
+	for _, scenario := range scenarios {
+		t.Run(scenario.Name, func(t *testing.T) { measureBriefly(t, lab, relay, scenario) })
+	}
+	var skip *SkipError
+	if _, err := lab.Measure(t.Context(), relay, jwtScenarios()[0]); !errors.As(err, &skip) {
+		t.Errorf("JWT scenario: got error %v, want a SkipError", err)
+	}
+}
+
+// measureBriefly measures the scenario for a fraction of a second, or longer on
+// a busy machine, and verifies that the sample has the common fields.
+func measureBriefly(t *testing.T, lab *Lab, kind proxyproc.ProxyKind, scenario Scenario) *Sample {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var s *Sample
+	err := errNoResponses
+	for d := 300 * time.Millisecond; errors.Is(err, errNoResponses) && d < 10*time.Second; d *= 4 {
+		lab.MeasureDuration = d
+		s, err = lab.Measure(ctx, kind, scenario)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s.Requests == 0 || s.RequestsPerSec == 0 || s.P50Micros == 0 || s.P99Micros < s.P50Micros ||
+		s.CPUMicrosPerReq == 0 || s.Memory.ResidentBytes == 0 || s.UpstreamTunnels == 0 {
+		t.Errorf("the sample is incomplete: %+v", s)
+	}
+	return s
 }

@@ -167,6 +167,7 @@ func PerformanceTargets() []PerformanceTarget {
 const (
 	ProxyWaypoint = "waypoint"
 	ProxyEnvoy    = "envoy"
+	ProxyHAProxy  = "haproxy"
 )
 
 // A summaryLookup returns the summary for the named benchmark scenario and

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"time"
@@ -36,6 +37,8 @@ type Summary struct {
 	P99LatencyRatio     float64 `json:"p99_ratio,omitempty"`
 	// Resident memory, or peak for downloads.
 	MemoryRatioToReference float64 `json:"memory_ratio,omitempty"`
+	// CPURatioToFloor is the CPU time relative to that of the HAProxy relay.
+	CPURatioToFloor float64 `json:"cpu_ratio_to_floor,omitempty"`
 
 	samples []*Sample
 }
@@ -80,10 +83,14 @@ func (r *Report) Summarize() {
 			of := func(f func(*Sample) float64) float64 {
 				return medianOfPairedRounds(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
 			}
-			s.CPURatioToReference = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
+			s.CPURatioToReference = of(cpuCost)
 			s.RequestRateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
 			s.P99LatencyRatio = of(func(s *Sample) float64 { return s.P99Micros })
 			s.MemoryRatioToReference = of(func(s *Sample) float64 { return float64(reportedMemoryBytes(s)) })
+		}
+		if k.proxyName != ProxyHAProxy {
+			s.CPURatioToFloor = medianOfPairedRounds(groups[k], groups[key{k.scenarioName, ProxyHAProxy}],
+				func(a, b *Sample) float64 { return ratio(cpuCost(a), cpuCost(b)) })
 		}
 		r.Summary = append(r.Summary, s)
 	}
@@ -101,6 +108,10 @@ func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 
 	}
 	return sortedMedian(all)
 }
+
+// cpuCost returns the sample's CPU time in microseconds: per request, or per
+// second if the proxy was idle.
+func cpuCost(s *Sample) float64 { return cmp.Or(s.CPUMicrosPerReq, s.IdleCPUMicrosPerSec) }
 
 func ratio(a, b float64) float64 {
 	if b == 0 {

@@ -11,13 +11,15 @@ func (r *Report) WriteTextTable(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	// Flush reports errors.
 	row := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\t\n", args...) }
-	row("row\tsubject\tµs/request\tratio\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 " +
+	row("row\tsubject\tµs/request\tratio\tto floor\tswitches\tidle µs/s\twake-ups/s\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 " +
 		"ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
 	for _, s := range r.Summary {
 		m := s.MedianSample
-		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
+		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
 			s.Scenario, s.ProxyName,
 			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatioToReference),
+			formatOrDash("%.2f", s.CPURatioToFloor), formatOrDash("%.2f", m.ContextSwitchesPerReq),
+			formatOrDash("%.0f", m.IdleCPUMicrosPerSec), formatOrDash("%.1f", m.IdleWakeupsPerSec),
 			formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RequestRateRatio),
 			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000),
 			formatOrDash("%.3f", s.P99LatencyRatio), formatOrDash("%.3f", m.P999Micros/1000),

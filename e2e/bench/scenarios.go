@@ -38,6 +38,12 @@ type Scenario struct {
 	// InShortSuite marks a row that also runs in CI, because its results are
 	// ratios that remain valid on a noisy machine.
 	InShortSuite bool
+	// HasFloor marks a scenario that also runs with the HAProxy relay. The
+	// relay's cost is the floor that the report compares the waypoints with.
+	HasFloor bool
+	// OfferedRate is the number of requests per second that an open loop sends.
+	// It is zero for every other kind of load.
+	OfferedRate int
 
 	// warmUp sends sequential requests in a tunnel, plus a request that the
 	// policy must deny. If it is nil, warmUpHTTP1 is used.
@@ -47,6 +53,9 @@ type Scenario struct {
 	// rows that need a different mesh or more than one proxy process.
 	measureOverride func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }
+
+// AppliesTo reports whether the scenario is meaningful for the kind of proxy.
+func (s Scenario) AppliesTo(kind proxyproc.ProxyKind) bool { return s.HasFloor || !kind.IsRelay }
 
 // These are the names of the benchmark scenarios that performance targets refer
 // to.
@@ -63,22 +72,18 @@ const (
 // Scenarios returns all benchmark scenarios.
 func Scenarios() []Scenario {
 	rows := []Scenario{
-		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", runLoad: closedLoopLoad(1, 1)},
+		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true, runLoad: closedLoopLoad(1, 1)},
 		{
 			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSuite: true,
-			runLoad: closedLoopLoad(2, 50),
+			HasFloor: true, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name: Scenario4Conns99Tunnels, Description: "closed loop, 4 connections × 99 tunnels", InShortSuite: true,
-			runLoad: closedLoopLoad(4, 99),
+			HasFloor: true, runLoad: closedLoopLoad(4, 99),
 		},
 		{
 			Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", OnlyInFullSuite: true,
 			runLoad: closedLoopLoad(50, 8),
-		},
-		{
-			Name: "open-5000", Description: "open loop, 5,000 requests/s over 8 connections × 50 tunnels",
-			InShortSuite: true, runLoad: openLoopLoad(8, 50, 5000),
 		},
 		{
 			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
@@ -98,7 +103,7 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
-			InShortSuite: true, runLoad: downloadLoop(2, 8, 1<<20),
+			InShortSuite: true, HasFloor: true, runLoad: downloadLoop(2, 8, 1<<20),
 		},
 		{
 			Name: "bodies-0", Description: "closed loop, responses without a body, 2 connections × 50 tunnels",
@@ -116,7 +121,7 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: "downloads", Description: "eight concurrent 150 MB downloads",
-			runLoad: concurrentDownloads(8, 150_000_000, 0),
+			HasFloor: true, runLoad: concurrentDownloads(8, 150_000_000, 0),
 		},
 		{
 			Name: "downloads-slow", Description: "eight concurrent 150 MB downloads, each read at 25 MB/s",
@@ -137,8 +142,8 @@ func Scenarios() []Scenario {
 			runLoad: closedLoopLoad(2, 50),
 		})
 	}
-	return slices.Concat(rows, http2Scenarios(), fairnessScenarios(), tcpScenarios(), telemetryScenarios(),
-		wrkScenarios(), cpuScalingScenarios(),
+	return slices.Concat(rows, rateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),
+		tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }
 

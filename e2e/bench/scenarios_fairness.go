@@ -35,13 +35,16 @@ func fairnessScenarios() []Scenario {
 	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestsPerSecond,
 		smallRequestTunnels)
 	return []Scenario{
-		{Name: ScenarioSmallRequests, Description: small, runLoad: smallRequestsDuringDownloads(nil)},
+		{
+			Name: ScenarioSmallRequests, Description: small, OfferedRate: smallRequestsPerSecond, HasFloor: true,
+			runLoad: smallRequestsDuringDownloads(nil),
+		},
 		{
 			Name: ScenarioStalledDownloads, Description: small + ", plus ten stalled 100 MB downloads",
-			runLoad: smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
+			OfferedRate: smallRequestsPerSecond, runLoad: smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
 		},
 		{Name: "small-flowing", Description: small + ", plus ten 100 MB downloads at 10 MB/s each",
-			runLoad: smallRequestsDuringDownloads(
+			OfferedRate: smallRequestsPerSecond, runLoad: smallRequestsDuringDownloads(
 				func(t *load.Tunnel, r *load.Request) error {
 					r.ReadBytesPerSecond = downloadBytesPerSecond
 					return t.Do(r) // cut short when the connection closes

@@ -36,16 +36,6 @@ func closedLoopLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRu
 	}
 }
 
-func openLoopLoad(conns, tunnelsPerConn, rate int) func(context.Context, *scenarioRun) error {
-	return func(ctx context.Context, s *scenarioRun) error {
-		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
-		if err != nil {
-			return err
-		}
-		return s.recordResult(load.RunOpenLoop(ctx, ts, s.request, rate, s.measurementWindow()))
-	}
-}
-
 func tunnelChurnLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
@@ -73,10 +63,8 @@ func idleTunnelLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRu
 		if err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(memorySettleTime):
+		if err := sleep(ctx, memorySettleTime); err != nil {
+			return err
 		}
 		m, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err != nil {

@@ -179,10 +179,8 @@ func (sc *manyServicesMeasurement) run(
 	if err := sc.checkNoNACK(); err != nil {
 		return err
 	}
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(memorySettleTime):
+	if err := sleep(ctx, memorySettleTime); err != nil {
+		return err
 	}
 	if sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
 		return err

@@ -14,40 +14,37 @@ import (
 // tunnels, because the same bytes pass through the same tunnels without being
 // parsed.
 func tcpScenarios() []Scenario {
-	row := func(name, description string, run func(context.Context, *scenarioRun) error) Scenario {
+	echo := func(name, description string, conns, tunnelsPerConn, rate int) Scenario {
 		return Scenario{
 			Name: name, Description: "TCP echo with 500-byte messages, " + description, PortProtocol: testmesh.TCP,
-			Policy: testmesh.Policy{MatchPrincipal: true},
-			warmUp: warmUpTCP, runLoad: run,
+			Policy: testmesh.Policy{MatchPrincipal: true}, HasFloor: true, OfferedRate: rate,
+			warmUp: warmUpTCP, runLoad: tcpEchoLoad(conns, tunnelsPerConn),
 		}
 	}
 	return []Scenario{
-		row("l4", "closed loop, 2 connections × 50 tunnels", tcpEchoLoad(2, 50, load.RunEchoLoop)),
-		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", tcpEchoLoad(4, 99, load.RunEchoLoop)),
-		row("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels",
-			tcpEchoLoad(8, 50,
-				func(
-					ctx context.Context, ts []*load.Tunnel, message []byte, w load.MeasurementWindow,
-				) (*load.Result, error) {
-					return load.RunOpenEchoLoop(ctx, ts, message, 5000, w)
-				})),
+		echo("l4", "closed loop, 2 connections × 50 tunnels", 2, 50, 0),
+		echo("l4-4x99", "closed loop, 4 connections × 99 tunnels", 4, 99, 0),
+		echo("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels", 8, 50, 5000),
 	}
 }
 
-func tcpEchoLoad(
-	conns, each int, send func(context.Context, []*load.Tunnel, []byte, load.MeasurementWindow) (*load.Result, error),
-) func(context.Context, *scenarioRun) error {
+// tcpEchoLoad returns a load that sends echo messages at the scenario's
+// OfferedRate, or in a closed loop if that is zero.
+func tcpEchoLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
 		}
 		message := backend.EchoMessage()
-		ts, err := load.OpenEchoTunnels(ctx, cs, each, message)
+		ts, err := load.OpenEchoTunnels(ctx, cs, tunnelsPerConn, message)
 		if err != nil {
 			return err
 		}
-		return s.recordResult(send(ctx, ts, message, s.measurementWindow()))
+		if rate := s.sample.OfferedRate; rate > 0 {
+			return s.recordResult(load.RunOpenEchoLoop(ctx, ts, message, rate, s.measurementWindow()))
+		}
+		return s.recordResult(load.RunEchoLoop(ctx, ts, message, s.measurementWindow()))
 	}
 }
 
@@ -61,7 +58,7 @@ func warmUpTCP(s *scenarioRun, t *load.Tunnel) error {
 			return err
 		}
 	}
-	if err := t.Close(); err != nil {
+	if err := t.Close(); err != nil || s.isRelay {
 		return err
 	}
 	target := s.target

@@ -1,12 +1,13 @@
 // Package proxyproc runs the proxies under test, each as a separate process on
 // dedicated CPUs, and reads their resource usage.
 //
-// There are three kinds of proxy:
+// There are four kinds of proxy:
 //
-//	Envoy     the stock binary, with a static bootstrap
-//	Waypoint  gowaypoint, configured over delta ADS
-//	NetHTTPBaseline   a baseline built from net/http, x/net/http2 and ReverseProxy
+//   - [Envoy] is the Envoy project's binary, without Istio's extensions.
+//   - [Waypoint] is gowaypoint, configured over delta ADS.
+//   - [NetHTTPBaseline] is built from net/http, x/net/http2 and ReverseProxy.
+//   - [HAProxyRelay] only copies bytes between two TLS connections.
 //
-// All three get the same [testmesh.Config] and must respond identically to the
-// same requests. Each measurement begins by checking that.
+// The first three get the same [testmesh.Config] and must respond identically to
+// the same requests. Each measurement begins by checking that.
 package proxyproc

@@ -96,7 +96,11 @@ type ProxyKind struct {
 	// SupportsXDS reports whether the proxy can use [ProxySetup.ControlPlane].
 	// IsStockEnvoy reports whether it lacks Istio's extensions.
 	SupportsXDS, IsStockEnvoy bool
-	// UnsupportedSetupReason returns the reason why the subject does not
+	// IsRelay reports whether the proxy copies bytes without parsing them. A
+	// relay enforces no policy and does not resolve service addresses, so a
+	// client must send CONNECT for the pod's address.
+	IsRelay bool
+	// UnsupportedSetupReason returns the reason why the proxy does not
 	// support a setup, or "" if it does. If UnsupportedSetupReason is nil, all
 	// setups are supported.
 	UnsupportedSetupReason func(ProxySetup) string

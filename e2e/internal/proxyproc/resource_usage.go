@@ -2,33 +2,79 @@ package proxyproc
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // clockTick is the unit of CPU times in /proc. It is determined by USER_HZ,
 // which is 100 on every Linux platform that Go supports.
 const clockTick = 10 * time.Millisecond
 
-// CPUTime returns the user and system CPU time that process pid has used. The
-// kernel reports it in steps of 10 ms.
+// CPUTime returns the user and system CPU time that all threads of process pid
+// have used, with nanosecond resolution. The time of a thread that is running
+// at that moment can lag by one scheduler tick.
 func CPUTime(pid int) (time.Duration, error) {
-	return sumProcStatTimes(pid, 13) // utime and stime, fields 14 and 15
+	// This is the clock ID that clock_getcpuclockid(3) returns on Linux.
+	const schedulerClock = 2
+	var t unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|schedulerClock), &t); err != nil {
+		return 0, fmt.Errorf("reading the CPU clock of process %d: %w", pid, err)
+	}
+	return time.Duration(t.Nano()), nil
+}
+
+// ContextSwitches counts how often the threads of a process have left a CPU.
+type ContextSwitches struct {
+	// Voluntary counts the times that a thread went to sleep. Each of them is
+	// followed by a wake-up.
+	Voluntary int64
+	// Involuntary counts the times that a thread was preempted.
+	Involuntary int64
+}
+
+// ContextSwitchesOf returns the sum of the context switches of all threads of
+// process pid. Threads that have exited are not included.
+func ContextSwitchesOf(pid int) (ContextSwitches, error) {
+	var sum ContextSwitches
+	dir := fmt.Sprintf("/proc/%d/task", pid)
+	threads, err := os.ReadDir(dir)
+	if err != nil {
+		return sum, err
+	}
+	for _, thread := range threads {
+		path := filepath.Join(dir, thread.Name(), "status")
+		text, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESRCH) {
+			continue // the thread has just exited
+		}
+		if err != nil {
+			return sum, err
+		}
+		var c ContextSwitches
+		_, counts, _ := strings.Cut(string(text), "\nvoluntary_ctxt_switches:")
+		if _, err := fmt.Sscanf(counts, "%d\nnonvoluntary_ctxt_switches: %d", &c.Voluntary, &c.Involuntary); err != nil {
+			return sum, fmt.Errorf("parsing the context switches in %s: %w", path, err)
+		}
+		sum.Voluntary += c.Voluntary
+		sum.Involuntary += c.Involuntary
+	}
+	return sum, nil
 }
 
 // CPUTimeWithChildren is like [CPUTime], but includes child processes that have
-// exited and been waited for.
+// exited and been waited for. The kernel reports it in steps of 10 ms.
 func CPUTimeWithChildren(pid int) (time.Duration, error) {
-	return sumProcStatTimes(pid, 15) // also cutime and cstime
-}
-
-// sumProcStatTimes returns the sum of the time fields in /proc/<pid>/stat from
-// utime up to, but not including, the field at endIndex. Indexes count from the
-// first field after the command name.
-func sumProcStatTimes(pid, endIndex int) (time.Duration, error) {
+	// The indexes of utime, stime, cutime and cstime, counted from the first
+	// field after the command name.
+	const startIndex, endIndex = 11, 15
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
@@ -41,7 +87,7 @@ func sumProcStatTimes(pid, endIndex int) (time.Duration, error) {
 		return 0, fmt.Errorf("/proc/%d/stat: %q", pid, text)
 	}
 	sum := time.Duration(0)
-	for _, f := range fields[11:endIndex] {
+	for _, f := range fields[startIndex:endIndex] {
 		n, err := strconv.ParseInt(f, 10, 64)
 		if err != nil {
 			return 0, fmt.Errorf("/proc/%d/stat: %w", pid, err)

@@ -33,6 +33,38 @@ func TestCPUTimeIncreases(t *testing.T) {
 	t.Error("5 s of work are not seen as 50 ms of CPU time")
 }
 
+func TestCPUTimeIsFinerThanClockTicks(t *testing.T) {
+	for range 10 {
+		used, err := proxyproc.CPUTime(os.Getpid())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if used%time.Millisecond != 0 {
+			return
+		}
+	}
+	t.Error("ten CPU times were all whole milliseconds")
+}
+
+func TestContextSwitchesCountSleeps(t *testing.T) {
+	before, err := proxyproc.ContextSwitchesOf(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	const sleeps = 20
+	for range sleeps {
+		time.Sleep(time.Millisecond)
+	}
+	after, err := proxyproc.ContextSwitchesOf(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	// On a busy machine, a timer can expire before the thread goes to sleep.
+	if got := after.Voluntary - before.Voluntary; got < sleeps/4 {
+		t.Errorf("got %d voluntary context switches after %d sleeps", got, sleeps)
+	}
+}
+
 func TestMemoryOfReflectsAllocation(t *testing.T) {
 	const size = 64 << 20
 	b := make([]byte, size)

@@ -43,8 +43,8 @@ func main() {
 	var o commandFlags
 	flag.StringVar(&o.scenarioNames, "rows", "", "rows to measure, separated by commas; empty: those of -set")
 	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "rows to measure: short, usual or full")
-	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint",
-		"what to measure, in this order: envoy, waypoint, nethttp; ratios are to the first")
+	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
+		"what to measure, in this order: envoy, waypoint, haproxy, nethttp; ratios are to the first")
 	flag.Float64Var(&o.measureSeconds, "seconds", 5, "length of a measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 1, "load before a measurement, in seconds")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds; medians are taken over them")
@@ -107,7 +107,7 @@ func run(ctx context.Context, o commandFlags) error {
 	if err != nil {
 		return err
 	}
-	subjects, err := makeProxiesUnderTest(ctx, o, root, tmp)
+	subjects, err := makeProxiesUnderTest(ctx, o, root, tmp, &report.Machine)
 	if err != nil {
 		return err
 	}
@@ -208,7 +208,9 @@ func parseCPUList(list string) ([]int, error) {
 	return out, nil
 }
 
-func makeProxiesUnderTest(ctx context.Context, o commandFlags, root, tmp string) ([]proxyproc.ProxyKind, error) {
+func makeProxiesUnderTest(
+	ctx context.Context, o commandFlags, root, tmp string, machine *bench.Machine,
+) ([]proxyproc.ProxyKind, error) {
 	var out []proxyproc.ProxyKind
 	for name := range strings.SplitSeq(o.proxyNames, ",") {
 		switch name {
@@ -227,6 +229,13 @@ func makeProxiesUnderTest(ctx context.Context, o commandFlags, root, tmp string)
 				}
 			}
 			out = append(out, proxyproc.Waypoint(binary))
+		case "haproxy":
+			binary, version, err := proxyproc.FindHAProxy(ctx)
+			if err != nil {
+				return nil, fmt.Errorf("%w, or use -subjects envoy,waypoint", err)
+			}
+			machine.HAProxyVersion = version
+			out = append(out, proxyproc.HAProxyRelay(binary))
 		case "nethttp":
 			binary := filepath.Join(tmp, "nethttp")
 			if err := proxyproc.Build(ctx, filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary); err != nil {
@@ -234,7 +243,7 @@ func makeProxiesUnderTest(ctx context.Context, o commandFlags, root, tmp string)
 			}
 			out = append(out, proxyproc.NetHTTPBaseline(binary))
 		default:
-			return nil, fmt.Errorf("-subjects: %q is none of envoy, waypoint, nethttp", name)
+			return nil, fmt.Errorf("-subjects: %q is none of envoy, waypoint, haproxy, nethttp", name)
 		}
 	}
 	return out, nil
@@ -271,6 +280,9 @@ func measureRounds(
 func measureScenario(
 	ctx context.Context, lab *bench.Lab, row bench.Scenario, s proxyproc.ProxyKind, report *bench.Report,
 ) error {
+	if !row.AppliesTo(s) {
+		return nil
+	}
 	round := report.RoundCount(row.Name, s.Name) + 1
 	sample, err := lab.Measure(ctx, s, row)
 	var left *bench.SkipError
