@@ -340,7 +340,7 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 }
 
 func TestSecondRunFails(t *testing.T) {
-	c, _, _ := startClient(t, newTestPKI(), "127.0.0.1:1", nil)
+	c, _, _ := startClient(t, newTestPKI(), testutil.ClosedAddress(t), nil)
 	testutil.WaitFor(t, "running", c.running.Load)
 	if err := c.Run(context.Background()); err == nil || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("error %v", err)

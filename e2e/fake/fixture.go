@@ -15,7 +15,7 @@ import (
 //	names      DNS records, one per line: a name and its addresses;
 //	           after the manifests, the records change at that point
 //	manifests  YAML objects in addition to testdata/base.yaml;
-//	           see expandCertificates for the {…} placeholders
+//	           see expandPlaceholders for the {…} placeholders
 //	requests   one request per line, with its expected outcome
 //	apply      manifests to apply while the mesh is running
 //	delete     manifests whose objects are deleted

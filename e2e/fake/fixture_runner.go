@@ -77,7 +77,7 @@ func RunFixture(t testing.TB, path string) *Mesh {
 	for _, s := range sections {
 		switch s.name {
 		case "apply":
-			m.Istiod.Apply(expandCertificates(s.text))
+			m.Istiod.Apply(m.expandPlaceholders(s.text))
 			m.syncEnvoy()
 		case "delete":
 			m.Istiod.Delete(s.text)

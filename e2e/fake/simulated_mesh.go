@@ -93,7 +93,7 @@ func Start(t testing.TB, o Options) *Mesh {
 	m.ca, err = testmesh.NewCA()
 	testutil.NoError(t, err)
 	objects := &manifestSet{}
-	for _, text := range []string{baseManifests, expandCertificates(o.Manifests)} {
+	for _, text := range []string{baseManifests, m.expandPlaceholders(o.Manifests)} {
 		_, err = objects.parse(text)
 		testutil.NoError(t, err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/top"
 	"github.com/gowaypoint/gowaypoint/internal/demo"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // runTop runs "waypoint top" with args and returns the output that it wrote to
@@ -141,8 +142,7 @@ func TestTopErrorMessages(t *testing.T) {
 	defer other.Close()
 	for _, c := range []struct{ url, interval, want string }{
 		{other.URL, "1s", "check that --admin points to a gowaypoint admin port"},
-		{"http://127.0.0.1:1", "1s", "cannot reach the waypoint's " +
-			"admin port"},
+		{"http://" + testutil.ClosedAddress(t), "1s", "cannot reach the waypoint's admin port"},
 		{other.URL, "1ms", "invalid --interval 1ms: must be at least 100ms"},
 	} {
 		root := newRootCommand()

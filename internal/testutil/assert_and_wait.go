@@ -1,4 +1,5 @@
-// Package testutil provides assertions that the tests of all packages share.
+// Package testutil provides assertions and helpers that the tests of all
+// packages share.
 package testutil
 
 import (

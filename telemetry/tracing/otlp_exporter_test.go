@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"syscall"
 	"testing"
 	"time"
 
@@ -114,8 +115,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 			p := NewProvider(testOptions(func(string) (Dialer, error) {
 				return func(ctx context.Context) (net.Conn, error) {
 					if dials++; dials < 3 {
-						addr := "127.0.0.1:1" // nothing listens on this port
-						return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+						return nil, syscall.ECONNREFUSED
 					}
 					return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 				}, nil
@@ -221,7 +221,7 @@ func TestResourceDetectors(t *testing.T) {
 // limits the number of new traces even though istiod configures 100% sampling.
 // Traces that a caller started are not limited.
 func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	sampler := `{"name":"envoy.tracers.opentelemetry.samplers.dynatrace","typed_config":{"@type":"type.googleapis.com/envoy.extensions.tracers.opentelemetry.samplers.v3.DynatraceSamplerConfig","tenant":"a","root_spans_per_minute":100}}`
 	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":`+sampler))

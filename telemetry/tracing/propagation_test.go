@@ -203,7 +203,7 @@ func TestB3FallsBackToW3C(t *testing.T) {
 // TestB3HeaderFormIsPreserved verifies that B3 context is injected in the form
 // that the caller used, and never in both forms.
 func TestB3HeaderFormIsPreserved(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	tr := newTracer(t, p, zipkinTracingJSON(""))
 	for _, c := range []struct {
@@ -237,7 +237,7 @@ func TestB3HeaderFormIsPreserved(t *testing.T) {
 // TestTraceIDOptions covers shared spans, 64-bit trace IDs, timestamped trace
 // IDs and no_context_propagation.
 func TestTraceIDOptions(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	config := func(from, to string) string {
 		return regexp.MustCompile(regexp.QuoteMeta(from)).ReplaceAllString(zipkinTracingJSON(""), to)
@@ -281,7 +281,7 @@ func TestTraceIDOptions(t *testing.T) {
 // sampling on or off for a mirrored request without affecting the original
 // span.
 func TestSampleOverridesDecisionForMirror(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	for name, tr := range map[string]*Tracer{
 		"traceparent":  newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)),

@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -48,6 +49,14 @@ func collectorDialerTo(addr string) func(string) (Dialer, error) {
 		}
 		return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) }, nil
 	}
+}
+
+// unreachableCollectorDialer returns a dialer whose connections are refused.
+func unreachableCollectorDialer(cluster string) (Dialer, error) {
+	if _, err := collectorDialerTo("")(cluster); err != nil {
+		return nil, err
+	}
+	return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
 }
 
 func testOptions(dial func(string) (Dialer, error)) Options {
@@ -520,7 +529,7 @@ func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 // TestUnsupportedConfigIsRejectedOrReported verifies that each unsupported
 // setting is named in an error or a report.
 func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	for _, c := range []struct{ config, want string }{
 		{

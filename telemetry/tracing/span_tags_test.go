@@ -11,7 +11,7 @@ import (
 // in the trailers takes precedence, and codes that Envoy attributes to the
 // server mark the span as an error.
 func TestGRPCStatusTags(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	tr := newTracer(t, p, zipkinTracingJSON(""))
 	for _, c := range []struct {
@@ -49,7 +49,7 @@ func TestGRPCStatusTags(t *testing.T) {
 // whose client disconnected before the response gets the "error" tag but not
 // the error status.
 func TestClientDisconnectIsNotServerFailure(t *testing.T) {
-	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	r := sampleTelemetryRecord()
 	r.ResponseCode = 0

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -314,12 +315,13 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 }
 
 func TestConnectErrorNamesFailedHop(t *testing.T) {
+	addr := testutil.ClosedAddress(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: []*compiled.Endpoint{newTestEndpoint("127.0.0.1:1", 1, 0, 0)},
+		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
 	})
 	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
-	if !errors.As(err, &ce) || ce.FailedStep != "dial 127.0.0.1:1" {
+	if !errors.As(err, &ce) || ce.FailedStep != "dial "+addr {
 		t.Errorf("%v", err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"istio.io/istio/pkg/workloadapi"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
@@ -107,8 +108,8 @@ func TestConnectErrorStatuses(t *testing.T) {
 	_, _, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
 	p := newTestPool(t, m.issue(clientSPIFFEID), "", hbone)
 	for authority, want := range map[string]hbonepeer.StatusError{
-		"127.0.0.2:80": 400, // not this workload
-		"127.0.0.1:1":  503, // no listener on this port
+		"127.0.0.2:80":            400, // not this workload
+		testutil.ClosedAddress(t): 503, // no listener on this port
 	} {
 		_, err := p.Connect(context.Background(), authority)
 		var got hbonepeer.StatusError

@@ -23,6 +23,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -69,10 +70,10 @@ var shadowRBACFilter = jsonObject{"name": "envoy.filters.http.rbac", "typed_conf
 
 // configureCases adds the clusters of the authorization services to r, and a
 // filter and a virtual host for each case.
-func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
+func configureCases(t *testing.T, r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
-		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
+		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
 	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
@@ -228,7 +229,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }()                  // returns when Stop is called
 			go func() { _ = http.Serve(l2, services[s.Name]) }() // returns when the listener closes
-			configureCases(r, l.Addr().String(), l2.Addr().String(), f.Cases)
+			configureCases(t, r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
 	var outcomes [2][2][]sidebyside.RequestOutcome // indexed by side and HTTP version

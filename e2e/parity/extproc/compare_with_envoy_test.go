@@ -19,6 +19,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -51,9 +52,9 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // configureCases adds the ext_proc server's cluster to r, and a filter and a
 // virtual host for each case.
-func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
+func configureCases(t *testing.T, r *testmesh.Resources, address string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
-		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
+		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
 	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
@@ -122,7 +123,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			l := s.Listen()
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }() // returns when Stop is called
-			configureCases(r, l.Addr().String(), cases)
+			configureCases(t, r, l.Addr().String(), cases)
 		},
 	})
 	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -58,9 +59,9 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // configureCases adds the JWKS server's cluster and an access log to r, and a
 // filter and a virtual host for each case.
-func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
+func configureCases(t *testing.T, r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
-		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
+		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
 	hcm := sidebyside.ServiceConnectionManager(r)
 	hcm["access_log"] = []any{jsonObject{"name": "log", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
@@ -223,7 +224,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			}
 			l := s.Listen()
 			go func() { _ = http.Serve(l, servers[s.Name]) }() // returns when the listener closes
-			configureCases(r, l.Addr().String(), logOf(s), f.Cases)
+			configureCases(t, r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})
 	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -35,9 +36,9 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 
 // configureCases adds a Lua filter to r, and a virtual host with the case's
 // script for each case.
-func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
+func configureCases(t *testing.T, r *testmesh.Resources, service string, cases []scriptCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
-		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
+		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
 	hcm := sidebyside.ServiceConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
@@ -118,7 +119,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			l := s.Listen()
 			// Returns when the listener closes.
 			go func() { _ = http.Serve(l, http.HandlerFunc(serveScriptHTTPCall)) }()
-			configureCases(r, l.Addr().String(), cases)
+			configureCases(t, r, l.Addr().String(), cases)
 		},
 	})
 	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -146,8 +147,8 @@ func newFixture(t *testing.T) *rateLimitFixture {
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{
 		"outbound|8081||limits.shop": to("outbound|8081||limits.shop", l.Addr().String(), compiled.UpstreamHTTP2),
 		"http1":                      to("http1", l.Addr().String(), compiled.UpstreamHTTP1),
-		"closed":                     to("closed", "127.0.0.1:1", compiled.UpstreamHTTP2),
-		"shop":                       to("shop", "127.0.0.1:1", compiled.UpstreamHTTP1),
+		"closed":                     to("closed", testutil.ClosedAddress(t), compiled.UpstreamHTTP2),
+		"shop":                       to("shop", testutil.ClosedAddress(t), compiled.UpstreamHTTP1),
 	}})
 	w.compiler = HTTP(deps.Deps{
 		Stats: w.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
