@@ -31,6 +31,7 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 		t.Fatal("WAYPOINT_BINARY names no waypoint to be looked at: make e2e does")
 	}
 	cmd := exec.Command(binary, append([]string{"demo", "--listen", "127.0.0.1:0"}, flags...)...)
+	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // the demo keeps its log file
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

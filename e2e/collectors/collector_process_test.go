@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -57,7 +58,9 @@ func TestMain(m *testing.M) {
 		}
 		select {} // block until killed
 	}
-	os.Exit(m.Run())
+	code := m.Run()
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
+	os.Exit(code)
 }
 
 func runCollector(protocol, address, behavior string) error {

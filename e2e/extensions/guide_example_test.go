@@ -53,6 +53,7 @@ func TestGuideExampleRunsInDemo(t *testing.T) {
 	demo := exec.Command(filepath.Join(dir, "reader"), "demo", "-f", "plugin.yaml", "--listen",
 		"127.0.0.1:0") // the binary built above
 	demo.Dir = dir
+	demo.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // the demo keeps its log file
 	out, err := demo.StdoutPipe()
 	testutil.NoError(t, err)
 	testutil.NoError(t, demo.Start())

@@ -24,7 +24,6 @@ func TestMain(m *testing.M) {
 	}
 	code := m.Run()
 	_ = os.Remove(AccessLogPath()) // the file may not exist
-	_ = os.Remove(appCAFile())     // best-effort cleanup
 	os.Exit(code)
 }
 

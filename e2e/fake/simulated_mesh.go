@@ -46,6 +46,8 @@ type Mesh struct {
 	ca        *testmesh.CA
 	hboneAddr atomic.Pointer[string] // address of the proxy's HBONE port
 
+	appCAFile, appKeyFile string // see expandPlaceholders
+
 	mu sync.Mutex
 	// loopbackByVirtualAddr maps virtual addresses, such as "10.244.0.2:15008",
 	// to loopback addresses.

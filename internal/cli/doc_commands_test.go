@@ -115,6 +115,7 @@ func commandsInPage(text string) (lines []string) {
 // that the demo prints.
 func startDemo(t *testing.T, args []string) string {
 	t.Helper()
+	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &syncBuffer{}
 	root := newRootCommand()
