@@ -164,7 +164,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 	}
 	select {
 	case <-left:
-	case <-time.After(5 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("the backend does not learn that the client left")
 	}
 }

@@ -493,7 +493,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 		if !errors.As(err, &reset) {
 			t.Errorf("the session ended with %v", err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("the session goes on although nobody may have it")
 	}
 }

@@ -2,6 +2,7 @@ package waypoint_test
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -21,11 +22,12 @@ import (
 // body. The client must see that the response is broken.
 func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
+	responseBegan := make(chan struct{})
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReaderSize(c, 100)); err == nil {
 			time.Sleep(300 * time.Millisecond) // let the upload stall
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
-			time.Sleep(100 * time.Millisecond)
+			<-responseBegan
 			fmt.Fprint(c, "nonsense\r\n")
 		}
 		<-t.Context().Done()
@@ -43,10 +45,17 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 		}
 	}()
 	ended := make(chan error, 1)
-	go func() { _, err := io.Copy(io.Discard, conn); ended <- err }()
+	go func() {
+		_, err := conn.Read(make([]byte, 1))
+		close(responseBegan)
+		if err == nil {
+			_, err = io.Copy(io.Discard, conn)
+		}
+		ended <- err
+	}()
 	select {
 	case err := <-ended:
-		if err == nil {
+		if err == nil || errors.Is(err, io.EOF) {
 			t.Error("a broken answer passes for a whole one")
 		}
 	case <-time.After(10 * time.Second):

@@ -218,22 +218,31 @@ func TestMalformedRequests(t *testing.T) {
 	}
 }
 
-// TestMalformedBody verifies that a framing error in the middle of a request
-// body gets status 400, even though the request has already been forwarded.
-func TestMalformedBody(t *testing.T) {
-	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP,
-		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			_, _ = io.Copy(io.Discard, r.Body)
-		})))
+// startChunkedUpload starts the waypoint and a pod, and sends the first chunk of
+// a request body. It returns the tunnel once the pod has received the request.
+func (m *testMesh) startChunkedUpload(t *testing.T) net.Conn {
+	t.Helper()
+	var forwarded atomic.Bool
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		forwarded.Store(true)
+		_, _ = io.Copy(io.Discard, r.Body)
+	})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
 	testutil.NoError(t, err)
-	time.Sleep(50 * time.Millisecond) // let the proxy forward the request
-	_, err = io.WriteString(conn, "zz\r\n")
+	testutil.WaitFor(t, "the request to reach the pod", forwarded.Load)
+	return conn
+}
+
+// TestMalformedBody verifies that a framing error in the middle of a request
+// body gets status 400, even though the request has already been forwarded.
+func TestMalformedBody(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters)
+	conn := m.startChunkedUpload(t)
+	_, err := io.WriteString(conn, "zz\r\n")
 	testutil.NoError(t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	testutil.NoError(t, err)
@@ -248,17 +257,7 @@ func TestMalformedBody(t *testing.T) {
 // the endpoint is not blamed.
 func TestTruncatedRequestBody(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP,
-		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			_, _ = io.Copy(io.Discard, r.Body)
-		})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
-	testutil.NoError(t, err)
-	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
-	testutil.NoError(t, err)
-	time.Sleep(50 * time.Millisecond) // let the proxy forward the request
+	conn := m.startChunkedUpload(t)
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); len(b) > 0 {
 		t.Errorf("it gets %q", b)
@@ -382,7 +381,7 @@ func TestClientResetCancelsUpstream(t *testing.T) {
 	conn.(interface{ Reset(message.ResetCode) }).Reset(message.Cancel)
 	select {
 	case <-ended:
-	case <-time.After(5 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("the backend goes on working for nobody")
 	}
 }

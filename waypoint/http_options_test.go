@@ -297,7 +297,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 		if got != "helloworld:5000-shadow one two three <nil>" {
 			t.Errorf("the copy is %q", got)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Fatal("nothing is copied")
 	}
 	resp, err = c.Post("http://helloworld:5000/hello/stuck", "", io.LimitReader(bytePatternReader{}, 16<<20))

@@ -84,7 +84,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 		conn, err := c.openTunnel(grpcServiceAddr)
 		testutil.NoError(t, err)
 		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-		_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
+		_ = conn.SetReadDeadline(time.Now().Add(testutil.WaitLimit))
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		testutil.NoError(t, err)
 		defer func() { _ = resp.Body.Close() }()
@@ -96,7 +96,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 
 func wantErrorOrReset(t *testing.T, s *h2.Stream) {
 	t.Helper()
-	timer := time.AfterFunc(3*time.Second, func() { s.Reset(message.Cancel) })
+	timer := time.AfterFunc(testutil.WaitLimit, func() { s.Reset(message.Cancel) })
 	defer timer.Stop()
 	var h message.Head
 	_, err := s.ReadHead(&h)
@@ -123,7 +123,7 @@ func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	conn, err := m.newHBONEClient("sleep").openTunnel(protocolSniffingServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "\r\nPOST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
-	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(testutil.WaitLimit))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()

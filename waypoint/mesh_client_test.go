@@ -54,7 +54,7 @@ func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.WaitLimit)
 	defer cancel()
 	conn, err := hbone.Connect(ctx, s, authority, nil, false)
 	if err != nil {

@@ -82,14 +82,11 @@ func TestMissingCertificateIsReported(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	done := make(chan struct{})
-	m.beforeCertIssuedHook = func() { <-done }
-	go func() {
-		defer close(done)
-		for !strings.Contains(log.String(), "no workload certificate has been issued") {
-			time.Sleep(10 * time.Millisecond)
-		}
-	}()
+	m.beforeCertIssuedHook = func() {
+		testutil.WaitFor(t, "the problem to be logged", func() bool {
+			return strings.Contains(log.String(), "no workload certificate has been issued")
+		})
+	}
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	testutil.Eventually(t, "over", func() error {
 		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -21,6 +23,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -46,9 +49,13 @@ func newControlPlane() *controlPlane {
 
 // serve starts the control plane on addr. The results are those of [serveADS].
 func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string, opts ...grpc.ServerOption) (string, func()) {
+	return serveADS(t, p, addr, cp.newADSServer(t), opts...)
+}
+
+func (cp *controlPlane) newADSServer(t *testing.T) serverv3.Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
-	ads := serverv3.NewServer(ctx, cp.cache, serverv3.CallbackFuncs{
+	return serverv3.NewServer(ctx, cp.cache, serverv3.CallbackFuncs{
 		DeltaStreamOpenFunc: func(ctx context.Context, _ int64, _ string) error {
 			cp.mu.Lock()
 			defer cp.mu.Unlock()
@@ -71,7 +78,6 @@ func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string, opts ...grp
 			return nil
 		},
 	})
-	return serveADS(t, p, addr, ads, opts...)
 }
 
 // setSnapshot publishes the given clusters, a ClusterLoadAssignment for each of
@@ -222,23 +228,30 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 // age, with 200 ms instead of 30 minutes. Reconnecting must neither reapply
 // resources nor be logged as a failure.
 func TestRecycledConnectionIsNotAFailure(t *testing.T) {
-	p, cp := newTestPKI(), newControlPlane()
-	addr, _ := cp.serve(t, p, "127.0.0.1:0", grpc.KeepaliveParams(keepalive.ServerParameters{
-		MaxConnectionAge: 200 * time.Millisecond, MaxConnectionAgeGrace: 50 * time.Millisecond,
-	}))
-	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a")}, newListener("l1"))
-	c, h, lines := startClient(t, p, addr, withToken(validTokenSource()))
-	testutil.WaitFor(t, "three streams", func() bool { return c.Status().Streams >= 3 && c.Status().Connected })
-	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
-	testutil.WaitFor(t, "a change on a later stream", func() bool {
-		return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b"
+	synctest.Test(t, func(t *testing.T) {
+		p, cp := newTestPKI(), newControlPlane()
+		l := bufconn.Listen(1 << 16)
+		serveADSOn(t, p, l, cp.newADSServer(t), grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionAge: 200 * time.Millisecond, MaxConnectionAgeGrace: 50 * time.Millisecond,
+		}))
+		cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a")}, newListener("l1"))
+		c, h, lines := startClient(t, p, "192.0.2.1:15012", func(cfg *Config) {
+			withToken(validTokenSource())(cfg)
+			dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
+			cfg.extraDialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
+		})
+		testutil.WaitFor(t, "three streams", func() bool { return c.Status().Streams >= 3 && c.Status().Connected })
+		cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
+		testutil.WaitFor(t, "a change on a later stream", func() bool {
+			return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b"
+		})
+		if n := strings.Count(h.updateLog(), "+a"); n != 2 { // once as a cluster, once as endpoints
+			t.Errorf("a was applied %d times:\n%s", n, h.updateLog())
+		}
+		if n := lines.count("failed to get configuration"); n != 0 {
+			t.Errorf("recycling was reported as a failure, %d times", n)
+		}
 	})
-	if n := strings.Count(h.updateLog(), "+a"); n != 2 { // once as a cluster, once as endpoints
-		t.Errorf("a was applied %d times:\n%s", n, h.updateLog())
-	}
-	if n := lines.count("failed to get configuration"); n != 0 {
-		t.Errorf("recycling was reported as a failure, %d times", n)
-	}
 }
 
 // TestTokenAndRootsAreReloaded verifies that the client connects once an

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
@@ -61,10 +62,14 @@ func serveADS(
 	t *testing.T, p *testPKI, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption,
 ) (string, func()) {
 	t.Helper()
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	return serveADSOn(t, p, testutil.Must(net.Listen("tcp", addr)), ads, opts...)
+}
+
+// serveADSOn is like [serveADS], but accepts connections from l.
+func serveADSOn(
+	t *testing.T, p *testPKI, l net.Listener, ads discoveryv3.AggregatedDiscoveryServiceServer,
+	opts ...grpc.ServerOption,
+) (string, func()) {
 	server := grpc.NewServer(append(opts, grpc.Creds(credentials.NewServerTLSFromCert(&p.serverCert)))...)
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, ads)
 	served := make(chan struct{})
@@ -201,7 +206,7 @@ func startClient(
 			if !errors.Is(err, context.Canceled) {
 				t.Errorf("Run returned %v", err)
 			}
-		case <-time.After(5 * time.Second):
+		case <-time.After(testutil.WaitLimit):
 			t.Error("Run did not return")
 		}
 	})

@@ -5,21 +5,25 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDemoOnce runs the complete demo scenario in this process, over real
 // sockets.
 func TestDemoOnce(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer
@@ -94,17 +98,18 @@ func (o *syncBuffer) String() string {
 
 func (o *syncBuffer) waitFor(t *testing.T, text string) {
 	t.Helper()
-	for end := time.Now().Add(15 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if strings.Contains(o.String(), text) {
-			return
+	testutil.Eventually(t, strconv.Quote(text), func() error {
+		if printed := o.String(); !strings.Contains(printed, text) {
+			return fmt.Errorf("the output is:\n%s", printed)
 		}
-	}
-	t.Fatalf("never printed %q:\n%s", text, o.String())
+		return nil
+	})
 }
 
 // TestDemoReload verifies that the demo loads manifests from a directory,
 // reloads them when they change, and keeps running if they are invalid.
 func TestDemoReload(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	dir := t.TempDir()
 	for _, name := range []string{"mesh.yaml", "policy.yaml"} {
 		b, err := os.ReadFile(filepath.Join("../demo/default", name))

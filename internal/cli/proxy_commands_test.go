@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
@@ -57,7 +58,7 @@ func TestWaitUntilReady(t *testing.T) {
 		}
 	}))
 	defer s.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.WaitLimit)
 	defer cancel()
 	if err := waitUntilReady(ctx, s.Client(), s.URL, time.Millisecond); err != nil {
 		t.Error(err)

@@ -36,6 +36,7 @@ func runTop(ctx context.Context, t *testing.T, out *syncBuffer, args ...string) 
 // TestTopShowsLiveTraffic verifies the output of "waypoint top" for a real
 // waypoint that runs in this process and whose policy allows only GET requests.
 func TestTopShowsLiveTraffic(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithCancel(context.Background())
 	out := &syncBuffer{}
 	done := make(chan error, 1)
@@ -94,7 +95,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	}
 
 	// Without --once, the command keeps printing until it is interrupted.
-	live, end := context.WithTimeout(ctx, 15*time.Second)
+	live, end := context.WithTimeout(ctx, testutil.WaitLimit)
 	defer end()
 	tables := &syncBuffer{}
 	go func() {

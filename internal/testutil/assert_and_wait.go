@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// waitLimit is the timeout of [Eventually] and [WaitFor]. It is long enough for
-// a machine whose CPUs are overloaded. Only a failing test waits that long.
-const waitLimit = 30 * time.Second
+// WaitLimit is the timeout of [Eventually] and [WaitFor], and of any other wait
+// for an event that must occur. It is long enough for a machine whose CPUs are
+// overloaded. Only a failing test waits that long.
+const WaitLimit = 30 * time.Second
 
 // NoError stops the test if err is not nil.
 func NoError(t testing.TB, err error) {
@@ -33,14 +34,14 @@ func Must[T any](v T, err error) T {
 // awaited condition.
 func Eventually(t testing.TB, event string, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(waitLimit)
+	deadline := time.Now().Add(WaitLimit)
 	for delay := time.Millisecond; ; delay = min(2*delay, 10*time.Millisecond) {
 		err := check()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out after %v waiting for %s: %v", waitLimit, event, err)
+			t.Fatalf("timed out after %v waiting for %s: %v", WaitLimit, event, err)
 		}
 		time.Sleep(delay)
 	}

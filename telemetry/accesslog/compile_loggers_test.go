@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -18,6 +19,7 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stream/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
@@ -259,7 +261,7 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 		all = append(all, logs)
 	}
 	all[0].Log(&telemetry.Record{ResponseCode: 200, Path: "/1"})
-	waitFor(t, func() bool { b, _ := os.ReadFile(path); return string(b) == "200 /1 -\n" })
+	testutil.WaitFor(t, "the first line", func() bool { b, _ := os.ReadFile(path); return string(b) == "200 /1 -\n" })
 	gone := filepath.Join(t.TempDir(), "directory")
 	if err := errors.Join(os.Rename(path, path+".1"), os.Mkdir(gone, 0o700)); err != nil {
 		t.Fatal(err)
@@ -288,22 +290,30 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 	}
 }
 
-func waitFor(t *testing.T, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out")
-		}
-	}
-}
-
 // TestStalledReaderDoesNotBlock verifies that Log returns promptly when the
 // output pipe is full, and that the dropped lines are counted.
 func TestStalledReaderDoesNotBlock(t *testing.T) {
-	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	t.Run("system pipe", func(t *testing.T) {
+		r, w, err := os.Pipe()
+		testutil.NoError(t, err)
+		defer func() { _ = r.Close() }()
+		logToStalledPipe(t, r, w)
+	})
+	t.Run("simulated time", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			r, w := io.Pipe()
+			if took := logToStalledPipe(t, r, w); took != 0 {
+				t.Errorf("Log waited for %v", took)
+			}
+		})
+	})
+}
+
+// logToStalledPipe logs more lines to w than fit into the buffer, and only then
+// reads r. It verifies that every line is either written or counted as dropped,
+// and returns how long the calls to Log took.
+func logToStalledPipe(t *testing.T, r io.Reader, w io.WriteCloser) time.Duration {
+	t.Helper()
 	files := NewFiles(FileOptions{Stdout: w, Buffer: 128 << 10, FlushInterval: 5 * time.Millisecond})
 	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))},
 		Outputs{Files: files}, format.Options{})
@@ -313,9 +323,7 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 	for range lines {
 		logs.Log(&rec)
 	}
-	if d := time.Since(begin); d > 2*time.Second {
-		t.Errorf("%d lines took %v", lines, d)
-	}
+	took := time.Since(begin)
 	if files.Dropped() == 0 {
 		t.Error("nothing is counted as dropped")
 	}
@@ -329,6 +337,7 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 	if got := <-read; uint64(got)+files.Dropped() != lines {
 		t.Errorf("%d lines written and %d dropped of %d", got, files.Dropped(), lines)
 	}
+	return took
 }
 
 func TestLogDoesNotAllocate(t *testing.T) {

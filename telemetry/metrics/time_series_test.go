@@ -9,6 +9,7 @@ import (
 
 	"istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -138,7 +139,7 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 	runtime.GC()
 	select {
 	case <-freed:
-	case <-time.After(5 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("it is still there")
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, "} 8\n") {

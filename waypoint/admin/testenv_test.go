@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math/big"
@@ -41,6 +42,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	// Registers the filter types, as in the binary.
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
 	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
@@ -306,11 +308,12 @@ func (w *testEnv) storeTestCertificates() {
 
 func (w *testEnv) waitUntil(desc string, ok func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(10 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("%s: does not happen; log:\n%s", desc, w.log)
+	testutil.Eventually(w.t, desc, func() error {
+		if !ok() {
+			return fmt.Errorf("the log is:\n%s", w.log)
 		}
-	}
+		return nil
+	})
 }
 
 // A testResponse is an HTTP response whose body has been read.

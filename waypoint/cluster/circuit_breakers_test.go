@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -200,9 +201,7 @@ func TestMaxPendingRequests(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	waiting := make(chan error)
 	go func() { _, err := h.AcquireStream(ctx, message.HTTP11, nil); waiting <- err }()
-	for c.Stats.PendingRequestsActive.Load() == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	testutil.WaitFor(t, "a pending request", func() bool { return c.Stats.PendingRequestsActive.Load() > 0 })
 	if _, err := h.AcquireStream(context.Background(), message.HTTP11,
 		nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
 		c.Stats.RequestOverflows.Load() != 1 {
@@ -269,7 +268,7 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-			case <-time.After(5 * time.Second):
+			case <-time.After(testutil.WaitLimit):
 				t.Fatal("requests wait for a connection that takes none")
 			}
 			if n := c.Stats.ConnectionsTotal.Load(); n != requests/2 {

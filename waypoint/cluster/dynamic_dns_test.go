@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -136,37 +137,39 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 // failure for the refresh rate, and that known addresses are kept when a later
 // lookup fails.
 func TestDNSCacheEntriesExpire(t *testing.T) {
-	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
-	z.ttl = 20 * time.Millisecond
-	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Refresh = 20 * time.Millisecond })
-	dial := func(name string) string {
-		time.Sleep(40 * time.Millisecond)
-		h, err := c.PickHost(&PickContext{DynamicDNSHost: name})
-		if err != nil {
-			return "nowhere"
+	synctest.Test(t, func(t *testing.T) {
+		z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+		z.ttl = 20 * time.Millisecond
+		c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Refresh = 20 * time.Millisecond })
+		dial := func(name string) string {
+			time.Sleep(40 * time.Millisecond)
+			h, err := c.PickHost(&PickContext{DynamicDNSHost: name})
+			if err != nil {
+				return "nowhere"
+			}
+			return h.Endpoint().Hops[0].Dial
 		}
-		return h.Endpoint().Hops[0].Dial
-	}
-	if got := dial("a.example.com"); got != "198.51.100.1:80" {
-		t.Error(got)
-	}
-	z.setAddrs("a.example.com", "198.51.100.9")
-	if got := dial("a.example.com"); got != "198.51.100.9:80" {
-		t.Errorf("after its TTL: %s", got)
-	}
-	z.mu.Lock()
-	delete(z.addrsByName, "a.example.com")
-	z.mu.Unlock()
-	if got := dial("a.example.com"); got != "198.51.100.9:80" {
-		t.Errorf("when the server fails: %s", got)
-	}
-	if got := dial("b.example.com"); got != "nowhere" {
-		t.Error(got)
-	}
-	z.setAddrs("b.example.com", "198.51.100.5")
-	if got := dial("b.example.com"); got != "198.51.100.5:80" {
-		t.Errorf("a name that has come: %s", got)
-	}
+		if got := dial("a.example.com"); got != "198.51.100.1:80" {
+			t.Error(got)
+		}
+		z.setAddrs("a.example.com", "198.51.100.9")
+		if got := dial("a.example.com"); got != "198.51.100.9:80" {
+			t.Errorf("after its TTL: %s", got)
+		}
+		z.mu.Lock()
+		delete(z.addrsByName, "a.example.com")
+		z.mu.Unlock()
+		if got := dial("a.example.com"); got != "198.51.100.9:80" {
+			t.Errorf("when the server fails: %s", got)
+		}
+		if got := dial("b.example.com"); got != "nowhere" {
+			t.Error(got)
+		}
+		z.setAddrs("b.example.com", "198.51.100.5")
+		if got := dial("b.example.com"); got != "198.51.100.5:80" {
+			t.Errorf("a name that has come: %s", got)
+		}
+	})
 }
 
 // TestBogusNamesDoNotLockOutRealOnes verifies that the cache stays within
@@ -199,36 +202,33 @@ func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
 // TestPendingLookupsAreSharedAndLimited verifies that requests for one name
 // share a lookup, and that the circuit breaker limits how many may wait.
 func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
-	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
-	z.unblockLookups = make(chan struct{})
-	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Timeout = time.Minute })
-	done := make(chan error, 2)
-	for range 2 {
-		go func() {
-			_, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
-			done <- err
-		}()
-	}
-	n := c.snapshot.Load().dnsCache
-	for waiting := 0; waiting < 2; time.Sleep(time.Millisecond) {
-		n.mu.Lock()
-		waiting = n.pendingRequests
-		n.mu.Unlock()
-	}
-	var ne *DNSNameError
-	if _, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); !errors.As(err, &ne) ||
-		!ne.IsDNSCacheOverflow {
-		t.Errorf("the third one: %v", err)
-	}
-	close(z.unblockLookups)
-	for range 2 {
-		if err := <-done; err != nil {
-			t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+		z.unblockLookups = make(chan struct{})
+		c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Timeout = time.Minute })
+		done := make(chan error, 2)
+		for range 2 {
+			go func() {
+				_, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
+				done <- err
+			}()
 		}
-	}
-	if z.lookupCount("a.example.com") != 1 {
-		t.Errorf("%d look-ups", z.lookupCount("a.example.com"))
-	}
+		synctest.Wait() // both requests now wait for the lookup
+		var ne *DNSNameError
+		if _, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); !errors.As(err, &ne) ||
+			!ne.IsDNSCacheOverflow {
+			t.Errorf("the third one: %v", err)
+		}
+		close(z.unblockLookups)
+		for range 2 {
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+		}
+		if z.lookupCount("a.example.com") != 1 {
+			t.Errorf("%d look-ups", z.lookupCount("a.example.com"))
+		}
+	})
 }
 
 // A recordingDialer records the addresses that would have been dialed. Only its

@@ -4,8 +4,8 @@ import (
 	"context"
 	"io"
 	"testing"
-	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -32,9 +32,5 @@ func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
 			s.Reset(message.Cancel)
 		}
 	}
-	for end := time.Now().Add(30 * time.Second); p.NumConns() > 0; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%d dead connections are in the pool", p.NumConns())
-		}
-	}
+	testutil.WaitFor(t, "the closed connections to leave the pool", func() bool { return p.NumConns() == 0 })
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -400,12 +401,7 @@ func TestIdleConnectionReusable(t *testing.T) {
 			}
 		}
 		spoil(peer)
-		for i := 0; c.Reusable(); i++ {
-			if i == 1000 {
-				t.Fatal(name, "and it is still used")
-			}
-			time.Sleep(time.Millisecond)
-		}
+		testutil.WaitFor(t, name+": the connection to become unusable", func() bool { return !c.Reusable() })
 	}
 	c := NewClientConn(struct{ message.Conn }{&memConn{unreadInput: []byte("HTTP/1.1 204 No Content\r\n\r\n")}},
 		Options{})

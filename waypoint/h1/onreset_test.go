@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -34,7 +35,7 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	close(release)
 	select {
 	case <-returned:
-	case <-time.After(5 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("OnReset(nil) does not return")
 	}
 }

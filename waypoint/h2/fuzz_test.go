@@ -2,6 +2,7 @@ package h2
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"log/slog"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -104,18 +106,16 @@ func FuzzServer(f *testing.F) {
 			stats[i] = c.Stats()
 			// A handler is counted as finished before its unread data is
 			// released (see Conn.runHandler), so poll.
-			for end := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
+			testutil.Eventually(t, "all resources to be released", func() error {
 				c.mu.Lock()
 				n := c.runningHandlerCount
 				c.mu.Unlock()
 				if n == 0 && budget.WindowGrowthBytes() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
-					break
+					return nil
 				}
-				if time.Now().After(end) {
-					t.Fatalf("left: %d handlers, and in the budget %d, %d and %d", n, budget.WindowGrowthBytes(),
-						budget.QueuedBytes(), budget.HeldBytes())
-				}
-			}
+				return fmt.Errorf("left: %d handlers, and in the budget %d, %d and %d", n, budget.WindowGrowthBytes(),
+					budget.QueuedBytes(), budget.HeldBytes())
+			})
 		}
 		for _, other := range stats[1:] {
 			if stats[0].StreamsOpened != other.StreamsOpened && stats[0].StreamsRefused == 0 &&

@@ -28,20 +28,17 @@ func TestGoAwayIsFollowedByEOF(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = l.Close() }()
-		go func() {
-			if c, err := l.Accept(); err == nil {
-				time.Sleep(20 * time.Millisecond) // let all the data arrive first
-				serve(c)
-			}
-		}()
 		c, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = c.Close() }()
+		// The data fits into the socket buffers, so all of it arrives before the
+		// server starts to read.
 		if _, err := c.Write(broken); err != nil {
 			t.Fatal(err)
 		}
+		go serve(testutil.Must(l.Accept()))
 		wantGoAwayThenEOF(t, c)
 	})
 	t.Run("tunnel", func(t *testing.T) {

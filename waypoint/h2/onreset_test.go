@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -38,7 +39,7 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 	close(release)
 	select {
 	case <-returned:
-	case <-time.After(5 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("OnReset(nil) does not return")
 	}
 }

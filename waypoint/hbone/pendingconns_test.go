@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -49,10 +50,7 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 		flood = append(flood, from("127.0.0.3"))
 		// From the eighth connection on, each one evicts another. Wait for
 		// that, so that they are accepted in order.
-		for end := time.Now().Add(5 * time.Second); int(limiter.EvictedCount.Load()) < i-6 &&
-			time.Now().Before(end); { // the count is small
-			time.Sleep(time.Millisecond)
-		}
+		testutil.WaitFor(t, "an eviction", func() bool { return int(limiter.EvictedCount.Load()) >= i-6 })
 	}
 	for i, c := range quiet {
 		if !open(c, true) {

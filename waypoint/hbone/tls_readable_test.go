@@ -4,6 +4,8 @@ import (
 	"io"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestReadableSeesBufferedTLSData verifies that Readable detects unsolicited
@@ -64,9 +66,5 @@ func TestReadableLeavesTLSUsable(t *testing.T) {
 		}
 	}
 	_ = server.Close()
-	for end := time.Now().Add(30 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the end is not noticed")
-		}
-	}
+	testutil.WaitFor(t, "Readable to report the close", conn.Readable)
 }

@@ -264,23 +264,16 @@ func TestTCPReadable(t *testing.T) {
 	if conn.Readable() {
 		t.Error("nothing came")
 	}
-	becomes := func(description string) {
-		t.Helper()
-		for end := time.Now().Add(30 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal(description + " is not noticed")
-			}
-		}
-	}
+
 	if _, err := server.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	becomes("a byte")
+	testutil.WaitFor(t, "Readable to report the byte", conn.Readable)
 	if _, err := conn.Read(make([]byte, 1)); err != nil || conn.Readable() {
 		t.Errorf("after it was read: %v", err)
 	}
 	_ = server.Close()
-	becomes("the end")
+	testutil.WaitFor(t, "Readable to report the close", conn.Readable)
 }
 
 // TestDrainLetsStreamsFinish verifies that Drain sends a GOAWAY on existing
@@ -293,11 +286,7 @@ func TestDrainLetsStreamsFinish(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.Drain(hbone.DrainOptions{})
-	for end := time.Now().Add(30 * time.Second); c.CanOpen(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("no GOAWAY")
-		}
-	}
+	testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpen() })
 	if _, err := conn.Write([]byte("still here")); err != nil {
 		t.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"hash"
 	"io"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -152,12 +154,12 @@ func TestRelayedBlocksArriveIntact(t *testing.T) {
 		})
 	}
 	all.Wait()
-	for end := time.Now().Add(5 * time.Second); budget.QueuedBytes() != 0 ||
-		budget.WindowGrowthBytes() != 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("left in the budget: %d queued, %d grown", budget.QueuedBytes(), budget.WindowGrowthBytes())
+	testutil.Eventually(t, "an empty budget", func() error {
+		if queued, grown := budget.QueuedBytes(), budget.WindowGrowthBytes(); queued != 0 || grown != 0 {
+			return fmt.Errorf("%d bytes are queued, and the windows have grown by %d", queued, grown)
 		}
-	}
+		return nil
+	})
 }
 
 // writeRandomChunks writes size random bytes to s in chunks of varying length,
@@ -191,7 +193,7 @@ func TestReadReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := 0
-	for end := time.Now().Add(5 * time.Second); got < 5 && time.Now().Before(end); {
+	for end := time.Now().Add(testutil.WaitLimit); got < 5 && time.Now().Before(end); {
 		n, err := client.ReadNonBlocking(buf[got:])
 		if err != nil && !errors.Is(err, h2.ErrWouldBlock) {
 			t.Fatal(err)
@@ -208,7 +210,7 @@ func TestReadReady(t *testing.T) {
 		t.Fatalf("%q, %v", buf[:5], err)
 	}
 	_ = server.Close()
-	for end := time.Now().Add(5 * time.Second); ; {
+	for end := time.Now().Add(testutil.WaitLimit); ; {
 		_, err := client.ReadNonBlocking(buf)
 		if errors.Is(err, io.EOF) {
 			break

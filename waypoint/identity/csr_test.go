@@ -237,25 +237,24 @@ func TestCSRAndRotation(t *testing.T) {
 }
 
 func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
-	t.Parallel()
-	ca, cfg := startCA(t)
-	ca.nextErrors = []error{status.Error(codes.Unavailable, "starting"), status.Error(codes.Internal, "again")}
-	var seen []error
-	var mu sync.Mutex
-	cfg.CSR.OnRequestDone = func(_ time.Duration, err error) { mu.Lock(); seen = append(seen, err); mu.Unlock() }
-	start := time.Now()
-	store := runSource(t, cfg)
-	testutil.WaitFor(t, "certificate after two retriable errors", func() bool {
-		return store.Ready(WorkloadCertSecretName)
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		s.ca.withLock(func() {
+			s.ca.nextErrors = []error{
+				status.Error(codes.Unavailable, "starting"), status.Error(codes.Internal, "again"),
+			}
+		})
+		start := time.Now()
+		store := runSourceUntilTestEnds(t, s.source, s.store)
+		testutil.WaitFor(t, "certificate after two retriable errors", func() bool {
+			return store.Ready(WorkloadCertSecretName)
+		})
+		if d := time.Since(start); d < 250*time.Millisecond || d > 500*time.Millisecond {
+			t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
+		}
+		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].code == codes.OK || seen[2].code != codes.OK {
+			t.Errorf("observed %v", seen)
+		}
 	})
-	if d := time.Since(start); d < 250*time.Millisecond || d > 8*time.Second {
-		t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	if len(seen) != 3 || seen[0] == nil || seen[2] != nil {
-		t.Errorf("observed %v", seen)
-	}
 }
 
 func TestFailedRenewalKeepsCertificate(t *testing.T) {
@@ -354,7 +353,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 	impostor := newTestCA(t, "impostor", nil)
 	writeFile(t, impostor.pem, cfg.RootDir, istiodRootFile)
 	src := testutil.Must(newCSRSource(withDiscardLogger(cfg)))
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.WaitLimit)
 	defer cancel()
 	_, err := src.renew(ctx, store)
 	wantError(t, err, "certificate signed by unknown authority")
@@ -367,7 +366,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 	wantError(t, err, "")
 
 	src.ServerName = "other.svc"
-	ctx2, cancel2 := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx2, cancel2 := context.WithTimeout(t.Context(), testutil.WaitLimit)
 	defer cancel2()
 	_, err = src.renew(ctx2, store)
 	wantError(t, err, "istiod.istio-system.svc, not other.svc")

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -151,15 +152,14 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 			t.Parallel()
 			m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &deadNodeDialer{}}, silent)
 			c := m.Get("service")
-			for end := time.Now().Add(
-				20 * time.Second); !c.Hosts()[0].IsSkippedByLB(); time.Sleep(5 * time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatal("calls still go to it")
-				}
+			testutil.WaitFor(t, "calls to avoid the endpoint", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				defer cancel()
 				_, _ = callService(ctx, m)
-				cancel()
-			}
+				// A stall of this machine can make the healthy endpoint look
+				// unresponsive too, until a probe has reached it.
+				return c.Hosts()[0].IsSkippedByLB() && !c.Hosts()[1].IsSkippedByLB()
+			})
 			for range 100 {
 				if h, err := c.PickHost(&cluster.PickContext{}); err != nil || h != c.Hosts()[1] {
 					t.Fatalf("%v, %v", h, err)

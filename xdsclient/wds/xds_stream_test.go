@@ -3,6 +3,7 @@ package wds
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -97,13 +99,12 @@ func TestTableFollowsXDSStream(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- client.Run(ctx) }()
-	deadline := time.Now().Add(10 * time.Second)
-	for client.Status().Responses < 2 || table.Len() != 1 {
-		if time.Now().After(deadline) {
-			t.Fatalf("status %+v, %d workloads", client.Status(), table.Len())
+	testutil.Eventually(t, "both responses", func() error {
+		if client.Status().Responses < 2 || table.Len() != 1 {
+			return fmt.Errorf("status %+v, %d workloads", client.Status(), table.Len())
 		}
-		time.Sleep(time.Millisecond)
-	}
+		return nil
+	})
 	if w := table.ByAddr(mustAddr("10.0.0.0")); w == nil || w.UID != wanted[0].GetName() {
 		t.Errorf("a is %v", w)
 	}

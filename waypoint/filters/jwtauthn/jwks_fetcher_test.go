@@ -1,7 +1,6 @@
 package jwtauthn
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -106,9 +106,7 @@ func TestConcurrentRequestsShareFetch(t *testing.T) {
 			}
 		})
 	}
-	for s.requestCount.Load() == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	testutil.WaitFor(t, "the fetch to start", func() bool { return s.requestCount.Load() > 0 })
 	close(*s.responseGate.Load())
 	wg.Wait()
 	pushed := w.buildFilter(t, remoteProviderJSON(""), `,"strip_failure_response":true`)
@@ -198,9 +196,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	if got := send(); got != "" {
 		t.Errorf("while keys are renewed: %q", got)
 	}
-	for r.latestJWKS.Load() == old {
-		time.Sleep(time.Millisecond)
-	}
+	testutil.WaitFor(t, "the renewed keys", func() bool { return r.latestJWKS.Load() != old })
 	if r.latestJWKS.Load().keys != old.keys {
 		t.Error("the same keys are other ones")
 	}
@@ -243,11 +239,7 @@ func TestBackgroundFetch(t *testing.T) {
 	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for s.requestCount.Load() < 3 && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
+	testutil.WaitFor(t, "three fetches", func() bool { return s.requestCount.Load() >= 3 })
 	if onlyProviderJWKSFetcher(f).latestJWKS.Load() == nil {
 		t.Error("no keys")
 	}

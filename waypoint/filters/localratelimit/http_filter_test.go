@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -259,14 +260,7 @@ func TestBucketsSurvivePush(t *testing.T) {
 
 	// The buckets of a configuration are released when it is no longer in use.
 	m := w.buildFilter(twoTokenBucket).limiterCache
-	for range 100 {
-		runtime.GC()
-		if m.Len() == 0 {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Errorf("%d places are still there", m.Len())
+	testutil.WaitFor(t, "the buckets to be released", func() bool { runtime.GC(); return m.Len() == 0 })
 }
 
 // TestIdleLimitersAreRemoved verifies that limiters with full, unused buckets

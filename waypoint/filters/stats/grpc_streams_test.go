@@ -11,6 +11,7 @@ import (
 
 	statsv1 "istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -161,26 +162,20 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	if sum != workers*calls*each {
 		t.Errorf("counted %d messages of %d", sum, workers*calls*each)
 	}
-	for f.grpcStreamTracker.timerRunning.Load() { // the timer stops by itself
-		time.Sleep(time.Millisecond)
-	}
+	testutil.WaitFor(t, "the timer to stop by itself", func() bool { return !f.grpcStreamTracker.timerRunning.Load() })
 	long := startCall(f, &filter.GRPCMessageCounts{})
 	sendChunk(t, long)
 	long.GRPCMessages.Requests.Add(1000)
 	want := fmt.Sprintf("} %d\n", sum+1000)
 	// Only the timer reports these messages.
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
+	testutil.Eventually(t, "the messages of the open stream", func() error {
 		b.Reset()
-		if err := m.WritePrometheus(&b); err != nil {
-			t.Fatal(err)
+		testutil.NoError(t, m.WritePrometheus(&b))
+		if !strings.Contains(b.String(), want) {
+			return fmt.Errorf("no %q in\n%s", want, b.String())
 		}
-		if strings.Contains(b.String(), want) {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("no %q in\n%s", want, b.String())
-		}
-	}
+		return nil
+	})
 	f.Finish(long)
 }
 

@@ -4,10 +4,10 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
@@ -58,11 +58,7 @@ func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 		if got != statusOK {
 			t.Fatalf("%s: status %d", name, got)
 		}
-		for end := time.Now().Add(time.Minute); f.plugin.calloutsInFlight.Load() > 0; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("%s: it does not end", name)
-			}
-		}
+		testutil.WaitFor(t, "the "+name+" to finish", func() bool { return f.plugin.calloutsInFlight.Load() == 0 })
 		if in = lockOnlyInstance(t, f); len(in.grpcCalls) > 0 {
 			t.Errorf("%s: it is over, and still known", name)
 		}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -288,16 +289,12 @@ func TestInvalidPluginIsRejected(t *testing.T) {
 // TestTickCallbackRuns verifies that a plugin's timer calls proxy_on_tick.
 func TestTickCallbackRuns(t *testing.T) {
 	f, _ := startPlugin(t, "tick")
-	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+	testutil.WaitFor(t, "a tick of the plugin's timer", func() bool {
 		x := filtertest.New("GET", "/", "x-do: ticks")
 		f.Request(x)
-		if v, _ := x.Request.Get("x-ticks"); v == "true" {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal("the plugin's timer does not run")
-		}
-	}
+		v, _ := x.Request.Get("x-ticks")
+		return v == "true"
+	})
 }
 
 // BenchmarkPlugin measures a Rust plugin that reads one request header and adds

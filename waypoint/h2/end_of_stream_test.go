@@ -1,0 +1,33 @@
+package h2
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// TestEndOfStreamFollowsLastByte verifies that the end of a tunnel is sent
+// without waiting for a timer or for another frame from the peer, whether or
+// not the data has filled the flow-control window.
+func TestEndOfStreamFollowsLastByte(t *testing.T) {
+	o := Options{KeepaliveInterval: 10 * time.Second, KeepaliveTimeout: 20 * time.Second}
+	withFakeClockPair(t, o, o, echoHandler, func(_, client *Conn) {
+		for _, size := range []int64{0, 1, defaultWindow, defaultWindow + 1, 3 << 20} {
+			s := openStream(t, client, connectHead(), false)
+			readHead(t, s)
+			go func() {
+				// The reader detects missing bytes.
+				_, _ = s.Write(make([]byte, size))
+				_ = s.CloseWrite(nil)
+			}()
+			_, err := io.CopyN(io.Discard, s, size)
+			testutil.NoError(t, err)
+			lastByteAt := time.Now()
+			if rest, err := io.ReadAll(s); err != nil || len(rest) > 0 || time.Since(lastByteAt) != 0 {
+				t.Errorf("after %d bytes: %d more and error %v, %v later", size, len(rest), err, time.Since(lastByteAt))
+			}
+		}
+	})
+}
