@@ -92,12 +92,16 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 	for i := range requests {
 		clients.Go(func() { requests[i] = sendRequestsUntilDone(ctx, t, m, i+1) })
 	}
-	time.Sleep(time.Second)
+	awaitNewEntries := func() {
+		before := len(c.logRecords())
+		testutil.WaitFor(t, "log entries", func() bool { return len(c.logRecords()) > before })
+	}
+	awaitNewEntries()
 	stop()
-	time.Sleep(8 * time.Second)
+	time.Sleep(8 * time.Second) // the length of the outage
 	stop = start()
 	defer func() { stop() }()
-	time.Sleep(time.Second)
+	awaitNewEntries()
 	stopClients()
 	clients.Wait()
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
@@ -94,6 +95,7 @@ func TestNewCauseIsLoggedImmediately(t *testing.T) {
 			m.RunFixtureLine(t, fmt.Sprintf("GET s%d:80/ => 503", i))
 		}
 	}
+	machine := machineload.Start(t)
 	m.RunFixtureLine(t, "GET echo:80/ do-status:500 => 500")
 	sentAt := time.Now()
 	fake.Eventually(t, "the new cause", func() error {
@@ -102,7 +104,7 @@ func TestNewCauseIsLoggedImmediately(t *testing.T) {
 		}
 		return nil
 	})
-	if took := time.Since(sentAt); took > 2*time.Second {
+	if took := time.Since(sentAt); took > 2*time.Second+machine.MaxDelaySince(sentAt) {
 		t.Errorf("the new cause waited %v for old ones", took)
 	}
 }

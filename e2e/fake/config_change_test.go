@@ -164,7 +164,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 			if status == 200 {
 				break
 			}
-			if status != 403 || time.Since(start) > 10*time.Second {
+			if status != 403 || time.Since(start) > testutil.WaitLimit {
 				t.Fatalf("change %d: %s is still answered with %d", change, now, status)
 			}
 			time.Sleep(time.Millisecond)

@@ -84,7 +84,11 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 		}
 		return lines
 	}
-	time.Sleep(300 * time.Millisecond)
+	awaitRequests := func(n int64) {
+		n += requests.Load()
+		testutil.WaitFor(t, "more requests", func() bool { return requests.Load() >= n })
+	}
+	awaitRequests(150)
 	m.Istiod.Apply(badConfigManifests)
 	Eventually(t, "the metric names what is not in force", func() error {
 		all := strings.Join(behind(), "")
@@ -95,7 +99,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 		}
 		return nil
 	})
-	time.Sleep(time.Second)
+	awaitRequests(500)
 	m.Istiod.Delete(badConfigManifests)
 	Eventually(t, "the mistakes are taken back", func() error {
 		if left := behind(); len(left) > 0 {
@@ -103,9 +107,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 		}
 		return nil
 	})
-	for requests.Load() < 500 && t.Context().Err() == nil { // a busy machine needs longer
-		time.Sleep(10 * time.Millisecond)
-	}
+	awaitRequests(50)
 	stop()
 	wg.Wait()
 	if failed.Load() > 0 {

@@ -65,7 +65,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 	testutil.NoError(t, err)
 	for began := time.Now(); sendRequest(s.clientPool, "pod", "/",
 		recoveryTimeout).result != "503"; time.Sleep(20 * time.Millisecond) {
-		if time.Since(began) > recoveryTimeout {
+		if time.Since(began) > recoveryTimeout+machineLoad.maxDelaySince(began) {
 			t.Fatal("a service without a pod goes on answering")
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // before.
 func TestFaultMatrix(t *testing.T) {
 	cells := readFaultMatrix(t)
-	machineLoad.start(t)
+	machineLoad.Start(t)
 	t.Logf("%d cells", len(cells))
 	for partyName, p := range faultyPeers {
 		t.Run(partyName, func(t *testing.T) {

@@ -62,13 +62,7 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	}
 
 	closeClients()
-	var last error
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		if last = checkConnStaysOpen(network + ".3:15008"); last == nil {
-			return
-		}
-	}
-	t.Error(last)
+	testutil.Eventually(t, "a new connection", func() error { return checkConnStaysOpen(network + ".3:15008") })
 }
 
 // checkConnStaysOpen returns an error unless the waypoint keeps a new, idle

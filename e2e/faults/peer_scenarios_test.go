@@ -134,7 +134,8 @@ func runTCPSessionScenario(t *testing.T, s *faultTestMesh, fault string) clientO
 // data.
 func (s *faultTestMesh) waitForTCPSession() error {
 	var result string
-	for began := time.Now(); time.Since(began) < recoveryTimeout; time.Sleep(50 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < recoveryTimeout+
+		machineLoad.maxDelaySince(began); time.Sleep(50 * time.Millisecond) {
 		c, err := s.clientPool.Connect(s.t.Context(), serviceVIP("session"))
 		if err != nil {
 			return err

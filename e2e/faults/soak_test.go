@@ -33,7 +33,7 @@ const loadCycleDuration = 3 * time.Second
 func TestSoak(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("GOWAYPOINT_SOAK"), "1m"))
 	testutil.NoError(t, err)
-	machineLoad.start(t)
+	machineLoad.Start(t)
 	o := shortLivedCertOptions
 	o.pods = []string{
 		"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp",

@@ -12,6 +12,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -214,10 +215,11 @@ func TestTelemetryOverrides(t *testing.T) {
 // testTCPOverrides verifies the overrides of the TCP metrics, and that the
 // bytes of an open session are reported at the configured interval.
 func testTCPOverrides(t *testing.T, m *fake.Mesh) {
+	machine := machineload.Start(t)
+	opened := time.Now() // before the proxy starts its timer
 	conn, err := m.ClientPod("sleep").OpenTunnel(t.Context(), "10.96.0.12:90")
 	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }()
-	opened := time.Now()
 	_, err = io.WriteString(conn, "0123456789")
 	testutil.NoError(t, err)
 	_, err = io.ReadFull(conn, make([]byte, len("echo-v2:0123456789")))
@@ -231,7 +233,8 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 		}
 		return nil
 	})
-	if took := time.Since(opened); took < 800*time.Millisecond || took > 4500*time.Millisecond {
+	if took := time.Since(opened); took < 800*time.Millisecond ||
+		took > 4500*time.Millisecond+machine.MaxDelaySince(opened) {
 		t.Errorf("reported after %v, not 1 s", took)
 	}
 	labels, sent := findSeries(t, families, "istio_tcp_sent_bytes_total", "echo-v2")

@@ -326,10 +326,10 @@ func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T
 	go func() {
 		done <- func() error {
 			r := bufio.NewReader(tunnel)
-			for ; ; requests++ {
+			for stopping := false; !stopping; requests++ {
 				select {
 				case <-end:
-					return nil
+					stopping = true // one more request shows that the proxy still works
 				case <-time.After(2 * time.Millisecond):
 				}
 				if _, err := io.WriteString(tunnel,
@@ -346,6 +346,7 @@ func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T
 					return fmt.Errorf("%d %q %w", resp.StatusCode, body, err)
 				}
 			}
+			return nil
 		}()
 	}()
 	return func(t *testing.T) {
@@ -539,7 +540,7 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 		_, err = io.WriteString(tunnel, head)
 		testutil.NoError(t, err)
 	}
-	time.Sleep(200 * time.Millisecond) // let the bystander send requests
+	time.Sleep(200 * time.Millisecond) // observe the proxy while it holds the requests
 	stopBystander(t)
 	if got := onRequest.Load(); got > 0 {
 		t.Errorf("%d requests have reached the pod", got)

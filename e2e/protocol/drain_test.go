@@ -15,6 +15,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDrainLosesNoRequests verifies that no request is lost when a waypoint is
@@ -59,7 +60,11 @@ func TestDrainLosesNoRequests(t *testing.T) {
 			}
 		})
 	}
-	time.Sleep(time.Second)
+	awaitRequests := func() {
+		n := sent.Load() + 20*clients
+		testutil.WaitFor(t, "more requests", func() bool { return sent.Load() >= n })
+	}
+	awaitRequests()
 	withdrawal := time.AfterFunc(time.Second, func() { withdrawn.Store(true) })
 	defer withdrawal.Stop()
 	ending, cancel := context.WithTimeout(ctx, 2*defaultTimeout)
@@ -67,7 +72,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	if err := old.proxy.(proxyproc.GracefulTerminator).Terminate(ending); err != nil {
 		t.Error(err)
 	}
-	time.Sleep(500 * time.Millisecond)
+	awaitRequests()
 	stop()
 	workers.Wait()
 	drained, all := before.GoAwayAndTotalConnCounts()

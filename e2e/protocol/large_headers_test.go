@@ -35,7 +35,7 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 			memory := watchMemory(t, n)
 			stopBystander := startWellBehavedClient(t, n)
 			tc.attack(t, n)
-			time.Sleep(500 * time.Millisecond) // let the bystander send requests
+			time.Sleep(500 * time.Millisecond) // observe the proxy while it holds the requests
 			stopBystander(t)
 			if peak := memory(); peak > maxAnonymousMemoryBytes {
 				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,

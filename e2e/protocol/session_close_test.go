@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -23,7 +24,7 @@ import (
 var useFullSizeTransfers = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
 
 // maxCloseDelay is the longest allowed delay between the last byte of a session
-// and its close.
+// and its close, on an idle machine.
 const maxCloseDelay = 100 * time.Millisecond
 
 // TestSessionClosesAfterLastByte verifies that the close of a session follows
@@ -54,14 +55,16 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 					startStrictHBONEPod(t, addr, config, &connections, tc.app)
 				}, removeRBACFilters)
 			c := n.dialHBONE()
-			worst := time.Duration(0)
+			machine, worst := machineload.Start(t), time.Duration(0)
 			for i := range sessions {
 				s, err := c.Connect(n.config.Authority())
 				testutil.NoError(t, err)
+				began := time.Now()
 				late, err := runEchoSession(s, tc.upgradeRequest, size)
 				testutil.NoError(t, err)
-				if worst = max(worst, late); late > maxCloseDelay {
-					t.Errorf("the end of session %d came %v after the last byte", i, late)
+				worst = max(worst, late)
+				if busy := machine.MaxDelaySince(began); late > maxCloseDelay+busy {
+					t.Errorf("session %d closed %v after its last byte; machine load explains %v", i, late, busy)
 				}
 			}
 			if err := c.Err(); err != nil {

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -175,7 +176,7 @@ func sendCases(
 		})
 	}
 	all.Wait()
-	time.Sleep(50 * time.Millisecond) // let the last truncated bodies be recorded
+	testutil.WaitFor(t, "the pod to record the truncated requests", func() bool { return r.unrecorded.Load() == 0 })
 	out := make([][]string, len(cases))
 	for i := range cases {
 		out[i] = append(r.requestSummariesForPath(requestPathForCase(i)), responses[i]...)
@@ -234,6 +235,10 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 // A recordingBackend is a pod application that records the exact bytes of each
 // request and responds with 200.
 type recordingBackend struct {
+	// unrecorded counts the requests that have begun to arrive and are not yet
+	// in requests.
+	unrecorded atomic.Int64
+
 	mu       sync.Mutex
 	requests []receivedRequest
 }
@@ -255,16 +260,19 @@ func (r *recordingBackend) serve(c net.Conn) {
 	buffered := bufio.NewReader(wire)
 	for {
 		from := wire.bytesConsumed(buffered)
+		if _, err := buffered.Peek(1); err != nil {
+			return
+		}
+		r.unrecorded.Add(1)
 		req, err := http.ReadRequest(buffered)
 		if err != nil {
-			if left := wire.recorded[from:]; len(left) > 0 {
-				line, _, _ := strings.Cut(string(left), "\r\n")
-				r.recordRequest(receivedRequest{
-					wireBytes: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line,
-				})
-				// Without a response, the proxy would retry.
-				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
-			}
+			left := wire.recorded[from:]
+			line, _, _ := strings.Cut(string(left), "\r\n")
+			r.recordRequest(receivedRequest{
+				wireBytes: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line,
+			})
+			// Without a response, the proxy would retry.
+			_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 			return
 		}
 		body, err := io.ReadAll(req.Body)
@@ -290,6 +298,7 @@ func (r *recordingBackend) recordRequest(x receivedRequest) {
 	r.mu.Lock()
 	r.requests = append(r.requests, x)
 	r.mu.Unlock()
+	r.unrecorded.Add(-1)
 }
 
 var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)

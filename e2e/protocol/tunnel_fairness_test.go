@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -81,6 +82,7 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
 	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))
+	machine := machineload.Start(t)
 	target := load.Target{
 		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, ConnectAuthority: n.config.Authority(), Host: "helloworld",
 		GrantWindowOnRead: true,
@@ -115,7 +117,7 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 							return err
 						}
 						took := time.Since(began)
-						if took > late {
+						if took > late && took > late+machine.MaxDelaySince(began) {
 							lateCount.Add(1)
 						}
 						for old := worst.Load(); int64(took) > old &&

@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // startBackend starts a backend and returns it with a target that connects to
@@ -54,20 +55,44 @@ func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.Con
 	return cs, ts
 }
 
+// measureRequests calls run with a measurement window that lasts until the
+// backend has served n requests, however slow the machine is. It verifies that
+// the run has counted at least half of the requests in the window, and no more
+// than the backend has served. The others were in flight at the window's ends.
+func measureRequests(
+	t *testing.T, b *backend.Server, n int64, run func(context.Context, load.MeasurementWindow) (*load.Result, error),
+) *load.Result {
+	t.Helper()
+	errEnough := errors.New("enough requests were served")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	beforeRun, beforeWindow := b.RequestCount(), int64(0)
+	r, err := run(ctx, load.MeasurementWindow{Duration: testutil.WaitLimit, OnStart: func() {
+		beforeWindow = b.RequestCount()
+		go func() {
+			for b.RequestCount() < beforeWindow+n && ctx.Err() == nil {
+				time.Sleep(time.Millisecond)
+			}
+			cancel(errEnough)
+		}()
+	}})
+	if err == nil || err.Error() != errEnough.Error() { // errors.Is would hide a joined error
+		t.Fatalf("the run returned %v before %d requests were served", err, n)
+	}
+	if counted, served := int64(r.RequestCount), b.RequestCount(); counted > served-beforeRun ||
+		counted < (served-beforeWindow)/2 {
+		t.Errorf("%d requests counted; %d served, %d of them before the window", counted, served-beforeRun,
+			beforeWindow-beforeRun)
+	}
+	return r
+}
+
 func TestClosedLoopCountMatchesBackend(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
-	before := b.RequestCount()
-	r, err := load.RunClosedLoop(context.Background(), tunnels, target.NewGetRequest("/", backend.DefaultBodyLength),
-		load.MeasurementWindow{Duration: 300 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := uint64(b.RequestCount() - before)
-	// Requests before the window don't count.
-	if r.RequestCount == 0 || r.RequestCount > served || r.RequestCount < served/2 {
-		t.Errorf("%d requests counted, %d served", r.RequestCount, served)
-	}
+	r := measureRequests(t, b, 1000, func(ctx context.Context, w load.MeasurementWindow) (*load.Result, error) {
+		return load.RunClosedLoop(ctx, tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), w)
+	})
 	if b.TunnelCount() != 20 || b.ConnectionCount() != 2 || b.Err() != nil {
 		t.Errorf("%d tunnels on %d connections, error %v", b.TunnelCount(), b.ConnectionCount(), b.Err())
 	}
@@ -76,17 +101,19 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 	}
 }
 
-func TestOpenLoopKeepsItsRate(t *testing.T) {
-	target, _ := startBackend(t)
+// TestOpenLoopDoesNotExceedItsRate runs an open loop on the real clock. A busy
+// machine can lower the rate, so TestOpenLoopKeepsItsRate checks the exact rate
+// in simulated time.
+func TestOpenLoopDoesNotExceedItsRate(t *testing.T) {
+	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
-	r, err := load.RunOpenLoop(context.Background(), tunnels,
-		target.NewGetRequest("/", backend.DefaultBodyLength), 1000,
-		load.MeasurementWindow{Warmup: 100 * time.Millisecond, Duration: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if rate := r.RequestsPerSecond(); rate < 950 || rate > 1050 {
-		t.Errorf("%.0f requests per second, want 1000; late p50 %v", rate, r.ScheduleDelay.Quantile(0.5))
+	const requests, rate = 300, 1000
+	began := time.Now()
+	measureRequests(t, b, requests, func(ctx context.Context, w load.MeasurementWindow) (*load.Result, error) {
+		return load.RunOpenLoop(ctx, tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), rate, w)
+	})
+	if took := time.Since(began); took < (requests-1)*time.Second/rate {
+		t.Errorf("%d requests took only %v at %d per second", requests, took, rate)
 	}
 }
 
@@ -113,12 +140,10 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 func TestChurnOpensATunnelForEachRequest(t *testing.T) {
 	target, b := startBackend(t)
 	conns, _ := dialTunnels(t, target, 1, 0)
-	r, err := load.RunTunnelChurn(context.Background(), conns, 10, target.NewGetRequest("/", backend.DefaultBodyLength),
-		load.MeasurementWindow{Duration: 200 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r.RequestCount == 0 || b.TunnelCount() != b.RequestCount() {
+	r := measureRequests(t, b, 200, func(ctx context.Context, w load.MeasurementWindow) (*load.Result, error) {
+		return load.RunTunnelChurn(ctx, conns, 10, target.NewGetRequest("/", backend.DefaultBodyLength), w)
+	})
+	if b.TunnelCount() != b.RequestCount() {
 		t.Errorf("%d requests counted, %d served through %d tunnels", r.RequestCount, b.RequestCount(), b.TunnelCount())
 	}
 }
@@ -130,14 +155,9 @@ func TestEchoLoop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := load.RunEchoLoop(context.Background(), tunnels, backend.EchoMessage(),
-		load.MeasurementWindow{Duration: 200 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if served := uint64(b.RequestCount()); r.RequestCount == 0 || r.RequestCount > served || r.RequestCount < served/2 {
-		t.Errorf("%d messages counted, %d came", r.RequestCount, served)
-	}
+	measureRequests(t, b, 1000, func(ctx context.Context, w load.MeasurementWindow) (*load.Result, error) {
+		return load.RunEchoLoop(ctx, tunnels, backend.EchoMessage(), w)
+	})
 }
 
 func TestBackendRequiresHeader(t *testing.T) {
@@ -172,9 +192,9 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 
 func TestConnectionChurnDialsPerRequest(t *testing.T) {
 	target, b := startBackend(t)
+	// The window is fixed, because measureRequests would cancel a dial.
 	r, err := load.RunConnectionChurn(context.Background(), target, 4,
-		target.NewGetRequest("/", backend.DefaultBodyLength),
-		load.MeasurementWindow{Duration: 300 * time.Millisecond})
+		target.NewGetRequest("/", backend.DefaultBodyLength), load.MeasurementWindow{Duration: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,17 +269,9 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			before := b.RequestCount()
-			r, err := load.RunHTTP2ClosedLoop(context.Background(), inners, 25, m,
-				load.MeasurementWindow{Duration: 200 * time.Millisecond})
-			if err != nil {
-				t.Fatal(err)
-			}
-			served := uint64(b.RequestCount() - before)
-			// Requests outside the window don't count.
-			if r.RequestCount > served || r.RequestCount < served/2 {
-				t.Errorf("%d requests counted, %d served", r.RequestCount, served)
-			}
+			measureRequests(t, b, 2000, func(ctx context.Context, w load.MeasurementWindow) (*load.Result, error) {
+				return load.RunHTTP2ClosedLoop(ctx, inners, 25, m, w)
+			})
 			if b.Err() != nil {
 				t.Error(b.Err())
 			}

@@ -14,7 +14,7 @@ import (
 // busy sends its next request late, and the latency is measured from the time
 // the request was due.
 func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w MeasurementWindow) (*Result, error) {
-	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Do(r) })
+	return openLoop(ctx, tunnels, rate, w, sleepInKernel, func(t *Tunnel) error { return t.Do(r) })
 }
 
 // RunOpenEchoLoop is like [RunOpenLoop], but sends message to the TCP echo
@@ -22,11 +22,14 @@ func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w
 func RunOpenEchoLoop(
 	ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w MeasurementWindow,
 ) (*Result, error) {
-	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Echo(message) })
+	return openLoop(ctx, tunnels, rate, w, sleepInKernel, func(t *Tunnel) error { return t.Echo(message) })
 }
 
+// openLoop calls do at the given rate per second, with each tunnel in turn. It
+// calls sleep to wait for the next request's due time.
 func openLoop(
-	ctx context.Context, tunnels []*Tunnel, rate int, w MeasurementWindow, do func(*Tunnel) error,
+	ctx context.Context, tunnels []*Tunnel, rate int, w MeasurementWindow, sleep func(time.Duration),
+	do func(*Tunnel) error,
 ) (*Result, error) {
 	run := newLoadRun()
 	// The run fails if a tunnel falls so far behind that its queue overflows.
@@ -53,18 +56,24 @@ func openLoop(
 				close(q)
 			}
 		}()
-		if err := scheduleRequests(run, queues, rate); err != nil {
+		if err := scheduleRequests(run, queues, rate, sleep); err != nil {
 			run.fail(err)
 		}
 	})
 	return run.runWarmupAndMeasurement(ctx, w)
 }
 
+// sleepInKernel blocks the calling thread for d. The Go runtime's timers have
+// only epoll's millisecond resolution when the process is otherwise idle.
+func sleepInKernel(d time.Duration) {
+	ts := unix.NsecToTimespec(int64(d))
+	_ = unix.Nanosleep(&ts, nil) // a signal only shortens the sleep
+}
+
 // scheduleRequests sends the due time of each request to the queues,
-// round-robin, at the given rate per second. It sleeps in the kernel on a
-// dedicated thread, because the Go runtime's timers have only epoll's
-// millisecond resolution when the process is otherwise idle.
-func scheduleRequests(run *loadRun, queues []chan time.Time, rate int) error {
+// round-robin, at the given rate per second. It runs on a dedicated thread, so
+// that sleep can block in the kernel.
+func scheduleRequests(run *loadRun, queues []chan time.Time, rate int, sleep func(time.Duration)) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	// Reduce the kernel's timer slack from its default of 50 µs. A failure is
@@ -79,8 +88,7 @@ func scheduleRequests(run *loadRun, queues []chan time.Time, rate int) error {
 				run.recordIfMeasuring(&run.scheduleDelay, -left)
 				break
 			}
-			ts := unix.NsecToTimespec(int64(left))
-			_ = unix.Nanosleep(&ts, nil) // a signal only shortens the sleep
+			sleep(left)
 		}
 		select {
 		case queues[i%len(queues)] <- due:

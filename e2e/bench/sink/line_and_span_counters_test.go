@@ -5,9 +5,9 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/sink"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestLinesCountsProcessOutput(t *testing.T) {
@@ -20,9 +20,7 @@ func TestLinesCountsProcessOutput(t *testing.T) {
 	if err := cmd.Run(); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(5 * time.Second); l.Count() < 100_000 && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
+	testutil.WaitFor(t, "all lines", func() bool { return l.Count() >= 100_000 })
 	if l.Count() != 100_000 || !strings.HasPrefix(l.InitialOutput(), "1\n2\n3\n") {
 		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.InitialOutput())
 	}

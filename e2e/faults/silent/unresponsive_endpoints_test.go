@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
@@ -128,16 +129,17 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 		{"a stopped process and a dead node", []podFault{stopped, dead}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			machine := machineload.Start(t)
 			var mu sync.Mutex
 			slow := map[*sidebyside.ProxySide]float64{}
 			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
 				l := newOpenLoopClients(s)
-				l.measureSlowRequestFraction(time.Second) // warm up the connections
+				l.measureSlowRequestFraction(machine, time.Second) // warm up the connections
 				for i, fault := range tt.pods {
 					testutil.NoError(t, fault.begin(pods[s][i]))
 				}
-				first := l.measureSlowRequestFraction(3 * time.Second)
-				slowFraction := l.measureSlowRequestFraction(6 * time.Second)
+				first := l.measureSlowRequestFraction(machine, 3*time.Second)
+				slowFraction := l.measureSlowRequestFraction(machine, 6*time.Second)
 				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*slowFraction)
 				if s == lab.Waypoint {
 					if got := countUnresponsiveEndpoints(t, s); got != len(tt.pods) {
@@ -154,13 +156,13 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
 				t.Errorf("%.2f %% of our requests are slow, %.2f %% of Envoy's", 100*ours, 100*theirs)
 			}
-			for end := time.Now().Add(20 * time.Second); countUnresponsiveEndpoints(t,
-				lab.Waypoint) > 0; time.Sleep(100 * time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatal("endpoints that answer again are still avoided")
+			testutil.WaitFor(t, "the recovered endpoints to be used again", func() bool {
+				if countUnresponsiveEndpoints(t, lab.Waypoint) == 0 {
+					return true
 				}
-				newOpenLoopClients(lab.Waypoint).measureSlowRequestFraction(100 * time.Millisecond)
-			}
+				newOpenLoopClients(lab.Waypoint).measureSlowRequestFraction(machine, 100*time.Millisecond)
+				return false
+			})
 		})
 	}
 }
@@ -213,8 +215,8 @@ func newOpenLoopClients(s *sidebyside.ProxySide) *openLoopClients {
 
 // measureSlowRequestFraction sends 200 requests per second for the given
 // duration. It returns the fraction of requests that failed or took more than a
-// second.
-func (l *openLoopClients) measureSlowRequestFraction(duration time.Duration) float64 {
+// second, not counting the delay that the machine's load explains.
+func (l *openLoopClients) measureSlowRequestFraction(machine *machineload.Monitor, duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
 	n := int(duration / every)
 	took := make([]time.Duration, n)
@@ -232,7 +234,7 @@ func (l *openLoopClients) measureSlowRequestFraction(duration time.Duration) flo
 			}
 			defer func() { _ = r.Body.Close() }()
 			if _, err := io.Copy(io.Discard, r.Body); err == nil && r.StatusCode == http.StatusOK {
-				took[i] = time.Since(start)
+				took[i] = time.Since(start) - machine.MaxDelaySince(start)
 			}
 		})
 	}

@@ -3,13 +3,15 @@ package hbonepeer
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"testing"
-	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // connectClientToServer returns a client connection to a server that accepts
@@ -125,17 +127,14 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	}
 	window := func(want int64) {
 		t.Helper()
-		for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+		testutil.Eventually(t, "the connection's window", func() error {
 			c.mu.Lock()
-			got := c.recvWindow.availableBytes
-			c.mu.Unlock()
-			if got == want {
-				return
+			defer c.mu.Unlock()
+			if got := c.recvWindow.availableBytes; got != want {
+				return fmt.Errorf("got %d, want %d", got, want)
 			}
-			if time.Now().After(end) {
-				t.Fatalf("the connection's window is %d, want %d", got, want)
-			}
-		}
+			return nil
+		})
 	}
 	window(ConnWindowBytes - StreamWindowBytes)
 	s.Reset(http2.ErrCodeCancel)
@@ -159,17 +158,11 @@ func TestReadBeforeReset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+	testutil.WaitFor(t, "the reset", func() bool {
 		c.mu.Lock()
-		streamErr := s.err
-		c.mu.Unlock()
-		if streamErr != nil {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("no reset has come")
-		}
-	}
+		defer c.mu.Unlock()
+		return s.err != nil
+	})
 	got, err := io.ReadAll(s)
 	var reset *ResetError
 	if string(got) != "answer" || !errors.As(err, &reset) || reset.Code != http2.ErrCodeNo {

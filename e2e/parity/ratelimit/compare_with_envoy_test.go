@@ -26,6 +26,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -243,10 +244,8 @@ func TestSameAsEnvoy(t *testing.T) {
 	// Limits with apply_on_stream_done reach the service shortly after the
 	// request finishes.
 	envoyRequests, waypointRequests := services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
-	for range 500 {
-		if len(envoyRequests) == len(waypointRequests) {
-			break
-		}
+	for end := time.Now().Add(testutil.WaitLimit); len(envoyRequests) != len(waypointRequests) &&
+		time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 		envoyRequests, waypointRequests = services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
 	}

@@ -5,6 +5,7 @@ package sni
 import (
 	"crypto/tls"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 
 	// This import registers a protobuf type that the control plane needs to
 	// parse the configuration.
@@ -129,14 +131,13 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 					want = append(want, c.loggedName)
 				}
 				var b []byte
-				for range 100 { // gowaypoint flushes every second
-					var err error
-					if b, err = os.ReadFile(filepath.Join(s.TempDir, "log")); err == nil &&
-						strings.Count(string(b), "\n") >= len(want) {
-						break
+				testutil.Eventually(t, s.Name+" to flush its log", func() (err error) {
+					b, err = os.ReadFile(filepath.Join(s.TempDir, "log"))
+					if err == nil && strings.Count(string(b), "\n") < len(want) {
+						err = fmt.Errorf("the log has only %q", b)
 					}
-					time.Sleep(100 * time.Millisecond)
-				}
+					return err
+				})
 				if got := strings.Split(strings.TrimSuffix(string(b), "\n"), "\n"); !slices.Equal(got, want) {
 					t.Errorf("%s, %s: the log has\n%q, want\n%q", s.Name, action, got, want)
 				}

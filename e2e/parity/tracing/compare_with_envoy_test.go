@@ -68,7 +68,7 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) { sendAllRequests(t, s, configs, requests, responses[s]) })
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
-	for end := time.Now().Add(10 * time.Second); ; { // a delayed proxy may send its last spans late
+	for end := time.Now().Add(testutil.WaitLimit); ; { // a delayed proxy may send its last spans late
 		awaitSpansSettled(all)
 		known = sidebyside.ReadDifferences(t, "testdata/differences.txt")
 		found = unexpectedDifferences(lab, all, responses, configs, requests, known)
