@@ -43,7 +43,7 @@ LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VE
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-install-deps: ## Install the Debian packages that e2e, lab and release need (requires root)
+install-deps: ## Install the Debian packages that e2e, lab, release and bench need (requires root)
 	.ci/install
 
 env: ## Print the Go flags for a shell: eval "$(make -s env)"
@@ -157,10 +157,10 @@ record: ## Refresh the stored results of Envoy and older Istio releases (require
 	$(SUITE) envoy || test -s reports/envoy.yaml
 	$(ISTIO) envoy -reports $(REPORTS)
 
-bench: ## Benchmark against Envoy and write BENCHMARKS.md; ARGS=-check fails on a missed target
+bench: ## Benchmark against Envoy and HAProxy, and write BENCHMARKS.md; ARGS=-check fails on a missed target
 	cd e2e && go run ./bench/cmd/bench -report ../BENCHMARKS.md $(ARGS)
 
-bench-full: ## Run bench with every scenario
+bench-full: ## Run bench with every scenario (about 20 minutes)
 	cd e2e && go run ./bench/cmd/bench -set full -report ../BENCHMARKS.md $(ARGS)
 
 bench-short: ## Run a few benchmark scenarios; fails if a result misses its target by more than a third

@@ -125,7 +125,7 @@ func (l costScalingBenchmark) parseOutput(text []byte) (CostScaling, error) {
 		}
 	}
 	if len(cost) != len(g.InputSizes) {
-		return g, fmt.Errorf("%s has figures in %s for %d sizes, want %d:\n%s", l.benchmarkName, l.unit, len(cost),
+		return g, fmt.Errorf("%s reported %s for %d sizes, want %d:\n%s", l.benchmarkName, l.unit, len(cost),
 			len(g.InputSizes), text)
 	}
 	i := 0
@@ -144,15 +144,15 @@ func (l costScalingBenchmark) parseOutput(text []byte) (CostScaling, error) {
 // cost grows too fast with its input size, that is, whose GrowthFactor exceeds
 // maxGrowthFactor.
 func (r *Report) checkCostScaling() []string {
-	var bad []string
+	var failures []string
 	for _, g := range r.CostScaling {
 		if f := g.GrowthFactor(); f > maxGrowthFactor {
-			bad = append(bad,
-				fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion",
+			failures = append(failures,
+				fmt.Sprintf("%d %s: %s, compared with %s at a tenth of the size; that is %.1f times linear growth",
 					g.InputSizes[2], g.Description, g.formatCost(2), g.formatCost(1), f))
 		}
 	}
-	return bad
+	return failures
 }
 
 // formatCost formats the cost at the i-th input size in a suitable unit.
@@ -179,31 +179,24 @@ func (g *CostScaling) formatCost(i int) string {
 	return fmt.Sprintf("%.3g ms", v/1e6)
 }
 
-// writeCostScalingTable prints, with the printf-style function p, a Markdown
-// table of how each operation's cost grows with its input size.
-func (r *Report) writeCostScalingTable(p func(string, ...any)) {
+// writeCostScalingTable writes a Markdown table of how each operation's cost
+// grows with its input size.
+func (r *Report) writeCostScalingTable(b *strings.Builder) {
 	if len(r.CostScaling) == 0 {
 		return
 	}
-	p(`
-## Growth
+	fmt.Fprintf(b, `
+### Growth
 
 These microbenchmarks show how cost scales with the size of a mesh. The full size is ten times a typical one.
 Growth is the increase in cost over the last step, divided by the increase in size: 0.1 is constant, 1 is linear and
 10 is quadratic. A value above %d fails the check; CPU cache misses can cause values up to that.
 
-| Input and measurement | 1% of the size | 10% of the size | Full size | Growth |
-|---|---|---|---|---|
+| Input and measurement | 1%% of the size | 10%% of the size | Full size | Growth |
+|---|--:|--:|--:|--:|
 `, maxGrowthFactor)
 	for _, g := range r.CostScaling {
-		p("| %s %s | %s | %s | %s | %.2f |\n", formatThousands(g.InputSizes[2]), g.Description, g.formatCost(0),
-			g.formatCost(1), g.formatCost(2), g.GrowthFactor())
+		writeTableRow(b, formatThousands(g.InputSizes[2])+" "+g.Description, g.formatCost(0), g.formatCost(1),
+			g.formatCost(2), formatNumber(g.GrowthFactor(), 2))
 	}
-}
-
-func formatThousands(n int) string {
-	if n < 1000 {
-		return strconv.Itoa(n)
-	}
-	return fmt.Sprintf("%s,%03d", formatThousands(n/1000), n%1000)
 }

@@ -31,18 +31,21 @@ func TestGrowth(t *testing.T) {
 		CostScaling: []CostScaling{g, {Description: "flat", InputSizes: g.InputSizes, CostBySize: [3]float64{1, 1, 1}}},
 	}
 	if bad := r.CheckTargets(nil, true); len(bad) != 1 || !strings.Contains(bad[0],
-		"10000 endpoints: a pick: 5.05 µs, and 50 ns for a tenth of them; that is 10.0 times more than in proportion") {
+		"10000 endpoints: a pick: 5.05 µs, compared with 50 ns at a tenth of the size; that is 10.0 times linear growth") {
 		t.Errorf("%q", bad)
 	}
 	var b strings.Builder
-	if err := r.WriteMarkdown(&b, nil, "make bench"); err != nil {
+	if err := r.WriteMarkdown(&b); err != nil {
 		t.Fatal(err)
 	}
 	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10.00 |\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("no %q in:\n%s", want, b.String())
 	}
+	if strings.Contains(b.String(), "%!") {
+		t.Errorf("the report contains a formatting error:\n%s", b.String())
+	}
 	if _, err := (costScalingBenchmark{benchmarkName: "BenchmarkNone",
 		unit: "ns/op"}).parseOutput([]byte(benchmarkOutput)); err == nil {
-		t.Error("a benchmark that is not there has figures")
+		t.Error("parsing the results of a missing benchmark succeeded; want an error")
 	}
 }

@@ -1,8 +1,10 @@
 package bench
 
 import (
+	"fmt"
 	"os"
 	"runtime"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -19,8 +21,8 @@ type Machine struct {
 	GoVersion         string    `json:"go"`
 	EnvoyVersion      string    `json:"envoy"`
 	HAProxyVersion    string    `json:"haproxy,omitempty"`
-	// LoadAverage is the system load at the start of the run. Other processes
-	// distort the results.
+	// LoadAverage is the one-minute load average at the start of the run, as a
+	// decimal number. Other processes distort the results.
 	LoadAverage string `json:"load_average"`
 }
 
@@ -42,6 +44,37 @@ func DescribeCurrentMachine() Machine {
 		}
 	}
 	m.Kernel = strings.TrimSpace(read("/proc/sys/kernel/osrelease"))
-	m.LoadAverage = strings.TrimSpace(read("/proc/loadavg"))
+	m.LoadAverage, _, _ = strings.Cut(read("/proc/loadavg"), " ")
 	return m
+}
+
+// describeLoad returns a sentence that explains the load average. A machine
+// counts as quiet if other processes used at most a quarter of its CPUs.
+func (m Machine) describeLoad() string {
+	load, err := strconv.ParseFloat(m.LoadAverage, 64)
+	if err != nil {
+		return "Its load before the run is unknown."
+	}
+	state := "quiet"
+	if load > float64(m.CPUs)/4 {
+		state = "busy"
+	}
+	return fmt.Sprintf("It was %s in the minute before the run: on average, %.2f processes were running or "+
+		"waiting to run.", state, load)
+}
+
+// describeCPUs returns a phrase such as "CPU 1" for a list of CPU numbers. An
+// empty list means all CPUs.
+func describeCPUs(cpus []int) string {
+	var numbers []string
+	for _, cpu := range cpus {
+		numbers = append(numbers, strconv.Itoa(cpu))
+	}
+	switch len(cpus) {
+	case 0:
+		return "all CPUs"
+	case 1:
+		return "CPU " + numbers[0]
+	}
+	return "CPUs " + strings.Join(numbers, ", ")
 }

@@ -37,7 +37,7 @@ type Lab struct {
 
 	ca                                            *testmesh.CA
 	clientIdentity, podIdentity, waypointIdentity *testmesh.Identity
-	// Denied when MatchPrincipal is set.
+	// deniedClientIdentity is denied by policies that match on the principal.
 	deniedClientIdentity *testmesh.Identity
 	loopbackAddr         func(host byte) netip.Addr
 }
@@ -113,26 +113,31 @@ type Sample struct {
 	HighLatencyTransferSeconds  float64 `json:"far_s,omitempty"`
 	TransferWithoutProxySeconds float64 `json:"far_direct_s,omitempty"`
 
-	// From process start until ready.
+	// TimeToReadySeconds is the time from process start to the first response.
 	TimeToReadySeconds float64 `json:"ready_s,omitempty"`
 	StartupCPUSeconds  float64 `json:"ready_cpu_s,omitempty"` // proxy CPU time until ready
-	// From endpoint push until applied.
+	// EndpointUpdateLatencyMillis is the time from the push of an endpoint change
+	// to the first response from the new endpoint.
 	EndpointUpdateLatencyMillis float64 `json:"endpoint_change_ms,omitempty"`
-	// From service push to first response.
+	// NewServiceLatencyMillis is the time from the push of a new service to its
+	// first response.
 	NewServiceLatencyMillis float64 `json:"service_added_ms,omitempty"`
 
 	ProxyCPUPercent float64 `json:"proxy_percent,omitempty"` // proxy usage, in percent of one CPU
+	// ProxyCPUCount is the number of CPUs that the proxy was pinned to, or 0.
+	ProxyCPUCount int `json:"proxy_cpu_count,omitempty"`
 	// LoadGeneratorCPUPercent is the usage of the load generator and the
 	// backend, in percent of one CPU.
 	LoadGeneratorCPUPercent float64 `json:"load_percent,omitempty"`
 	// UnrelatedProcessCPUPercent is the usage of the proxy's CPUs by unrelated
-	// processes. It indicates how noisy the machine is.
+	// processes. It indicates how noisy the machine is. The kernel samples it once
+	// per tick, so it is unreliable unless the proxy is busy.
 	UnrelatedProcessCPUPercent float64 `json:"other_percent,omitempty"`
 
 	Memory proxyproc.MemoryUsage `json:"memory"`
-	// Total HBONE connections to the pod.
+	// UpstreamConnections counts the HBONE connections that the pod accepted.
 	UpstreamConnections int64 `json:"upstream_connections"`
-	// Total CONNECTs that the pod accepted.
+	// UpstreamTunnels counts the CONNECT requests that the pod accepted.
 	UpstreamTunnels int64 `json:"upstream_tunnels"`
 }
 
@@ -141,7 +146,7 @@ type Sample struct {
 type scenarioRun struct {
 	lab                         *Lab
 	proxyCPUs                   []int // the proxy's CPUs; empty means all
-	sharesCPUsWithLoadGenerator bool  // the load also runs on some of cpus
+	sharesCPUsWithLoadGenerator bool  // the load also runs on some of proxyCPUs
 	proxy                       proxyproc.Proxy
 	isRelay                     bool // see [proxyproc.ProxyKind.IsRelay]
 	target                      load.Target
@@ -154,30 +159,32 @@ type scenarioRun struct {
 	pendingProfileDownloads sync.WaitGroup
 }
 
+// A resourceUsage is a snapshot of cumulative counters. busyCPU is the time that
+// the proxy's CPUs have spent on any process.
 type resourceUsage struct {
 	proxyCPU, loadGeneratorCPU, busyCPU time.Duration
 	switches                            proxyproc.ContextSwitches
 	allocs                              uint64
 }
 
-// Measure starts a proxy of kind s, checks that it responds correctly, and runs
+// Measure starts a proxy of the given kind, checks that it responds correctly, and runs
 // the benchmark scenario against it. It returns a [*SkipError] if the scenario
 // cannot be measured on this machine or with that proxy.
-func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
-	if !scenario.AppliesTo(s) {
-		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: "it does not apply to a relay"}
+func (l *Lab) Measure(ctx context.Context, kind proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
+	if !scenario.AppliesTo(kind) {
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: "the scenario needs a waypoint"}
 	}
 	if scenario.measureOverride != nil {
-		return scenario.measureOverride(ctx, l, s, scenario)
+		return scenario.measureOverride(ctx, l, kind, scenario)
 	}
-	return l.measureOnCPUs(ctx, s, scenario, l.ProxyCPUs, false)
+	return l.measureOnCPUs(ctx, kind, scenario, l.ProxyCPUs, false)
 }
 
 // measureOnCPUs runs the benchmark scenario with the proxy pinned to the given
 // CPUs. Set sharedWithLoad if the load generator also runs on some of those
 // CPUs.
 func (l *Lab) measureOnCPUs(
-	ctx context.Context, s proxyproc.ProxyKind, scenario Scenario, cpus []int, sharedWithLoad bool,
+	ctx context.Context, kind proxyproc.ProxyKind, scenario Scenario, cpus []int, sharedWithLoad bool,
 ) (sample *Sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.WarmupDuration+l.MeasureDuration+5*time.Minute)
 	defer cancel()
@@ -198,7 +205,7 @@ func (l *Lab) measureOnCPUs(
 		Host:             "helloworld:8080",
 		LocalAddr:        &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
 	}
-	if s.IsRelay {
+	if kind.IsRelay {
 		target.ConnectAuthority = netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String()
 	}
 	get := defaultRequest(target)
@@ -209,7 +216,7 @@ func (l *Lab) measureOnCPUs(
 	}
 	if scenario.addHTTPFilter != nil {
 		e := filterSetup{
-			isEnvoy: s.IsStockEnvoy, config: &c, target: target, request: get, backend: b,
+			isEnvoy: kind.IsEnvoy, config: &c, target: target, request: get, backend: b,
 			extProcAddr: netip.AddrPortFrom(l.loopbackAddr(5), 0),
 		}
 		defer e.close()
@@ -225,16 +232,16 @@ func (l *Lab) measureOnCPUs(
 		return nil, err
 	}
 	defer sinks.close()
-	if reason := s.UnsupportedReason(setup); reason != "" {
-		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: reason}
+	if reason := kind.UnsupportedReason(setup); reason != "" {
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: reason}
 	}
-	proxy, err := s.Start(ctx, setup)
+	proxy, err := kind.Start(ctx, setup)
 	if err != nil {
 		return nil, errors.Join(err, sinks.proxyStdoutAsError())
 	}
 	defer func() {
-		if stopped := proxy.Stop(); stopped != nil {
-			err = errors.Join(err, stopped)
+		if stopErr := proxy.Stop(); stopErr != nil {
+			err = errors.Join(err, stopErr)
 		}
 	}()
 	if sharedWithLoad {
@@ -244,40 +251,45 @@ func (l *Lab) measureOnCPUs(
 		_ = proxyproc.SetHighPriority(true)
 		defer func() { _ = proxyproc.SetHighPriority(false) }()
 	}
-	se := &scenarioRun{
+	run := &scenarioRun{
 		lab: l, proxyCPUs: cpus, sharesCPUsWithLoadGenerator: sharedWithLoad, proxy: proxy,
-		isRelay: s.IsRelay, target: target, request: get,
+		isRelay: kind.IsRelay, target: target, request: get,
 		sample: &Sample{
-			Scenario: scenario.Name, ProxyName: s.Name, StartTime: time.Now().UTC(), OfferedRate: scenario.OfferedRate,
+			Scenario: scenario.Name, ProxyName: kind.Name, StartTime: time.Now().UTC(),
+			OfferedRate: scenario.OfferedRate, ProxyCPUCount: len(cpus),
 		},
 	}
-	defer func() { load.CloseAll(se.conns) }()
-	if err := se.warmUp(ctx, scenario.warmUp); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s does not answer as it should: %w\n%s", s.Name, err, proxy.Log()),
+	defer func() { load.CloseAll(run.conns) }()
+	if err := run.warmUp(ctx, scenario.warmUp); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s failed the warm-up checks: %w\n%s", kind.Name, err, proxy.Log()),
 			sinks.proxyStdoutAsError())
 	}
 	runtime.GC() // collect setup garbage before the run
-	err = scenario.runLoad(ctx, se)
-	se.pendingProfileDownloads.Wait()
+	err = scenario.runLoad(ctx, run)
+	run.pendingProfileDownloads.Wait()
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(se.err, b.Err(), sinks.waitForDelivery(ctx, b.RequestCount())); err != nil {
+	if err := errors.Join(run.err, b.Err(), sinks.waitForDelivery(ctx, b.RequestCount())); err != nil {
 		return nil, err
 	}
-	if se.sample.Memory == (proxyproc.MemoryUsage{}) {
-		if se.sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
+	if run.sample.Memory == (proxyproc.MemoryUsage{}) {
+		if run.sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
 			return nil, err
 		}
 	}
-	se.sample.UpstreamConnections, se.sample.UpstreamTunnels = b.ConnectionCount(), b.TunnelCount()
-	return se.sample, nil
+	run.sample.UpstreamConnections, run.sample.UpstreamTunnels = b.ConnectionCount(), b.TunnelCount()
+	return run.sample, nil
 }
 
 // measurementWindow returns a window that records the resource usage at its
 // start and end. Reading the allocation count costs the proxy milliseconds of
 // CPU time, so it happens outside of the period whose CPU time is measured.
 func (s *scenarioRun) measurementWindow() load.MeasurementWindow {
+	// The query itself allocates. Its first use also initializes the handler.
+	s.readAllocations()
+	before := s.readAllocations()
+	allocsPerQuery := s.readAllocations() - before
 	return load.MeasurementWindow{
 		Warmup: s.lab.WarmupDuration, Duration: s.lab.MeasureDuration,
 		OnStart: func() {
@@ -288,7 +300,7 @@ func (s *scenarioRun) measurementWindow() load.MeasurementWindow {
 		},
 		OnEnd: func() {
 			s.endUsage = s.readResourceUsage()
-			s.endUsage.allocs = s.readAllocations()
+			s.endUsage.allocs = max(s.readAllocations()-allocsPerQuery, s.startUsage.allocs)
 			s.startProfile("heap", 0)
 		},
 	}
@@ -312,7 +324,7 @@ func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, le
 		err = os.WriteFile(name, text, 0o644) // not sensitive
 	}
 	if err != nil {
-		slog.Warn("no profile", "kind", kind, "error", err)
+		slog.Warn("failed to save a profile", "kind", kind, "error", err)
 	}
 }
 
@@ -342,7 +354,7 @@ func (s *scenarioRun) readAllocations() uint64 {
 
 func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-var errNoResponses = errors.New("not one request was answered in time")
+var errNoResponses = errors.New("no request completed during the measurement")
 
 // recordResult fills in the sample from the load result r. It returns err if
 // that is non-nil, and errNoResponses if no request completed.

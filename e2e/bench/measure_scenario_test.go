@@ -22,7 +22,7 @@ func TestScenariosWithEnvoy(t *testing.T) {
 		t.Fatal(err)
 	}
 	lab.WarmupDuration = 50 * time.Millisecond
-	rows := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(),
+	scenarios := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(),
 		telemetryScenarios()[:2], wrkScenarios(),
 		filterScenarios(), []Scenario{
 			{Name: "closed", runLoad: closedLoopLoad(2, 5)},
@@ -36,11 +36,11 @@ func TestScenariosWithEnvoy(t *testing.T) {
 				runLoad: uploadLoop(1, 2, 1<<20),
 			},
 		})
-	for _, row := range rows {
-		t.Run(row.Name, func(t *testing.T) {
-			s := measureBriefly(t, lab, proxyproc.Envoy(""), row)
-			if big := row.Name == "bodies" || row.Name == "downloads" ||
-				row.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
+	for _, scenario := range scenarios {
+		t.Run(scenario.Name, func(t *testing.T) {
+			s := measureBriefly(t, lab, proxyproc.Envoy(""), scenario)
+			if big := scenario.Name == "bodies" || scenario.Name == "downloads" ||
+				scenario.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
 				t.Errorf("got %v Gbit/s; want a value only for large bodies", s.GigabitsPerSecond)
 			}
 		})

@@ -1,37 +1,38 @@
 package bench
 
-import (
-	"fmt"
-	"slices"
-)
+import "fmt"
 
-// A PerformanceTarget is a performance requirement that the waypoint must meet.
+// A PerformanceTarget is a limit that one of gowaypoint's benchmark results
+// should stay within.
 type PerformanceTarget struct {
-	Description   string // shown in the report
+	// Description names the measurement in the report.
+	Description string
+	// ScenarioNames lists the scenarios that the value is computed from.
 	ScenarioNames []string
-	// Unit determines how values are formatted; see [Target.FormatValue].
+	// Unit determines how [PerformanceTarget.FormatValue] prints a value.
 	Unit string
 	// Limit is the required value. It is a minimum if HigherIsBetter is true,
 	// and a maximum otherwise.
 	Limit          float64
 	HigherIsBetter bool
-	// IsRatio reports whether the value is a ratio of two measurements from the
-	// same run, usually gowaypoint's and Envoy's. Ratios are used for results
-	// that depend on the machine. Absolute targets, in megabytes or
-	// microseconds, are valid on any machine that is not overloaded.
-	IsRatio bool
-	// NotEnforcedWithSlack targets are not enforced in a run with slack. For
-	// example, Envoy is close to saturation at 5,000 requests per second, and
-	// its P99 latency varies between 1 ms and 160 ms from round to round.
+	// RelativeToEnvoy reports whether the value is a ratio to Envoy's result in
+	// the same run. Results that depend on the machine use such ratios.
+	RelativeToEnvoy bool
+	// NeedsSustainedRate marks a latency target. It has no value if a proxy that
+	// it depends on is saturated; see [Sample.Saturated].
+	NeedsSustainedRate bool
+	// NotEnforcedWithSlack marks a value that varies too much between rounds to
+	// be checked in a short run.
 	NotEnforcedWithSlack bool
 
-	computeWaypointValue func(f summaryLookup) (float64, bool)
-	// computeEnvoyValue returns Envoy's value, for comparison. It is nil if the
-	// target is already a ratio to Envoy or if there is no such value.
-	computeEnvoyValue func(f summaryLookup) (float64, bool)
+	computeValue targetValueFunc
 }
 
-// Values of [Target.Unit].
+// A targetValueFunc computes the value of a performance target for the named
+// proxy. It returns false if the report lacks the necessary samples.
+type targetValueFunc func(r *Report, proxyName string) (float64, bool)
+
+// These are the values of [PerformanceTarget.Unit].
 const (
 	UnitRatio     = "×"
 	UnitMicros    = "µs"
@@ -41,315 +42,125 @@ const (
 	UnitPerReq    = "per request"
 )
 
-// TargetToleranceFraction is the fraction by which a benchmark result may miss
-// its performance target when the check is lenient. Short runs use this
-// tolerance because they may take place on any machine.
-const TargetToleranceFraction = 1.0 / 3
-
 // PerformanceTargets returns all targets in the order in which the report lists
 // them.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
-		cpuRatioTarget("CPU per request, 396 concurrent requests", "4x99", 1.0/10),
-		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/8),
+		envoyRatioTarget("CPU per request, one request at a time", "1x1", cpuMicros, 0.25),
+		envoyRatioTarget("CPU per request, 2,000 requests/s", ScenarioSmallRequests, cpuMicros, 0.25),
+		envoyRatioTarget("CPU per request, 5,000 requests/s", "open-5000", cpuMicros, 0.30),
+		envoyRatioTarget("CPU per TCP message, 5,000 messages/s", "l4-5000", cpuMicros, 0.35),
+		envoyRatioTarget("CPU per request, 1 MiB bodies", "bodies-1MiB", cpuMicros, 0.55),
+		envoyRatioTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, cpuMicros, 0.08),
+		envoyRatioTarget("CPU per request, 100 concurrent requests", "2x50", cpuMicros, 1.0/8),
+		envoyRatioTarget("CPU per unary gRPC call", ScenarioGRPC, cpuMicros, 1.0/6),
+		envoyRatioTarget("CPU per request, each with a new tunnel", "churn", cpuMicros, 1.0/6),
+		envoyRatioTarget("CPU per request with a repeated RS256 token", ScenarioJWT, cpuMicros, 1.0/5),
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
 			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
-			computeWaypointValue: extraCPUPerRequest("policies-10000", "policies-1", ProxyWaypoint),
-			computeEnvoyValue:    extraCPUPerRequest("policies-10000", "policies-1", ProxyEnvoy),
-		},
-		cpuRatioTarget("CPU per request, 5,000 requests/s", "open-5000", 2.0/5),
-		{
-			Description: "P99 latency at 5,000 requests/s on one core", ScenarioNames: []string{"open-5000"},
-			Unit:  UnitRatio,
-			Limit: 1.0 / 5, IsRatio: true, NotEnforcedWithSlack: true,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				s := f("open-5000", ProxyWaypoint)
-				return s.P99LatencyRatio, s.P99LatencyRatio > 0
-			},
+			computeValue: extraCPUPerRequest("policies-10000", "policies-1"),
 		},
 		{
+			// Envoy has no Istio metrics, so its value covers only access logs and
+			// tracing.
 			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
-			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio,
-			Limit: 1.25, IsRatio: true, computeWaypointValue: telemetryOverhead(ProxyWaypoint),
-			computeEnvoyValue: telemetryOverhead(ProxyEnvoy),
-		},
-		cpuRatioTarget("CPU per unary gRPC call", "grpc", 1.0/6),
-		cpuRatioTarget("CPU per request, each with a new tunnel", "churn", 1.0/6),
-		cpuRatioTarget("CPU per request with a repeated RS256 token", ScenarioJWT, 1.0/5),
-		{
-			Description: "Throughput per core with 1 MiB bodies", ScenarioNames: []string{"bodies-1MiB"},
-			Unit:  UnitRatio,
-			Limit: 1.3, HigherIsBetter: true, IsRatio: true,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				s := f("bodies-1MiB", ProxyWaypoint)
-				return ratio(1, s.CPURatioToReference), s.CPURatioToReference > 0
-			},
+			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio, Limit: 1.25,
+			computeValue: scenarioRatio(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
 		},
 		{
-			Description:   "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
-			ScenarioNames: []string{ScenarioTwoCoreScaling}, Unit: UnitRatio,
-			Limit: 1.7, HigherIsBetter: true, IsRatio: true, computeWaypointValue: twoCoreSpeedup(ProxyWaypoint),
-			computeEnvoyValue: twoCoreSpeedup(ProxyEnvoy),
+			// This is the highest rate of the series that Envoy sustains on one core.
+			Description: "P99 latency at 2,000 requests/s", ScenarioNames: []string{"open-2000"},
+			Unit: UnitRatio, Limit: 1.0 / 5, RelativeToEnvoy: true, NeedsSustainedRate: true,
+			NotEnforcedWithSlack: true, computeValue: ratioToEnvoy("open-2000", p99Millis),
 		},
 		{
 			Description:   "P99 latency with ten stalled downloads on the connection, relative to none",
 			ScenarioNames: []string{ScenarioSmallRequests, ScenarioStalledDownloads},
-			Unit:          UnitRatio, Limit: 2, IsRatio: true,
-			computeWaypointValue: stalledDownloadLatencyRatio(ProxyWaypoint),
-			computeEnvoyValue:    stalledDownloadLatencyRatio(ProxyEnvoy),
-		},
-		highLatencyTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyUpload),
-		highLatencyTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyDownload),
-		memoryTarget("Resident memory when idle", ScenarioNoTraffic, 30e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.ResidentBytes }),
-		memoryTarget("Anonymous memory when idle", ScenarioNoTraffic, 15<<20, UnitMebibytes,
-			func(s *Sample) int64 { return s.Memory.AnonymousBytes }),
-		memoryTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, 100e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.ResidentBytes }),
-		memoryTarget("Peak memory with eight 150 MB downloads", "downloads", 100e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.PeakResidentBytes }),
-		memoryTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitMegabytes,
-			func(s *Sample) int64 { return s.Memory.PeakResidentBytes }),
-		{
-			Description: "Startup time with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
-			Unit:  UnitRatio,
-			Limit: 1.0 / 5, IsRatio: true,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				a, b := f(ScenarioManyServices, ProxyWaypoint), f(ScenarioManyServices, ProxyEnvoy)
-				v := medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
-					return ratio(a.TimeToReadySeconds, b.TimeToReadySeconds)
-				})
-				return v, v > 0
-			},
+			Unit:          UnitRatio, Limit: 2, NeedsSustainedRate: true,
+			computeValue: scenarioRatio(ScenarioStalledDownloads, ScenarioSmallRequests, p99Millis),
 		},
 		{
-			Description: "Resident memory with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
-			Unit:  UnitRatio,
-			Limit: 1.0 / 4, IsRatio: true,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				s := f(ScenarioManyServices, ProxyWaypoint)
-				return s.MemoryRatioToReference, s.MemoryRatioToReference > 0
-			},
+			Description:   "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
+			ScenarioNames: []string{ScenarioTwoCoreScaling}, Unit: UnitRatio, Limit: 1.7, HigherIsBetter: true,
+			computeValue: medianValue(ScenarioTwoCoreScaling, twoCoreSpeedup),
 		},
-		{
-			Description:   "Time to apply an endpoint change with 10,000 services",
-			ScenarioNames: []string{ScenarioManyServices},
-			Unit:          UnitMillis, Limit: 5,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				m := f(ScenarioManyServices, ProxyWaypoint).MedianSample.EndpointUpdateLatencyMillis
-				return m, m > 0
-			},
-		},
-		{
-			Description: "Time to add a service to 10,000 services", ScenarioNames: []string{ScenarioManyServices},
-			Unit: UnitMillis, Limit: 100,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				m := f(ScenarioManyServices, ProxyWaypoint).MedianSample.NewServiceLatencyMillis
-				return m, m > 0
-			},
-		},
-		{
-			Description: "Allocations per HTTP/1.1 request", ScenarioNames: []string{Scenario4Conns99Tunnels},
-			Unit: UnitPerReq, Limit: 2,
-			computeWaypointValue: func(f summaryLookup) (float64, bool) {
-				s := f(Scenario4Conns99Tunnels, ProxyWaypoint)
-				return s.MedianSample.AllocsPerReq,
-					s.MedianSample.CPUMicrosPerReq > 0 && s.MedianSample.AllocsPerReq > 0
-			},
-		},
+		// The limit allows for flow-control windows that must grow twice, once on
+		// each side of the proxy.
+		maximumTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyUpload, transferSlowdown, 1.5, UnitRatio),
+		maximumTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyDownload, transferSlowdown, 1.5, UnitRatio),
+		maximumTarget("Resident memory when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
+		maximumTarget("Anonymous memory when idle", ScenarioNoTraffic, anonymousMiB, 15, UnitMebibytes),
+		maximumTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
+		maximumTarget("Peak memory with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
+		maximumTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", memoryMB, 100, UnitMegabytes),
+		envoyRatioTarget("Startup time with 10,000 services", ScenarioManyServices, startupSeconds, 1.0/5),
+		envoyRatioTarget("Resident memory with 10,000 services", ScenarioManyServices, memoryMB, 1.0/4),
+		maximumTarget("Time to apply an endpoint change with 10,000 services",
+			ScenarioManyServices, endpointUpdateMillis, 5, UnitMillis),
+		maximumTarget("Time to add a service to 10,000 services",
+			ScenarioManyServices, newServiceMillis, 100, UnitMillis),
+		maximumTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocations, 2, UnitPerReq),
 	}
 }
 
-// These are the names of the proxies that performance targets compare.
-const (
-	ProxyWaypoint = "waypoint"
-	ProxyEnvoy    = "envoy"
-	ProxyHAProxy  = "haproxy"
-)
-
-// A summaryLookup returns the summary for the named benchmark scenario and
-// proxy, or the zero Summary if that combination was not measured.
-type summaryLookup func(scenarioName, proxyName string) Summary
-
-func cpuRatioTarget(description, scenarioName string, limit float64) PerformanceTarget {
-	return PerformanceTarget{Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio,
-		Limit: limit, IsRatio: true,
-		computeWaypointValue: func(f summaryLookup) (float64, bool) {
-			s := f(scenarioName, ProxyWaypoint)
-			return s.CPURatioToReference, s.CPURatioToReference > 0
-		}}
+// envoyRatioTarget returns a target that limits m to a fraction of Envoy's value.
+func envoyRatioTarget(description, scenarioName string, m metric, limit float64) PerformanceTarget {
+	return PerformanceTarget{
+		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
+		RelativeToEnvoy: true, computeValue: ratioToEnvoy(scenarioName, m),
+	}
 }
 
-func memoryTarget(
-	description, scenarioName string, limit float64, unit string, of func(*Sample) int64,
-) PerformanceTarget {
-	get := func(proxyName string) func(summaryLookup) (float64, bool) {
-		return func(f summaryLookup) (float64, bool) {
-			s := f(scenarioName, proxyName)
-			n := of(&s.MedianSample)
-			return float64(n), n > 0
-		}
-	}
+// maximumTarget returns a target that limits the median of m.
+func maximumTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
-		computeWaypointValue: get(ProxyWaypoint),
-		computeEnvoyValue:    get(ProxyEnvoy),
+		computeValue: medianValue(scenarioName, m),
 	}
 }
 
-func extraCPUPerRequest(scenarioName, than, proxyName string) func(summaryLookup) (float64, bool) {
-	return func(f summaryLookup) (float64, bool) {
-		a, b := f(scenarioName, proxyName), f(than, proxyName)
-		return medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
+// medianValue computes the median of m over the rounds of a scenario.
+func medianValue(scenarioName string, m metric) targetValueFunc {
+	return func(r *Report, proxyName string) (float64, bool) {
+		v := r.median(scenarioName, proxyName, m)
+		return v, v > 0
+	}
+}
+
+// ratioToEnvoy computes a proxy's value of m divided by Envoy's.
+func ratioToEnvoy(scenarioName string, m metric) targetValueFunc {
+	return func(r *Report, proxyName string) (float64, bool) {
+		v := r.proxyRatio(scenarioName, proxyName, ProxyEnvoy, m)
+		return v, v > 0
+	}
+}
+
+// scenarioRatio computes a proxy's value of m in one scenario divided by its
+// value in a baseline scenario.
+func scenarioRatio(scenarioName, baselineName string, m metric) targetValueFunc {
+	return func(r *Report, proxyName string) (float64, bool) {
+		v := medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName), m)
+		return v, v > 0
+	}
+}
+
+// extraCPUPerRequest computes how many more microseconds of CPU time a request
+// costs in one scenario than in a baseline scenario. The result can be negative.
+func extraCPUPerRequest(scenarioName, baselineName string) targetValueFunc {
+	return func(r *Report, proxyName string) (float64, bool) {
+		samples, baseline := r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName)
+		extra := medianOfPairedRounds(samples, baseline, func(a, b *Sample) float64 {
 			return a.CPUMicrosPerReq - b.CPUMicrosPerReq
-		}), a.RoundCount > 0 && b.RoundCount > 0
-	}
-}
-
-// telemetryOverhead returns a function that computes the named proxy's CPU time
-// per request with telemetry on, relative to telemetry off. A stock Envoy has
-// no Istio metrics, so its value covers only access logs and tracing.
-func telemetryOverhead(proxyName string) func(summaryLookup) (float64, bool) {
-	return func(f summaryLookup) (float64, bool) {
-		a, b := f(ScenarioTelemetryOn, proxyName), f(ScenarioTelemetryOff, proxyName)
-		v := medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
-			return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
 		})
-		return v, v > 0
+		return extra, len(samples) > 0 && len(baseline) > 0
 	}
 }
 
-func stalledDownloadLatencyRatio(proxyName string) func(summaryLookup) (float64, bool) {
-	return func(f summaryLookup) (float64, bool) {
-		v := medianOfPairedRounds(f(ScenarioStalledDownloads, proxyName).samples,
-			f(ScenarioSmallRequests, proxyName).samples,
-			func(a, b *Sample) float64 { return ratio(a.P99Micros, b.P99Micros) })
-		return v, v > 0
-	}
-}
-
-// highLatencyTarget returns a performance target for the transfer time in the
-// named benchmark scenario, relative to the same transfer without a proxy. The
-// limit allows for flow-control windows that must grow twice, once on each side
-// of the proxy.
-func highLatencyTarget(description, scenarioName string) PerformanceTarget {
-	get := func(proxyName string) func(summaryLookup) (float64, bool) {
-		return func(f summaryLookup) (float64, bool) {
-			own := f(scenarioName, proxyName).samples
-			v := medianOfPairedRounds(own, own, func(a, _ *Sample) float64 {
-				return ratio(a.HighLatencyTransferSeconds, a.TransferWithoutProxySeconds)
-			})
-			return v, v > 0
-		}
-	}
-	return PerformanceTarget{
-		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: 1.5, IsRatio: true,
-		computeWaypointValue: get(ProxyWaypoint), computeEnvoyValue: get(ProxyEnvoy),
-	}
-}
-
-func twoCoreSpeedup(proxyName string) func(summaryLookup) (float64, bool) {
-	return func(f summaryLookup) (float64, bool) {
-		v := f(ScenarioTwoCoreScaling, proxyName).MedianSample.TwoCoreSpeedup
-		return v, v > 0
-	}
-}
-
-// A TargetOutcome is a [PerformanceTarget] together with its measured value.
-type TargetOutcome struct {
-	PerformanceTarget
-	HasMeasurement      bool
-	WaypointMeasurement float64
-	EnvoyMeasurement    float64 // Envoy's value, or 0 if there is none
-	// TargetMet reports whether the target was reached. MetWithinTolerance
-	// reports whether it was reached or missed by at most
-	// TargetToleranceFraction.
-	TargetMet, MetWithinTolerance bool
-}
-
-// EvaluateTargets compares the report's measurements with the given performance
-// targets and returns one outcome for each. If the benchmark scenarios of a
-// target were not measured, both HasMeasurement and TargetMet are false in its
-// outcome.
-func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
-	find := func(scenarioName, proxyName string) Summary {
-		i := slices.IndexFunc(r.Summary, func(s Summary) bool {
-			return s.Scenario == scenarioName && s.ProxyName == proxyName
-		})
-		if i < 0 {
-			return Summary{}
-		}
-		return r.Summary[i]
-	}
-	var out []TargetOutcome
-	for _, t := range targets {
-		o := TargetOutcome{PerformanceTarget: t}
-		o.WaypointMeasurement, o.HasMeasurement = t.computeWaypointValue(find)
-		if t.computeEnvoyValue != nil {
-			o.EnvoyMeasurement, _ = t.computeEnvoyValue(find) // 0 if not measured
-		}
-		if o.HasMeasurement {
-			bound := t.Limit * (1 + TargetToleranceFraction)
-			o.TargetMet, o.MetWithinTolerance = o.WaypointMeasurement <= t.Limit, o.WaypointMeasurement <= bound
-			if t.HigherIsBetter {
-				bound = t.Limit / (1 + TargetToleranceFraction)
-				o.TargetMet, o.MetWithinTolerance = o.WaypointMeasurement >= t.Limit, o.WaypointMeasurement >= bound
-			}
-		}
-		out = append(out, o)
-	}
-	return out
-}
-
-// CheckTargets returns a message for each performance target that is missed or
-// has no measurement, and for each cost that grows too fast with its input
-// size. It skips targets that depend on a benchmark outside the given
-// scenarios. If allowSlack is true, values may miss their target by a third,
-// and targets marked NotEnforcedWithSlack are ignored.
-func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
-	bad := r.checkCostScaling()
-	for _, o := range r.missedTargets(scenarios, allowSlack) {
-		if o.HasMeasurement {
-			bad = append(bad,
-				fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.WaypointMeasurement),
-					o.FormatLimit()))
-		} else {
-			bad = append(bad, fmt.Sprintf("%s: not measured (rows %v)", o.Description, o.ScenarioNames))
-		}
-	}
-	return bad
-}
-
-// ScenariosFailingTargets returns those of the given benchmark scenarios whose
-// results miss a performance target. If allowSlack is true, values may miss
-// their target by a third, and targets marked NotEnforcedWithSlack are ignored.
-func (r *Report) ScenariosFailingTargets(scenarios []Scenario, allowSlack bool) []Scenario {
-	missed := r.missedTargets(scenarios, allowSlack)
-	return slices.DeleteFunc(slices.Clone(scenarios), func(scenarioName Scenario) bool {
-		return !slices.ContainsFunc(missed, func(o TargetOutcome) bool {
-			return slices.Contains(o.ScenarioNames, scenarioName.Name)
-		})
-	})
-}
-
-func (r *Report) missedTargets(scenarios []Scenario, allowSlack bool) []TargetOutcome {
-	var out []TargetOutcome
-	for _, o := range r.EvaluateTargets(PerformanceTargets()) {
-		selected := !slices.ContainsFunc(o.ScenarioNames, func(name string) bool {
-			return !slices.ContainsFunc(scenarios, func(r Scenario) bool { return r.Name == name })
-		})
-		if selected && !o.TargetMet && (!allowSlack || !o.MetWithinTolerance && !o.NotEnforcedWithSlack) {
-			out = append(out, o)
-		}
-	}
-	return out
-}
-
-// FormatLimit returns the limit with its comparison operator, such as "≤ 30.0
-// MB".
+// FormatLimit returns the limit with its comparison operator, such as
+// "≤ 30.0 MB".
 func (t PerformanceTarget) FormatLimit() string {
 	if t.HigherIsBetter {
 		return "≥ " + t.FormatValue(t.Limit)
@@ -362,12 +173,10 @@ func (t PerformanceTarget) FormatValue(v float64) string {
 	switch t.Unit {
 	case UnitRatio:
 		return fmt.Sprintf("%.3f", v)
-	case UnitMegabytes:
-		return fmt.Sprintf("%.1f MB", v/1e6)
-	case UnitMebibytes:
-		return fmt.Sprintf("%.1f MiB", v/(1<<20))
+	case UnitMegabytes, UnitMebibytes:
+		return formatNumber(v, 1) + " " + t.Unit
 	case UnitMicros, UnitMillis:
-		return fmt.Sprintf("%.2f %s", v, t.Unit)
+		return formatNumber(v, 2) + " " + t.Unit
 	}
-	return fmt.Sprintf("%.2f", v)
+	return formatNumber(v, 2)
 }

@@ -1,22 +1,35 @@
 package bench
 
 import (
-	"cmp"
 	"reflect"
 	"slices"
 	"time"
 )
 
+// These are the names of the proxies that the benchmarks can measure.
+const (
+	ProxyWaypoint = "waypoint"
+	ProxyEnvoy    = "envoy"
+	ProxyHAProxy  = "haproxy"
+	ProxyNetHTTP  = "nethttp"
+)
+
 // A Report holds all results of one run of the proxy benchmarks. It is saved as
-// JSON.
+// JSON, from which the Markdown report can be regenerated.
 type Report struct {
-	Machine        Machine       `json:"machine"`
-	ProxyNames     []string      `json:"subjects"`
-	ReferenceProxy string        `json:"reference"` // the subject that ratios refer to
+	Machine Machine `json:"machine"`
+	// Command is the command that reproduces the report.
+	Command string `json:"command,omitempty"`
+	// MeasureSeconds and WarmupSeconds are the durations that the [Lab] used.
+	MeasureSeconds float64  `json:"measure_seconds,omitempty"`
+	WarmupSeconds  float64  `json:"warmup_seconds,omitempty"`
+	ProxyNames     []string `json:"subjects"`
+	// ReferenceProxy is the proxy that the ratios in Summary refer to.
+	ReferenceProxy string        `json:"reference"`
 	Samples        []*Sample     `json:"samples"`
 	Summary        []Summary     `json:"summary"`
 	CostScaling    []CostScaling `json:"growth,omitempty"`
-	// SkippedScenarios lists the requested rows that could not be measured,
+	// SkippedScenarios lists the requested scenarios that could not be measured,
 	// each with its reason.
 	SkippedScenarios []*SkipError `json:"left_out,omitempty"`
 }
@@ -25,94 +38,141 @@ type Report struct {
 // contains the medians over all rounds, and the medians of the per-round ratios
 // to the reference proxy. Each ratio compares two consecutive measurements from
 // the same round, so a machine whose speed changes from minute to minute
-// affects both alike.
+// affects both alike. A ratio is zero if it does not apply.
 type Summary struct {
 	Scenario     string `json:"row"`
 	ProxyName    string `json:"subject"`
 	RoundCount   int    `json:"rounds"`
 	MedianSample Sample `json:"median"`
-	// Below 1 is cheaper than the reference.
+
 	CPURatioToReference float64 `json:"cpu_ratio,omitempty"`
 	RequestRateRatio    float64 `json:"rate_ratio,omitempty"`
-	P99LatencyRatio     float64 `json:"p99_ratio,omitempty"`
-	// Resident memory, or peak for downloads.
+	// P99LatencyRatio is set only for an open loop that both proxies sustain.
+	P99LatencyRatio float64 `json:"p99_ratio,omitempty"`
+	// MemoryRatioToReference compares resident memory, or its peak in scenarios
+	// that measure body throughput.
 	MemoryRatioToReference float64 `json:"memory_ratio,omitempty"`
 	// CPURatioToFloor is the CPU time relative to that of the HAProxy relay.
 	CPURatioToFloor float64 `json:"cpu_ratio_to_floor,omitempty"`
+}
 
-	samples []*Sample
+// IsEmpty reports whether r has no results.
+func (r *Report) IsEmpty() bool { return len(r.Samples) == 0 && len(r.CostScaling) == 0 }
+
+// AddSample adds s as the next round of its scenario and proxy.
+func (r *Report) AddSample(s *Sample) {
+	s.Round = r.RoundCount(s.Scenario, s.ProxyName) + 1
+	r.Samples = append(r.Samples, s)
+}
+
+// Merge adds the samples of a later run to r as further rounds. The later run's
+// machine description and settings replace those of r, and so do its growth
+// results if it has any.
+func (r *Report) Merge(later *Report) {
+	r.Machine, r.Command = later.Machine, later.Command
+	r.MeasureSeconds, r.WarmupSeconds = later.MeasureSeconds, later.WarmupSeconds
+	r.ProxyNames, r.ReferenceProxy = later.ProxyNames, later.ReferenceProxy
+	for _, s := range later.Samples {
+		r.AddSample(s)
+	}
+	for _, e := range later.SkippedScenarios {
+		r.RecordSkip(e)
+	}
+	if len(later.CostScaling) > 0 {
+		r.CostScaling = later.CostScaling
+	}
 }
 
 // RoundCount returns how many times the named benchmark scenario has been
 // measured with the named proxy.
 func (r *Report) RoundCount(scenarioName, proxyName string) int {
-	n := 0
+	return len(r.samplesOf(scenarioName, proxyName))
+}
+
+// samplesOf returns the samples of one scenario and proxy, one for each round.
+func (r *Report) samplesOf(scenarioName, proxyName string) []*Sample {
+	var samples []*Sample
 	for _, s := range r.Samples {
 		if s.Scenario == scenarioName && s.ProxyName == proxyName {
-			n++
+			samples = append(samples, s)
 		}
 	}
-	return n
+	return samples
 }
 
 // Summarize computes r.Summary from r.Samples.
 func (r *Report) Summarize() {
 	r.Summary = nil
-	type key struct{ scenarioName, proxyName string }
-	groups := map[key][]*Sample{}
-	var order []key
-	for _, s := range r.Samples {
-		k := key{s.Scenario, s.ProxyName}
-		if groups[k] == nil {
-			order = append(order, k)
+	for _, first := range r.Samples {
+		scenario, proxy, reference := first.Scenario, first.ProxyName, r.ReferenceProxy
+		samples := r.samplesOf(scenario, proxy)
+		if first != samples[0] {
+			continue
 		}
-		groups[k] = append(groups[k], s)
-	}
-	medians := map[key]Sample{}
-	for k, g := range groups {
-		medians[k] = medianSample(g)
-	}
-	for _, k := range order {
-		m := medians[k]
 		s := Summary{
-			Scenario: k.scenarioName, ProxyName: k.proxyName, RoundCount: len(groups[k]), MedianSample: m,
-			samples: groups[k],
+			Scenario: scenario, ProxyName: proxy, RoundCount: len(samples), MedianSample: medianSample(samples),
 		}
-		if k.proxyName != r.ReferenceProxy {
-			own, ref := groups[k], groups[key{k.scenarioName, r.ReferenceProxy}]
-			of := func(f func(*Sample) float64) float64 {
-				return medianOfPairedRounds(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
+		if proxy != reference {
+			s.CPURatioToReference = r.proxyRatio(scenario, proxy, reference, cpuMicros)
+			s.RequestRateRatio = r.proxyRatio(scenario, proxy, reference, requestsPerSecond)
+			s.MemoryRatioToReference = r.proxyRatio(scenario, proxy, reference, memoryMB)
+			if first.OfferedRate > 0 && !r.saturated(scenario, proxy) && !r.saturated(scenario, reference) {
+				s.P99LatencyRatio = r.proxyRatio(scenario, proxy, reference, p99Millis)
 			}
-			s.CPURatioToReference = of(cpuCost)
-			s.RequestRateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
-			s.P99LatencyRatio = of(func(s *Sample) float64 { return s.P99Micros })
-			s.MemoryRatioToReference = of(func(s *Sample) float64 { return float64(reportedMemoryBytes(s)) })
 		}
-		if k.proxyName != ProxyHAProxy {
-			s.CPURatioToFloor = medianOfPairedRounds(groups[k], groups[key{k.scenarioName, ProxyHAProxy}],
-				func(a, b *Sample) float64 { return ratio(cpuCost(a), cpuCost(b)) })
+		if proxy != ProxyHAProxy {
+			s.CPURatioToFloor = r.proxyRatio(scenario, proxy, ProxyHAProxy, cpuMicros)
 		}
 		r.Summary = append(r.Summary, s)
 	}
 }
 
-// medianOfPairedRounds applies f to the samples of a and b from each round and
-// returns the median of the results. It returns 0 if no round has both samples.
-func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
-	var all []float64
-	for i := range min(len(a), len(b)) {
-		all = append(all, f(a[i], b[i]))
-	}
-	if len(all) == 0 {
-		return 0
-	}
-	return sortedMedian(all)
+// median returns the median of m over the rounds of one scenario and proxy, or 0
+// if there are none.
+func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
+	samples := r.samplesOf(scenarioName, proxyName)
+	return medianOfPairedRounds(samples, samples, func(s, _ *Sample) float64 { return m(s) })
 }
 
-// cpuCost returns the sample's CPU time in microseconds: per request, or per
-// second if the proxy was idle.
-func cpuCost(s *Sample) float64 { return cmp.Or(s.CPUMicrosPerReq, s.IdleCPUMicrosPerSec) }
+// proxyRatio returns the named proxy's value of m divided by that of otherProxy,
+// or 0 if either was not measured.
+func (r *Report) proxyRatio(scenarioName, proxyName, otherProxy string, m metric) float64 {
+	return medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(scenarioName, otherProxy), m)
+}
 
+// saturated applies [Sample.Saturated] to the medians of one scenario and proxy.
+func (r *Report) saturated(scenarioName, proxyName string) bool {
+	samples := r.samplesOf(scenarioName, proxyName)
+	if len(samples) == 0 {
+		return false
+	}
+	m := medianSample(samples)
+	return m.Saturated()
+}
+
+// medianRatio returns the median of the per-round ratios of m in a to m in b.
+func medianRatio(a, b []*Sample, m metric) float64 {
+	return medianOfPairedRounds(a, b, func(a, b *Sample) float64 { return ratio(m(a), m(b)) })
+}
+
+// medianOfPairedRounds applies f to the samples of a and b from each round and
+// returns the median of the results. If b was measured only once, every round of
+// a is paired with that sample. It returns 0 if a or b is empty.
+func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
+	if len(b) == 1 {
+		b = slices.Repeat(b, len(a))
+	}
+	var results []float64
+	for i := range min(len(a), len(b)) {
+		results = append(results, f(a[i], b[i]))
+	}
+	if len(results) == 0 {
+		return 0
+	}
+	return sortedMedian(results)
+}
+
+// ratio returns a divided by b, or 0 if b is 0.
 func ratio(a, b float64) float64 {
 	if b == 0 {
 		return 0
@@ -120,24 +180,13 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
-// reportedMemoryBytes returns the proxy's memory usage to report for the sample
-// s, in bytes. For a scenario that transfers bodies it is the peak usage,
-// because usage during the transfer matters there. Otherwise it is the resident
-// memory.
-func reportedMemoryBytes(s *Sample) int64 {
-	if s.GigabitsPerSecond > 0 {
-		return s.Memory.PeakResidentBytes
-	}
-	return s.Memory.ResidentBytes
-}
-
 // medianSample returns a sample in which each numeric field is the median of
-// that field in g. It uses reflection, so a field added to Sample is included
+// that field in samples. It uses reflection, so a field added to Sample is included
 // automatically.
-func medianSample(g []*Sample) Sample {
-	m := Sample{Scenario: g[0].Scenario, ProxyName: g[0].ProxyName, StartTime: g[0].StartTime}
-	values := make([]reflect.Value, len(g))
-	for i, s := range g {
+func medianSample(samples []*Sample) Sample {
+	m := Sample{Scenario: samples[0].Scenario, ProxyName: samples[0].ProxyName, StartTime: samples[0].StartTime}
+	values := make([]reflect.Value, len(samples))
+	for i, s := range samples {
 		values[i] = reflect.ValueOf(s).Elem()
 	}
 	setFieldMedians(reflect.ValueOf(&m).Elem(), values)
@@ -145,6 +194,8 @@ func medianSample(g []*Sample) Sample {
 	return m
 }
 
+// setFieldMedians sets each numeric field of the struct out to the median of
+// that field in the structs in from.
 func setFieldMedians(out reflect.Value, from []reflect.Value) {
 	fields := func(i int) []reflect.Value {
 		f := make([]reflect.Value, len(from))
@@ -180,6 +231,7 @@ func median[T float64 | int64 | uint64](g []reflect.Value, f func(reflect.Value)
 	return sortedMedian(all)
 }
 
+// sortedMedian sorts all, which must not be empty, and returns its median.
 func sortedMedian[T float64 | int64 | uint64](all []T) T {
 	slices.Sort(all)
 	n := len(all)

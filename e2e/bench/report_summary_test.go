@@ -1,15 +1,15 @@
 package bench
 
 import (
-	"slices"
+	"math"
 	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-func newSample(row, subject string, cpu, rate float64, resident int64) *Sample {
-	s := &Sample{Scenario: row, ProxyName: subject, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
+func newSample(scenario, proxyName string, cpu, rate float64, resident int64) *Sample {
+	s := &Sample{Scenario: scenario, ProxyName: proxyName, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
 	s.Memory.ResidentBytes = resident
 	return s
 }
@@ -29,7 +29,7 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 	if e.CPURatioToReference != 0 || e.MedianSample.CPUMicrosPerReq != 100 || e.RoundCount != 3 {
 		t.Errorf("reference %+v", e)
 	}
-	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 10 || w.MemoryRatioToReference != 0.4 {
+	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 10 || math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
 		t.Errorf("ratios %+v", w)
 	}
 }
@@ -41,18 +41,18 @@ func TestMedianOfTwoIsTheirMean(t *testing.T) {
 	}
 }
 
-func TestBodyRowsReportPeakMemory(t *testing.T) {
-	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.MemoryUsage{ResidentBytes: 1, PeakResidentBytes: 2}}
-	if got := reportedMemoryBytes(s); got != 2 {
-		t.Errorf("%d", got)
+func TestBodyScenariosReportPeakMemory(t *testing.T) {
+	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.MemoryUsage{ResidentBytes: 1e6, PeakResidentBytes: 2e6}}
+	if got := memoryMB(s); got != 2 {
+		t.Errorf("got %v MB, want the peak of 2 MB", got)
 	}
 }
 
 func TestCheckReportsMissedTargets(t *testing.T) {
-	rows := []Scenario{{Name: "4x99"}, {Name: ScenarioNoTraffic}}
+	scenarios := []Scenario{{Name: "4x99"}, {Name: ScenarioNoTraffic}}
 	good := func() []*Sample {
 		s := []*Sample{
-			newSample("4x99", ProxyEnvoy, 100, 1, 1), newSample("4x99", ProxyWaypoint, 9, 1, 1),
+			newSample("4x99", ProxyEnvoy, 100, 1, 1), newSample("4x99", ProxyWaypoint, 7, 1, 1),
 			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6),
 			newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
 		}
@@ -66,16 +66,16 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}{
 		"good": {func([]*Sample) {}, false, nil},
 		"a ratio": {
-			func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false,
-			[]string{"CPU per request, 396 concurrent requests: 0.120; asked for is ≤ 0.100"},
+			func(s []*Sample) { s[1].CPUMicrosPerReq = 10 }, false,
+			[]string{"CPU per request, 396 concurrent requests: got 0.100, want ≤ 0.080"},
 		},
-		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
-		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
+		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 10 }, true, nil},
+		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 11 }, true, []string{"0.110"}},
 		"megabytes": {
-			func(s []*Sample) { s[3].Memory.ResidentBytes = 31e6 }, false, []string{"31.0 MB; asked for is ≤ 30.0 MB"},
+			func(s []*Sample) { s[3].Memory.ResidentBytes = 31e6 }, false, []string{"got 31.0 MB, want ≤ 30.0 MB"},
 		},
 		"without the reference": {
-			func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (rows [4x99])"},
+			func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (needs 4x99)"},
 		},
 		"without allocations": {
 			func(s []*Sample) { s[1].AllocsPerReq = 0 }, false,
@@ -86,22 +86,22 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 			r := &Report{ReferenceProxy: ProxyEnvoy, Samples: good()}
 			c.change(r.Samples)
 			r.Summarize()
-			got := r.CheckTargets(rows, c.slack)
+			got := r.CheckTargets(scenarios, c.slack)
 			if len(got) != len(c.want) {
 				t.Fatalf("%q, want %q", got, c.want)
 			}
 			for i, w := range c.want {
 				if !strings.Contains(got[i], w) {
-					t.Errorf("%q does not say %q", got[i], w)
+					t.Errorf("%q does not contain %q", got[i], w)
 				}
 			}
 		})
 	}
 }
 
-// TestTargetsHaveRows verifies that every benchmark scenario that a performance
-// target or goal refers to exists and runs by default.
-func TestTargetsHaveRows(t *testing.T) {
+// TestTargetsHaveScenarios verifies that every benchmark scenario that a performance
+// target refers to exists and runs by default.
+func TestTargetsHaveScenarios(t *testing.T) {
 	usual, err := SelectScenarios("", ScenarioSetDefault)
 	if err != nil {
 		t.Fatal(err)
@@ -110,46 +110,62 @@ func TestTargetsHaveRows(t *testing.T) {
 	for _, r := range usual {
 		names[r.Name] = true
 	}
-	for _, target := range slices.Concat(PerformanceTargets(), PerformanceGoals()) {
-		for _, row := range target.ScenarioNames {
-			if !names[row] {
-				t.Errorf("%s: no row %s in the usual set", target.Description, row)
+	for _, target := range PerformanceTargets() {
+		for _, scenario := range target.ScenarioNames {
+			if !names[scenario] {
+				t.Errorf("%s: no scenario %s in the usual set", target.Description, scenario)
 			}
 		}
 	}
 }
 
-func TestWriteMarkdownReport(t *testing.T) {
-	r := &Report{
-		ReferenceProxy: ProxyEnvoy, Samples: []*Sample{
-			newSample("4x99", ProxyEnvoy, 100, 10_000, 1e6), newSample("4x99", ProxyWaypoint, 9, 100_000, 2e6),
-		},
+func TestRoundsArePairedWithASingleReferenceSample(t *testing.T) {
+	r := &Report{Samples: []*Sample{
+		newSample("a", ProxyEnvoy, 100, 0, 0), newSample("a", ProxyWaypoint, 90, 0, 0),
+		newSample("a", ProxyWaypoint, 20, 0, 0), newSample("a", ProxyWaypoint, 10, 0, 0),
+	}}
+	if got := r.proxyRatio("a", ProxyWaypoint, ProxyEnvoy, cpuMicros); got != 0.2 {
+		t.Errorf("got ratio %v, want the median of all three rounds, 0.2", got)
 	}
-	r.Summarize()
-	var b strings.Builder
-	if err := r.WriteMarkdown(&b, Scenarios(), "make bench"); err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{
-		"| CPU per request, 396 concurrent requests | ≤ 0.100 of Envoy's | 0.090 |  | met |\n",
-		"| CPU per request, 100 concurrent requests | ≤ 0.125 of Envoy's | not measured in this run |  |  |\n",
-		"| CPU per request, 396 concurrent requests | ≤ 0.067 of Envoy's | 0.090 |  | missed |\n",
-		"| Proxy | CPU per request | requests/s | memory | anonymous memory |\n",
-		"| waypoint | 9.0 µs (0.09) | 100000 (10) | 2.0 MB (2) | - MB |\n",
+}
+
+func TestSaturated(t *testing.T) {
+	for name, c := range map[string]struct {
+		sample Sample
+		want   bool
+	}{
+		"within both limits": {Sample{OfferedRate: 1000, RequestsPerSec: 980, ProxyCPUPercent: 89.9}, false},
+		"falls behind":       {Sample{OfferedRate: 1000, RequestsPerSec: 979, ProxyCPUPercent: 50}, true},
+		"no spare CPU":       {Sample{OfferedRate: 1000, RequestsPerSec: 1000, ProxyCPUPercent: 90}, true},
+		"two CPUs":           {Sample{OfferedRate: 1000, RequestsPerSec: 1000, ProxyCPUPercent: 150, ProxyCPUCount: 2}, false},
+		"closed loop":        {Sample{RequestsPerSec: 1000, ProxyCPUPercent: 100}, false},
 	} {
-		if !strings.Contains(b.String(), want) {
-			t.Errorf("no %q in:\n%s", want, b.String())
+		if got := c.sample.Saturated(); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-func TestSelectRows(t *testing.T) {
-	rows, err := SelectScenarios("4x99,policies-1000", "")
-	if err != nil || len(rows) != 2 || rows[1].Policy.PolicyCount != 1000 {
-		t.Errorf("%+v, error %v", rows, err)
+func TestOnlySlowAndSupplementaryScenariosRunOnce(t *testing.T) {
+	scenarios, err := SelectScenarios("4x99,50x8,idle-cpu,services-10000", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range [][2]bool{{false, false}, {true, true}, {true, true}, {false, true}} {
+		s := scenarios[i]
+		if got := [2]bool{s.RunsOnce(proxyproc.Waypoint("")), s.RunsOnce(proxyproc.Envoy(""))}; got != want {
+			t.Errorf("%s: RunsOnce for gowaypoint and Envoy = %v, want %v", s.Name, got, want)
+		}
+	}
+}
+
+func TestSelectScenarios(t *testing.T) {
+	scenarios, err := SelectScenarios("4x99,policies-1000", "")
+	if err != nil || len(scenarios) != 2 || scenarios[1].Policy.PolicyCount != 1000 {
+		t.Errorf("%+v, error %v", scenarios, err)
 	}
 	if _, err := SelectScenarios("4x98", ""); err == nil || !strings.Contains(err.Error(), "4x99") {
-		t.Errorf("error %v; want one that lists the rows", err)
+		t.Errorf("error %v; want one that lists the scenarios", err)
 	}
 	all, err := SelectScenarios("", ScenarioSetDefault)
 	if err != nil {
@@ -157,21 +173,21 @@ func TestSelectRows(t *testing.T) {
 	}
 	for _, r := range all {
 		if r.OnlyInFullSuite {
-			t.Errorf("%s is extra", r.Name)
+			t.Errorf("the usual set contains the supplementary scenario %s", r.Name)
 		}
 	}
 }
 
-func TestComparedRowsAreGrouped(t *testing.T) {
-	rows, err := SelectScenarios("policies-1,policies-100,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
+func TestComparedScenariosAreGrouped(t *testing.T) {
+	scenarios, err := SelectScenarios("policies-1,policies-100,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, group := range GroupComparedScenarios(rows) {
+	for _, group := range GroupComparedScenarios(scenarios) {
 		var names []string
-		for _, row := range group {
-			names = append(names, row.Name)
+		for _, scenario := range group {
+			names = append(names, scenario.Name)
 		}
 		got = append(got, strings.Join(names, "+"))
 	}

@@ -3,36 +3,25 @@ package bench
 import (
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 )
 
-// WriteTextTable writes the results to w as a plain-text table.
+// WriteTextTable writes the results to w as a plain-text table. Each column named
+// "ratio" compares the column before it with the reference proxy.
 func (r *Report) WriteTextTable(w io.Writer) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	// Flush reports errors.
-	row := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\t\n", args...) }
-	row("row\tsubject\tµs/request\tratio\tto floor\tswitches\tidle µs/s\twake-ups/s\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 " +
-		"ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
-	for _, s := range r.Summary {
-		m := s.MedianSample
-		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
-			s.Scenario, s.ProxyName,
-			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatioToReference),
-			formatOrDash("%.2f", s.CPURatioToFloor), formatOrDash("%.2f", m.ContextSwitchesPerReq),
-			formatOrDash("%.0f", m.IdleCPUMicrosPerSec), formatOrDash("%.1f", m.IdleWakeupsPerSec),
-			formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RequestRateRatio),
-			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000),
-			formatOrDash("%.3f", s.P99LatencyRatio), formatOrDash("%.3f", m.P999Micros/1000),
-			formatOrDash("%.2f", m.AllocsPerReq),
-			formatOrDash("%.2f", m.GigabitsPerSecond), formatOrDash("%.0f", m.CPUMicrosPerMegabyte),
-			formatMegabytes(m.Memory.ResidentBytes), formatMegabytes(m.Memory.AnonymousBytes),
-			formatMegabytes(m.Memory.PeakResidentBytes),
-			formatOrDash("%.3f", s.MemoryRatioToReference),
-			formatOrDash("%.0f", m.ProxyCPUPercent), formatOrDash("%.0f", m.LoadGeneratorCPUPercent),
-			formatOrDash("%.0f", m.UnrelatedProcessCPUPercent),
-			fmt.Sprintf("%d/%d", m.UpstreamTunnels, m.UpstreamConnections))
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+	for i, s := range r.Summary {
+		var headers, cells []string
+		for _, c := range textTableCells(s) {
+			headers, cells = append(headers, c.header), append(cells, c.text)
+		}
+		if i == 0 {
+			fmt.Fprintln(table, strings.Join(headers, "\t")+"\t")
+		}
+		fmt.Fprintln(table, strings.Join(cells, "\t")+"\t")
 	}
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return err
 	}
 	for _, e := range r.SkippedScenarios {
@@ -43,11 +32,37 @@ func (r *Report) WriteTextTable(w io.Writer) error {
 	return nil
 }
 
-func formatOrDash(format string, v float64) string {
-	if v == 0 {
-		return "-"
-	}
-	return fmt.Sprintf(format, v)
-}
+// A textCell is one cell of the plain-text table, with the header of its column.
+type textCell struct{ header, text string }
 
-func formatMegabytes(n int64) string { return formatOrDash("%.1f", float64(n)/1e6) }
+func textTableCells(s Summary) []textCell {
+	m := &s.MedianSample
+	number := func(header string, decimals int, v float64) textCell {
+		if v == 0 {
+			return textCell{header, noValue}
+		}
+		return textCell{header, fmt.Sprintf("%.*f", decimals, v)}
+	}
+	millis := func(header string, v float64) textCell {
+		if m.Saturated() {
+			return textCell{header, saturatedValue}
+		}
+		return number(header, 3, v)
+	}
+	return []textCell{
+		{"scenario", s.Scenario}, {"proxy", s.ProxyName},
+		number("µs/request", 2, m.CPUMicrosPerReq), number("ratio", 3, s.CPURatioToReference),
+		number("to floor", 2, s.CPURatioToFloor), number("switches", 2, m.ContextSwitchesPerReq),
+		number("idle µs/s", 0, m.IdleCPUMicrosPerSec), number("wake-ups/s", 1, m.IdleWakeupsPerSec),
+		number("requests/s", 0, m.RequestsPerSec), number("ratio", 2, s.RequestRateRatio),
+		millis("p50 ms", p50Millis(m)), millis("p99 ms", p99Millis(m)), number("ratio", 3, s.P99LatencyRatio),
+		millis("p99.9 ms", p999Millis(m)), number("allocs", 2, m.AllocsPerReq),
+		number("Gb/s", 2, m.GigabitsPerSecond), number("µs/MB", 0, m.CPUMicrosPerMegabyte),
+		number("RSS MB", 1, float64(m.Memory.ResidentBytes)/1e6), number("anon MB", 1, anonymousMB(m)),
+		number("peak MB", 1, float64(m.Memory.PeakResidentBytes)/1e6),
+		number("memory ratio", 3, s.MemoryRatioToReference),
+		number("proxy %", 0, m.ProxyCPUPercent), number("load %", 0, m.LoadGeneratorCPUPercent),
+		number("other %", 0, m.UnrelatedProcessCPUPercent),
+		{"tunnels/conns", fmt.Sprintf("%d/%d", m.UpstreamTunnels, m.UpstreamConnections)},
+	}
+}

@@ -21,13 +21,13 @@ const (
 // clients with idle tunnels disconnect. It waits up to a minute for the memory
 // to be released. The result shows how the retained memory grows with the
 // number of tunnels.
-func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) (CostScaling, error) {
+func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKind) (CostScaling, error) {
 	g := CostScaling{
 		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
 		InputSizes: [3]int{99, 990, 9900},
 	}
-	_, err := l.measureOnCPUs(ctx, s,
-		Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *scenarioRun) error {
+	_, err := l.measureOnCPUs(ctx, kind,
+		Scenario{Name: "retained-memory", runLoad: func(ctx context.Context, s *scenarioRun) error {
 			// Take the baseline after a first round of clients. The code and
 			// the pools that serve them stay resident by design.
 			if err := s.openAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
@@ -54,8 +54,8 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) 
 // openAndCloseTunnels opens the given number of tunnels, sends one request on
 // each, leaves them idle for a while, and then closes their connections.
 func (s *scenarioRun) openAndCloseTunnels(ctx context.Context, tunnels int) error {
-	const each = 99
-	if _, err := s.openTunnels(ctx, tunnels/each, each); err != nil {
+	const tunnelsPerConn = 99
+	if _, err := s.openTunnels(ctx, tunnels/tunnelsPerConn, tunnelsPerConn); err != nil {
 		return err
 	}
 	time.Sleep(memorySettleTime)
@@ -73,9 +73,9 @@ func (s *scenarioRun) waitForMemoryRelease(ctx context.Context, baseline proxypr
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
 			return 0, err
 		}
-		more := float64(m.ResidentBytes-baseline.ResidentBytes) / 1e6
-		if more <= memoryToleranceMB || time.Now().After(end) {
-			return max(more, memoryToleranceMB), nil
+		excessMB := float64(m.ResidentBytes-baseline.ResidentBytes) / 1e6
+		if excessMB <= memoryToleranceMB || time.Now().After(end) {
+			return max(excessMB, memoryToleranceMB), nil
 		}
 	}
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// A Scenario is a proxy configuration and the load to run against it. The
-// report and the command line call a scenario a row.
+// A Scenario is a proxy configuration and the load to run against it.
 type Scenario struct {
 	Name         string
 	Description  string // shown in the report
@@ -32,11 +31,11 @@ type Scenario struct {
 	UseJWT bool
 	// addHTTPFilter, if non-nil, adds an HTTP filter before the router.
 	addHTTPFilter func(context.Context, *filterSetup) error
-	// OnlyInFullSuite marks a row that no target depends on. Such a row runs
-	// only in the full set or when it is selected by name.
+	// OnlyInFullSuite marks a supplementary scenario, which no target depends
+	// on. It runs only in the full set or when it is selected by name.
 	OnlyInFullSuite bool
-	// InShortSuite marks a row that also runs in CI, because its results are
-	// ratios that remain valid on a noisy machine.
+	// InShortSuite marks a scenario of the short set. The results of those
+	// scenarios remain valid on a noisy machine.
 	InShortSuite bool
 	// HasFloor marks a scenario that also runs with the HAProxy relay. The
 	// relay's cost is the floor that the report compares the waypoints with.
@@ -44,18 +43,27 @@ type Scenario struct {
 	// OfferedRate is the number of requests per second that an open loop sends.
 	// It is zero for every other kind of load.
 	OfferedRate int
+	// slow and slowWithEnvoy mark a scenario that takes too long to repeat in
+	// every round, with any proxy or only with Envoy.
+	slow, slowWithEnvoy bool
 
 	// warmUp sends sequential requests in a tunnel, plus a request that the
 	// policy must deny. If it is nil, warmUpHTTP1 is used.
 	warmUp  func(*scenarioRun, *load.Tunnel) error
 	runLoad func(context.Context, *scenarioRun) error
 	// measureOverride, if non-nil, takes over the whole measurement. It is for
-	// rows that need a different mesh or more than one proxy process.
+	// scenarios that need a different mesh or more than one proxy process.
 	measureOverride func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }
 
 // AppliesTo reports whether the scenario is meaningful for the kind of proxy.
 func (s Scenario) AppliesTo(kind proxyproc.ProxyKind) bool { return s.HasFloor || !kind.IsRelay }
+
+// RunsOnce reports whether a run of a whole set measures the scenario with the
+// kind of proxy in the first round only, to save time.
+func (s Scenario) RunsOnce(kind proxyproc.ProxyKind) bool {
+	return s.OnlyInFullSuite || s.slow || s.slowWithEnvoy && kind.IsEnvoy
+}
 
 // These are the names of the benchmark scenarios that performance targets refer
 // to.
@@ -71,7 +79,7 @@ const (
 
 // Scenarios returns all benchmark scenarios.
 func Scenarios() []Scenario {
-	rows := []Scenario{
+	scenarios := []Scenario{
 		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true, runLoad: closedLoopLoad(1, 1)},
 		{
 			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSuite: true,
@@ -95,11 +103,11 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSuite: true,
-			runLoad: idleTunnelLoad(0, 0),
+			slowWithEnvoy: true, runLoad: idleTunnelLoad(0, 0),
 		},
 		{
 			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
-			InShortSuite: true, runLoad: idleTunnelLoad(100, 99),
+			InShortSuite: true, slowWithEnvoy: true, runLoad: idleTunnelLoad(100, 99),
 		},
 		{
 			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
@@ -128,30 +136,31 @@ func Scenarios() []Scenario {
 			runLoad: concurrentDownloads(8, 150_000_000, 25_000_000),
 		},
 	}
-	// The policy rows use the concurrency of row 2x50. With fewer concurrent
+	// The policy scenarios use the concurrency of 2x50. With fewer concurrent
 	// requests, more of the CPU time goes to wake-ups, whose number is random,
-	// and these rows must resolve a difference of one microsecond. With 10,000
-	// policies, Envoy takes milliseconds per request, so its request count for
-	// a window varies by about a hundred. That limits the precision of Envoy's
-	// result.
+	// and these scenarios must resolve a difference of one microsecond. With
+	// 10,000 policies, Envoy takes milliseconds per request, so its request count
+	// for a window varies by about a hundred. That limits the precision of
+	// Envoy's result.
 	for _, n := range []int{1, 100, 1000, 10_000} {
-		rows = append(rows, Scenario{
+		scenarios = append(scenarios, Scenario{
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
-				"closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
+				"like 2x50, with policies on method, path and client (%s in all), of which the last matches",
+				formatThousands(n)),
 			Policy: testmesh.Policy{PolicyCount: n, MatchPrincipal: true}, OnlyInFullSuite: n != 1 && n != 10_000,
-			runLoad: closedLoopLoad(2, 50),
+			slowWithEnvoy: n == 10_000, runLoad: closedLoopLoad(2, 50),
 		})
 	}
-	return slices.Concat(rows, rateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),
+	return slices.Concat(scenarios, rateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),
 		tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }
 
 // These are the names of the scenario sets that [SelectScenarios] accepts.
 const (
-	ScenarioSetShort   = "short" // run in CI; takes a few minutes
-	ScenarioSetDefault = "usual" // the rows that targets depend on
-	ScenarioSetFull    = "full"  // all rows
+	ScenarioSetShort   = "short" // takes a few minutes
+	ScenarioSetDefault = "usual" // all but the supplementary scenarios
+	ScenarioSetFull    = "full"  // all scenarios
 )
 
 // SelectScenarios returns the benchmark scenarios in the comma-separated list
@@ -160,54 +169,54 @@ func SelectScenarios(names, set string) ([]Scenario, error) {
 	var out []Scenario
 	if names == "" {
 		if set != ScenarioSetShort && set != ScenarioSetDefault && set != ScenarioSetFull {
-			return nil, fmt.Errorf("no set %q of rows; there are %s, %s and %s", set, ScenarioSetShort,
+			return nil, fmt.Errorf("unknown scenario set %q: must be %s, %s or %s", set, ScenarioSetShort,
 				ScenarioSetDefault, ScenarioSetFull)
 		}
-		for _, r := range Scenarios() {
-			if set == ScenarioSetFull || !r.OnlyInFullSuite && set == ScenarioSetDefault ||
-				r.InShortSuite && set == ScenarioSetShort {
-				out = append(out, r)
+		for _, s := range Scenarios() {
+			if set == ScenarioSetFull || !s.OnlyInFullSuite && set == ScenarioSetDefault ||
+				s.InShortSuite && set == ScenarioSetShort {
+				out = append(out, s)
 			}
 		}
 		return out, nil
 	}
 	known := map[string]Scenario{}
 	var all []string
-	for _, r := range Scenarios() {
-		known[r.Name] = r
-		all = append(all, r.Name)
+	for _, s := range Scenarios() {
+		known[s.Name] = s
+		all = append(all, s.Name)
 	}
 	for name := range strings.SplitSeq(names, ",") {
-		r, ok := known[name]
+		s, ok := known[name]
 		if !ok {
-			return nil, fmt.Errorf("no row %q; there are %s", name, strings.Join(all, ", "))
+			return nil, fmt.Errorf("unknown scenario %q: must be one of %s", name, strings.Join(all, ", "))
 		}
-		out = append(out, r)
+		out = append(out, s)
 	}
 	return out, nil
 }
 
 // GroupComparedScenarios groups the benchmark scenarios that a performance
-// target or goal compares with each other. Each group takes the position of its
+// target compares with each other. Each group takes the position of its
 // first scenario. The caller should measure a whole group with one proxy before
 // it switches to the next proxy, because the speed of a shared machine can
 // change within half a minute.
-func GroupComparedScenarios(rows []Scenario) [][]Scenario {
+func GroupComparedScenarios(scenarios []Scenario) [][]Scenario {
 	var out [][]Scenario
-	groupIndex := map[string]int{} // row name to index in out
-	for _, row := range rows {
-		i, ok := groupIndex[row.Name]
+	groupIndex := map[string]int{} // scenario name to index in out
+	for _, scenario := range scenarios {
+		i, ok := groupIndex[scenario.Name]
 		if !ok {
 			i, out = len(out), append(out, nil)
-			for _, t := range slices.Concat(PerformanceTargets(), PerformanceGoals()) {
-				if slices.Contains(t.ScenarioNames, row.Name) {
+			for _, t := range PerformanceTargets() {
+				if slices.Contains(t.ScenarioNames, scenario.Name) {
 					for _, name := range t.ScenarioNames {
 						groupIndex[name] = i
 					}
 				}
 			}
 		}
-		out[i] = append(out[i], row)
+		out[i] = append(out[i], scenario)
 	}
 	return out
 }

@@ -22,8 +22,8 @@ const cpuBoundPolicyCount = 1500
 func cpuScalingScenarios() []Scenario {
 	return []Scenario{{
 		Name: ScenarioTwoCoreScaling,
-		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that "+
-			"cannot be indexed", cpuBoundPolicyCount),
+		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that "+
+			"cannot be indexed", formatThousands(cpuBoundPolicyCount)),
 		InShortSuite: true, measureOverride: measureTwoCoreSpeedup,
 		Policy: testmesh.Policy{PolicyCount: cpuBoundPolicyCount, UsePathTemplates: true},
 		runLoad: func(ctx context.Context, s *scenarioRun) error {
@@ -44,21 +44,21 @@ func cpuScalingScenarios() []Scenario {
 // measureTwoCoreSpeedup runs the benchmark scenario with the proxy on one CPU
 // and then on two, one of which may be shared with the load generator. It
 // returns the two-CPU sample, with TwoCoreSpeedup set.
-func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
+func measureTwoCoreSpeedup(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
 	one, two, ok := l.chooseOneAndTwoCoreCPUs()
 	if !ok {
-		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: "there is one processor only"}
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: "the machine has only one CPU"}
 	}
-	alone, err := l.measureOnCPUs(ctx, s, scenario, one, false)
+	oneCore, err := l.measureOnCPUs(ctx, kind, scenario, one, false)
 	if err != nil {
 		return nil, err
 	}
-	both, err := l.measureOnCPUs(ctx, s, scenario, two, len(l.ProxyCPUs) < 2)
+	twoCores, err := l.measureOnCPUs(ctx, kind, scenario, two, len(l.ProxyCPUs) < 2)
 	if err != nil {
 		return nil, err
 	}
-	both.TwoCoreSpeedup = both.RequestsPerSec / alone.RequestsPerSec
-	return both, nil
+	twoCores.TwoCoreSpeedup = twoCores.RequestsPerSec / oneCore.RequestsPerSec
+	return twoCores, nil
 }
 
 // chooseOneAndTwoCoreCPUs returns the CPU sets for the one-core and the
@@ -66,16 +66,16 @@ func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, s
 // the proxy's or, if it has no other, the machine's highest-numbered remaining
 // CPU. ok is false if there is no second CPU.
 func (l *Lab) chooseOneAndTwoCoreCPUs() (one, two []int, ok bool) {
-	own := l.ProxyCPUs
-	if len(own) == 0 {
-		own = []int{runtime.NumCPU() - 1}
+	proxyCPUs := l.ProxyCPUs
+	if len(proxyCPUs) == 0 {
+		proxyCPUs = []int{runtime.NumCPU() - 1}
 	}
-	if len(own) > 1 {
-		return own[:1], own[:2], true
+	if len(proxyCPUs) > 1 {
+		return proxyCPUs[:1], proxyCPUs[:2], true
 	}
 	for cpu := runtime.NumCPU() - 1; cpu >= 0; cpu-- {
-		if !slices.Contains(own, cpu) {
-			return own, []int{own[0], cpu}, true
+		if !slices.Contains(proxyCPUs, cpu) {
+			return proxyCPUs, []int{proxyCPUs[0], cpu}, true
 		}
 	}
 	return nil, nil, false

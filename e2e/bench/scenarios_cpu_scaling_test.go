@@ -10,7 +10,7 @@ func TestChooseScalingCPUs(t *testing.T) {
 	last := runtime.NumCPU() - 1
 	if last == 0 {
 		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseOneAndTwoCoreCPUs(); ok {
-			t.Error("two processors were found on a machine with one")
+			t.Error("got two CPUs on a machine that has one")
 		}
 		return
 	}
@@ -34,6 +34,6 @@ func TestSkipIsRecordedOnce(t *testing.T) {
 	}
 	r.RecordSkip(&SkipError{Scenario: "a", ProxyName: "waypoint", Reason: "x"})
 	if len(r.SkippedScenarios) != 2 {
-		t.Errorf("%d notes, want 2", len(r.SkippedScenarios))
+		t.Errorf("got %d skipped scenarios, want 2", len(r.SkippedScenarios))
 	}
 }

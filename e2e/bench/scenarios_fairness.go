@@ -17,7 +17,7 @@ const (
 
 const (
 	smallRequestTunnels    = 20
-	smallRequestsPerSecond = 2000 // requests per second
+	smallRequestsPerSecond = 2000
 	downloadCount          = 10
 	downloadBytes          = 100_000_000
 	// downloadBytesPerSecond is the rate at which the client reads a large
@@ -32,7 +32,7 @@ const (
 // Like ztunnel, the client grants flow-control credit only for data that it has
 // read.
 func fairnessScenarios() []Scenario {
-	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestsPerSecond,
+	small := fmt.Sprintf("open loop, %s requests/s over 1 connection × %d tunnels", formatThousands(smallRequestsPerSecond),
 		smallRequestTunnels)
 	return []Scenario{
 		{
@@ -41,7 +41,8 @@ func fairnessScenarios() []Scenario {
 		},
 		{
 			Name: ScenarioStalledDownloads, Description: small + ", plus ten stalled 100 MB downloads",
-			OfferedRate: smallRequestsPerSecond, runLoad: smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
+			OfferedRate: smallRequestsPerSecond,
+			runLoad:     smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
 		},
 		{Name: "small-flowing", Description: small + ", plus ten 100 MB downloads at 10 MB/s each",
 			OfferedRate: smallRequestsPerSecond, runLoad: smallRequestsDuringDownloads(
@@ -81,7 +82,7 @@ func smallRequestsDuringDownloads(
 					if err := download(t,
 						s.target.NewGetRequest(fmt.Sprintf("/bytes/%d", downloadBytes), downloadBytes)); err != nil {
 						// Ignored after the measurement.
-						failed <- fmt.Errorf("a huge answer: %w", err)
+						failed <- fmt.Errorf("download failed: %w", err)
 					}
 				}()
 			}
@@ -109,8 +110,8 @@ func smallRequestsDuringDownloads(
 // returns a *SkipError, because a proxy that lets the downloads use the whole
 // window cannot be measured.
 func (s *scenarioRun) checkSmallRequestsNotStarved(t *load.Tunnel) error {
-	const filling, timeout = time.Second, 3 * time.Second
-	for end := time.Now().Add(filling); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	const fillTime, timeout = time.Second, 3 * time.Second
+	for end := time.Now().Add(fillTime); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		done := make(chan error, 1)
 		go func() { done <- t.Do(s.request) }() // returns once the connection closes
 		select {

@@ -71,7 +71,7 @@ type filterSetup struct {
 	request       *load.Request
 	backend       *backend.Server
 	extProcAddr   netip.AddrPort // listen address; port 0 until started
-	extProcServer *grpc.Server   // nil unless the row uses ext_proc
+	extProcServer *grpc.Server   // nil unless the scenario uses ext_proc
 }
 
 func (e *filterSetup) close() {

@@ -28,18 +28,18 @@ const (
 // same link directly to the pod, without a waypoint. Each body uses a new
 // connection, whose flow-control windows must grow first.
 func highLatencyScenarios() []Scenario {
-	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
+	format := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
 		highLatencyBodyBytes/1_000_000)
 	return []Scenario{
 		{
-			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(what, "from the client"), InShortSuite: true,
+			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(format, "from the client"), InShortSuite: true,
 			Policy: testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewUploadRequest(highLatencyBodyBytes)
 			}),
 		},
 		{
-			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(what, "to the client"), InShortSuite: true,
+			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(format, "to the client"), InShortSuite: true,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
 			}),

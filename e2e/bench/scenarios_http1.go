@@ -46,9 +46,9 @@ func tunnelChurnLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioR
 	}
 }
 
-func connectionChurnLoad(atATime int) func(context.Context, *scenarioRun) error {
+func connectionChurnLoad(concurrency int) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
-		return s.recordResult(load.RunConnectionChurn(ctx, s.target, atATime, s.request, s.measurementWindow()))
+		return s.recordResult(load.RunConnectionChurn(ctx, s.target, concurrency, s.request, s.measurementWindow()))
 	}
 }
 

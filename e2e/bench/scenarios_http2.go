@@ -25,7 +25,7 @@ func http2Scenarios() []Scenario {
 			runLoad: http2StreamLoad(2, 4, 25, newUnaryGRPCRequest),
 		},
 		{
-			Name: "http2", Description: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams",
+			Name: "http2", Description: "HTTP/2 GET requests, 2 connections × 4 tunnels × 25 streams",
 			OnlyInFullSuite: true,
 			PortProtocol:    testmesh.HTTP2, warmUp: warmUpHTTP2(http2Get, deniedHTTP2Request("POST")),
 			runLoad: http2StreamLoad(2, 4, 25, http2Get),
@@ -58,17 +58,19 @@ func warmUpHTTP2(allowed, denied http2RequestBuilder) func(*scenarioRun, *load.T
 	}
 }
 
-func http2StreamLoad(conns, tunnels, each int, allowed http2RequestBuilder) func(context.Context, *scenarioRun) error {
+func http2StreamLoad(
+	conns, tunnelsPerConn, streamsPerTunnel int, allowed http2RequestBuilder,
+) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
 		}
 		m := allowed(s.target)
-		inners, err := load.OpenHTTP2Conns(ctx, cs, tunnels, m)
+		http2Conns, err := load.OpenHTTP2Conns(ctx, cs, tunnelsPerConn, m)
 		if err != nil {
 			return err
 		}
-		return s.recordResult(load.RunHTTP2ClosedLoop(ctx, inners, each, m, s.measurementWindow()))
+		return s.recordResult(load.RunHTTP2ClosedLoop(ctx, http2Conns, streamsPerTunnel, m, s.measurementWindow()))
 	}
 }

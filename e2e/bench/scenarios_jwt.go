@@ -88,7 +88,7 @@ func jwtFilter(keys string) (map[string]any, error) {
 		return nil, err
 	}
 	if a.Config == nil {
-		return nil, fmt.Errorf("no filter: %v", a.Skipped)
+		return nil, fmt.Errorf("the RequestAuthentication produced no JWT filter: %v", a.Skipped)
 	}
 	text, err := protojson.Marshal(a.HTTPFilter())
 	if err != nil {

@@ -59,7 +59,7 @@ const keepaliveInterval = 10 * time.Second
 
 func idleCPUScenarios() []Scenario {
 	return []Scenario{{
-		Name: ScenarioIdleCPU, HasFloor: true, runLoad: measureIdleCPU,
+		Name: ScenarioIdleCPU, HasFloor: true, slow: true, runLoad: measureIdleCPU,
 		Description: fmt.Sprintf("%d connections × %d open tunnels, no requests",
 			rateSeriesConns, rateSeriesTunnelsPerConn),
 	}}

@@ -44,27 +44,26 @@ import (
 // The control plane serializes each push before the clock starts. The results
 // include the time to transmit and parse the push.
 func manyServicesScenarios() []Scenario {
-	var rows []Scenario
+	var scenarios []Scenario
 	for _, n := range []int{1, 1000, 10_000} {
-		rows = append(rows, Scenario{
+		scenarios = append(scenarios, Scenario{
 			Name:            "services-" + strconv.Itoa(n),
-			Description:     fmt.Sprintf("configuration of %d services: time to ready, memory, one change", n),
-			OnlyInFullSuite: n != 10_000,
-			measureOverride: func(ctx context.Context, l *Lab, s proxyproc.ProxyKind, row Scenario) (*Sample, error) {
-				return l.measureManyServices(ctx, s, row, n)
+			Description:     fmt.Sprintf("startup, memory and configuration updates with services (%s in all)", formatThousands(n)),
+			OnlyInFullSuite: n != 10_000, slowWithEnvoy: true,
+			measureOverride: func(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario) (*Sample, error) {
+				return l.measureManyServices(ctx, kind, s, n)
 			},
 		})
 	}
-	return rows
+	return scenarios
 }
 
 const (
 	endpointChangeCount = 21 // odd, so the median is a real sample
 	addedServiceCount   = 5
-	// serviceAddInterval is the pause between service additions. istiod waits
-	// at least 100 ms, and the work left over from one change must not be
-	// attributed to the next.
-	serviceAddInterval = time.Second
+	// serviceAddTimeLimit is the time after which no further service is added.
+	// With 10,000 services, a single addition takes Envoy longer than this.
+	serviceAddTimeLimit = 10 * time.Second
 )
 
 // A manyServicesMeasurement holds the state of one measurement with many
@@ -82,66 +81,66 @@ type manyServicesMeasurement struct {
 }
 
 func (l *Lab) measureManyServices(
-	ctx context.Context, s proxyproc.ProxyKind, row Scenario, n int,
+	ctx context.Context, kind proxyproc.ProxyKind, scenario Scenario, n int,
 ) (sample *Sample, err error) {
-	if !s.SupportsXDS {
-		return nil, &SkipError{Scenario: row.Name, ProxyName: s.Name, Reason: "it has no control plane"}
+	if !kind.SupportsXDS {
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: "the proxy does not support xDS"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	sc := &manyServicesMeasurement{
+	m := &manyServicesMeasurement{
 		lab: l, serviceCount: n, podAddrs: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)},
 	}
-	for i, pod := range sc.podAddrs {
-		sc.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
+	for i, pod := range m.podAddrs {
+		m.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
 			netip.AddrPortFrom(pod, testmesh.ServicePort).String(),
 			l.podIdentity.TLSConfig(l.waypointIdentity.SPIFFE))
 		if err != nil {
 			return nil, err
 		}
-		defer sc.backends[i].Close()
+		defer m.backends[i].Close()
 	}
 	config := testmesh.Config{
-		ListenIP: l.loopbackAddr(3), PodIP: sc.podAddrs[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy,
+		ListenIP: l.loopbackAddr(3), PodIP: m.podAddrs[0], VIP: testmesh.ServiceVIP(0), Policy: scenario.Policy,
 	}
-	sc.resources, err = testmesh.ManyServicesConfig{
-		Config: config, ServiceCount: n, PodAddr: sc.podAddr, ForStockEnvoy: s.IsStockEnvoy,
+	m.resources, err = testmesh.ManyServicesConfig{
+		Config: config, ServiceCount: n, PodAddr: m.podAddr, ForStockEnvoy: kind.IsEnvoy,
 	}.Resources()
 	if err != nil {
 		return nil, err
 	}
-	sc.controlPlane, err = sc.resources.StartControlPlane(testmesh.Workload{
+	m.controlPlane, err = m.resources.StartControlPlane(testmesh.Workload{
 		Name: "client-1", Address: l.loopbackAddr(1), ServiceAccount: "client", CanonicalName: "client",
 	})
 	if err != nil {
 		return nil, err
 	}
-	defer sc.controlPlane.Close()
-	sc.clientTarget = load.Target{
+	defer m.controlPlane.Close()
+	m.clientTarget = load.Target{
 		Addr: config.HBONEAddress(), TLS: l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
 		LocalAddr: &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
 	}
 
 	runtime.GC() // collect setup garbage before timing
 	began := time.Now()
-	proxy, err := s.Start(ctx, proxyproc.ProxySetup{
+	proxy, err := kind.Start(ctx, proxyproc.ProxySetup{
 		Config: config, Identity: l.waypointIdentity, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1),
 		CPUs:         l.ProxyCPUs,
-		ControlPlane: sc.controlPlane,
+		ControlPlane: m.controlPlane,
 	})
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
-		if stopped := proxy.Stop(); stopped != nil {
-			err = errors.Join(err, stopped)
+		if stopErr := proxy.Stop(); stopErr != nil {
+			err = errors.Join(err, stopErr)
 		}
 	}()
-	sample = &Sample{Scenario: row.Name, ProxyName: s.Name, StartTime: time.Now().UTC()}
-	if err := sc.run(ctx, proxy, sample, began); err != nil {
-		return nil, fmt.Errorf("%s: %w\n%s", s.Name, err, logTail(proxy.Log()))
+	sample = &Sample{Scenario: scenario.Name, ProxyName: kind.Name, StartTime: time.Now().UTC()}
+	if err := m.run(ctx, proxy, sample, began); err != nil {
+		return nil, fmt.Errorf("%s: %w\n%s", kind.Name, err, logTail(proxy.Log()))
 	}
-	return sample, errors.Join(sc.backends[0].Err(), sc.backends[1].Err())
+	return sample, errors.Join(m.backends[0].Err(), m.backends[1].Err())
 }
 
 func logTail(s string) string { return s[max(0, len(s)-4096):] }
@@ -149,25 +148,25 @@ func logTail(s string) string { return s[max(0, len(s)-4096):] }
 // podAddr returns the pod address of service i. Only the services that receive
 // requests, which are the last one and those added later, have a running
 // backend.
-func (sc *manyServicesMeasurement) podAddr(i int) netip.Addr {
-	if i >= sc.serviceCount-1 {
-		return sc.podAddrs[0]
+func (m *manyServicesMeasurement) podAddr(i int) netip.Addr {
+	if i >= m.serviceCount-1 {
+		return m.podAddrs[0]
 	}
 	// Truncation is intended.
 	return netip.AddrFrom4([4]byte{10, 128 | byte(i>>16&127), byte(i >> 8), byte(i)})
 }
 
-func (sc *manyServicesMeasurement) serviceTarget(i int) load.Target {
-	t := sc.clientTarget
+func (m *manyServicesMeasurement) serviceTarget(i int) load.Target {
+	t := m.clientTarget
 	t.ConnectAuthority = netip.AddrPortFrom(testmesh.ServiceVIP(i), testmesh.ServicePort).String()
 	t.Host = testmesh.ServiceName(i) + ":8080"
 	return t
 }
 
-func (sc *manyServicesMeasurement) run(
+func (m *manyServicesMeasurement) run(
 	ctx context.Context, proxy proxyproc.Proxy, sample *Sample, began time.Time,
 ) error {
-	if err := sc.waitForService(ctx, sc.serviceCount-1); err != nil {
+	if err := m.waitForService(ctx, m.serviceCount-1); err != nil {
 		return err
 	}
 	sample.TimeToReadySeconds = time.Since(began).Seconds()
@@ -176,7 +175,7 @@ func (sc *manyServicesMeasurement) run(
 		return err
 	}
 	sample.StartupCPUSeconds = used.Seconds()
-	if err := sc.checkNoNACK(); err != nil {
+	if err := m.checkNoNACK(); err != nil {
 		return err
 	}
 	if err := sleep(ctx, memorySettleTime); err != nil {
@@ -185,28 +184,28 @@ func (sc *manyServicesMeasurement) run(
 	if sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
 		return err
 	}
-	sc.lab.saveProfile(proxy, sample, "heap", 0)
-	endpoint, err := sc.timeEndpointUpdates(ctx)
+	m.lab.saveProfile(proxy, sample, "heap", 0)
+	endpoint, err := m.timeEndpointUpdates(ctx)
 	if err != nil {
-		return fmt.Errorf("an endpoint that changes: %w", err)
+		return fmt.Errorf("changing an endpoint: %w", err)
 	}
 	var profiling sync.WaitGroup // idle unless profiling is enabled
-	profiling.Go(func() { sc.lab.saveProfile(proxy, sample, "profile", addedServiceCount*serviceAddInterval) })
-	service, err := sc.timeServiceAdditions(ctx)
+	profiling.Go(func() { m.lab.saveProfile(proxy, sample, "profile", addedServiceCount*m.serviceAddInterval()) })
+	service, err := m.timeServiceAdditions(ctx)
 	profiling.Wait()
 	if err != nil {
-		return fmt.Errorf("a service that is added: %w", err)
+		return fmt.Errorf("adding a service: %w", err)
 	}
 	sample.EndpointUpdateLatencyMillis, sample.NewServiceLatencyMillis = medianMillis(endpoint), medianMillis(service)
-	slog.Debug("configuration", "row", sample.Scenario, "subject", sample.ProxyName, "endpoint", endpoint,
+	slog.Debug("configuration", "scenario", sample.Scenario, "proxy", sample.ProxyName, "endpoint", endpoint,
 		"service", service)
-	return sc.checkNoNACK()
+	return m.checkNoNACK()
 }
 
-func (sc *manyServicesMeasurement) checkNoNACK() error {
+func (m *manyServicesMeasurement) checkNoNACK() error {
 	select {
-	case nack := <-sc.controlPlane.NACKs:
-		return fmt.Errorf("it rejects the configuration: %s", nack)
+	case nack := <-m.controlPlane.NACKs:
+		return fmt.Errorf("the proxy rejected the configuration: %s", nack)
 	default:
 		return nil
 	}
@@ -219,8 +218,8 @@ func medianMillis(ds []time.Duration) float64 {
 
 // waitForService opens a new connection and sends requests to service i until
 // one succeeds or ctx is done.
-func (sc *manyServicesMeasurement) waitForService(ctx context.Context, i int) error {
-	t := sc.serviceTarget(i)
+func (m *manyServicesMeasurement) waitForService(ctx context.Context, i int) error {
+	t := m.serviceTarget(i)
 	c, err := load.Dial(ctx, t)
 	if err != nil {
 		return err
@@ -234,7 +233,7 @@ func (sc *manyServicesMeasurement) waitForService(ctx context.Context, i int) er
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("service %d does not answer: %w", i, err)
+			return fmt.Errorf("no response from service %d: %w", i, err)
 		case <-time.After(2 * time.Millisecond):
 		}
 	}
@@ -251,9 +250,9 @@ func sendRequestInNewTunnel(c *load.Conn, r *load.Request) error {
 
 // timeEndpointUpdates repeatedly moves the last service between the two pods
 // and returns the time that each change took to apply.
-func (sc *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]time.Duration, error) {
-	last := sc.serviceCount - 1
-	t := sc.serviceTarget(last)
+func (m *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]time.Duration, error) {
+	last := m.serviceCount - 1
+	t := m.serviceTarget(last)
 	c, err := load.Dial(ctx, t)
 	if err != nil {
 		return nil, err
@@ -269,16 +268,16 @@ func (sc *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]t
 	// the second backend.
 	for n := range endpointChangeCount + 2 {
 		to := (n + 1) % 2
-		e, err := sc.resources.Endpoints(last, sc.podAddrs[to])
+		e, err := m.resources.Endpoints(last, m.podAddrs[to])
 		if err != nil {
 			return nil, err
 		}
-		before := sc.backends[to].RequestCount()
-		began, err := sc.controlPlane.Push([]*discoveryv3.Resource{e})
+		before := m.backends[to].RequestCount()
+		began, err := m.controlPlane.Push([]*discoveryv3.Resource{e})
 		if err != nil {
 			return nil, err
 		}
-		for sc.backends[to].RequestCount() == before {
+		for m.backends[to].RequestCount() == before {
 			if err := ctx.Err(); err != nil {
 				return nil, err
 			}
@@ -294,25 +293,33 @@ func (sc *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]t
 	return durations, nil
 }
 
+// serviceAddInterval returns the pause between service additions. istiod waits
+// at least 100 ms. Larger configurations get up to a second, so that the work
+// left over from one change is not attributed to the next.
+func (m *manyServicesMeasurement) serviceAddInterval() time.Duration {
+	return max(100*time.Millisecond, time.Duration(m.serviceCount)*100*time.Microsecond)
+}
+
 // timeServiceAdditions adds services one at a time and returns, for each, the
 // time from the push to the first response.
-func (sc *manyServicesMeasurement) timeServiceAdditions(ctx context.Context) ([]time.Duration, error) {
+func (m *manyServicesMeasurement) timeServiceAdditions(ctx context.Context) ([]time.Duration, error) {
 	var durations []time.Duration
-	for i := sc.serviceCount; i < sc.serviceCount+addedServiceCount; i++ {
-		push, err := sc.resources.ResourcesForAddedService(sc.controlPlane, i)
+	deadline := time.Now().Add(serviceAddTimeLimit)
+	for i := m.serviceCount; i < m.serviceCount+addedServiceCount && time.Now().Before(deadline); i++ {
+		push, err := m.resources.ResourcesForAddedService(m.controlPlane, i)
 		if err != nil {
 			return nil, err
 		}
 		runtime.GC()
-		began, err := sc.controlPlane.Push(push)
+		began, err := m.controlPlane.Push(push)
 		if err != nil {
 			return nil, err
 		}
-		if err := sc.waitForService(ctx, i); err != nil {
+		if err := m.waitForService(ctx, i); err != nil {
 			return nil, err
 		}
 		durations = append(durations, time.Since(began))
-		time.Sleep(serviceAddInterval)
+		time.Sleep(m.serviceAddInterval())
 	}
 	return durations, nil
 }

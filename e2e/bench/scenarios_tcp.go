@@ -69,7 +69,7 @@ func warmUpTCP(s *scenarioRun, t *load.Tunnel) error {
 	}
 	defer c.Close()
 	if t, err := c.OpenTunnel(); err == nil && t.Echo(message) == nil {
-		return errors.New("a client that no policy names was served")
+		return errors.New("the proxy allowed a client that no policy allows")
 	}
 	return nil
 }

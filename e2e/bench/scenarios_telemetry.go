@@ -16,21 +16,21 @@ import (
 // access logs, tracing and metrics. By default, access logs are off and tracing
 // samples only one request in a hundred.
 func telemetryScenarios() []Scenario {
-	var rows []Scenario
-	for _, load := range []struct{ conns, each int }{{2, 50}, {4, 99}} {
-		size := fmt.Sprintf("%dx%d", load.conns, load.each)
-		rows = append(rows, Scenario{
-			Name: "access-log-" + size, Description: "as " + size +
-				", with an access log in Istio's default format on standard output, which is a pipe",
+	var scenarios []Scenario
+	for _, load := range []struct{ conns, tunnelsPerConn int }{{2, 50}, {4, 99}} {
+		size := fmt.Sprintf("%dx%d", load.conns, load.tunnelsPerConn)
+		scenarios = append(scenarios, Scenario{
+			Name: "access-log-" + size, Description: "like " + size +
+				", with Istio's default access log written to a pipe",
 			OnlyInFullSuite: true,
-			AccessLog:       true, runLoad: closedLoopLoad(load.conns, load.each),
+			AccessLog:       true, runLoad: closedLoopLoad(load.conns, load.tunnelsPerConn),
 		}, Scenario{
-			Name: "tracing-100-" + size, Description: "as " + size +
-				", with a span of each request in Zipkin's JSON to a collector", OnlyInFullSuite: true,
-			Tracing: true, runLoad: closedLoopLoad(load.conns, load.each),
+			Name: "tracing-100-" + size, Description: "like " + size +
+				", with every request traced to a Zipkin collector", OnlyInFullSuite: true,
+			Tracing: true, runLoad: closedLoopLoad(load.conns, load.tunnelsPerConn),
 		})
 	}
-	return append(rows,
+	return append(scenarios,
 		Scenario{
 			Name:           ScenarioTelemetryOff,
 			Description:    "like 2x50, with all telemetry off, including Istio's default metrics",
@@ -98,18 +98,18 @@ func (t *telemetrySinks) proxyStdoutAsError() error {
 }
 
 // telemetryFlushTimeout is how long to wait for the last log lines and spans.
-// The proxies flush them after one or five seconds.
-const telemetryFlushTimeout = 10 * time.Second
+// Envoy can take up to ten seconds to flush its access log.
+const telemetryFlushTimeout = 15 * time.Second
 
 // waitForDelivery waits until the sinks have received the log lines and spans
 // expected for the given number of requests. It returns an error if more than
 // 1% are missing, because a proxy that drops telemetry would have an unfair
 // advantage.
 func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) error {
-	wait := func(what string, least int64, count func() int64) error {
-		for end := time.Now().Add(telemetryFlushTimeout); count() < least; {
+	wait := func(kind string, minCount int64, count func() int64) error {
+		for end := time.Now().Add(telemetryFlushTimeout); count() < minCount; {
 			if time.Now().After(end) || ctx.Err() != nil {
-				return fmt.Errorf("%d %s came of %d requests", count(), what, requests)
+				return fmt.Errorf("received only %d %s for %d requests", count(), kind, requests)
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -117,14 +117,14 @@ func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) er
 	}
 	var lines, spans error
 	if t.accessLogLineCounter != nil {
-		lines = wait("lines", requests-requests/100, t.accessLogLineCounter.Count)
+		lines = wait("access log lines", requests-requests/100, t.accessLogLineCounter.Count)
 	}
 	if t.spanCounter != nil {
-		least := requests - requests/100
+		minCount := requests - requests/100
 		if t.traceSamplePercent < 100 { // sampling is random; require half
-			least = int64(float64(requests) * t.traceSamplePercent / 200)
+			minCount = int64(float64(requests) * t.traceSamplePercent / 200)
 		}
-		spans = wait("spans", least, t.spanCounter.Count)
+		spans = wait("spans", minCount, t.spanCounter.Count)
 	}
 	return errors.Join(lines, spans)
 }

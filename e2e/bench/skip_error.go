@@ -11,7 +11,7 @@ type SkipError struct {
 }
 
 func (e *SkipError) Error() string {
-	return "row " + e.Scenario + " is left out for " + e.ProxyName + ": " + e.Reason
+	return "skipped " + e.Scenario + " with " + e.ProxyName + ": " + e.Reason
 }
 
 // RecordSkip adds e to the report's list of benchmark scenarios that could not

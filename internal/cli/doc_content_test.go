@@ -55,50 +55,20 @@ func TestDocsContainSearchTerms(t *testing.T) {
 	}
 }
 
-// benchmarkCell returns one cell of a scenario's table in BENCHMARKS.md,
-// without its unit and ratio.
-func benchmarkCell(t *testing.T, report, scenario, proxy, column string) string {
-	t.Helper()
-	_, section, _ := strings.Cut(report, "\n**"+scenario+"**")
-	section, _, _ = strings.Cut(section, "\n**")
-	rows := map[string][]string{}
-	for line := range strings.Lines(section) {
-		if cells := strings.Split(strings.Trim(line, "| \n"), " | "); len(cells) > 1 {
-			rows[cells[0]] = cells
-		}
-	}
-	for i, name := range rows["Proxy"] {
-		if name == column && i < len(rows[proxy]) {
-			return strings.Fields(rows[proxy][i])[0]
-		}
-	}
-	t.Fatalf("BENCHMARKS.md has no %s for %s in %s", column, proxy, scenario)
-	return ""
-}
-
-// TestReadmeMatchesBenchmarks verifies that the measurements in README.md match
-// those in BENCHMARKS.md.
+// TestReadmeMatchesBenchmarks verifies that the performance table in README.md
+// is an excerpt of the table at the top of BENCHMARKS.md. It may omit rows, and
+// columns on the right.
 func TestReadmeMatchesBenchmarks(t *testing.T) {
-	readme, report := readPage(t, repoRoot+"README.md"), readPage(t, repoRoot+"BENCHMARKS.md")
-	for _, row := range []struct{ label, scenario, column string }{
-		{"396 concurrent requests | Throughput", "4x99", "requests/s"},
-		{"396 concurrent requests | CPU per request", "4x99", "CPU per request"},
-		{"2,000 requests/s | CPU per request", "small", "CPU per request"},
-		{"2,000 requests/s | P50 latency", "small", "p50"},
-		{"Idle | Memory", "idle", "memory"},
-		{"9,900 idle client connections | Memory", "idle-9900", "memory"},
-		{"10,000 Services | Memory", "services-10000", "memory"},
-	} {
-		cells := regexp.MustCompile(regexp.QuoteMeta(row.label) + ` \| (\S+) \S+ \| (\S+) `).FindStringSubmatch(readme)
-		if cells == nil {
-			t.Errorf("README.md has no row %q", row.label)
-			continue
-		}
-		for i, proxy := range []string{"waypoint", "envoy"} {
-			got := strings.ReplaceAll(cells[i+1], ",", "")
-			if want := benchmarkCell(t, report, row.scenario, proxy, row.column); got != want {
-				t.Errorf("%s, %s: README.md has %s, BENCHMARKS.md has %s", row.label, proxy, got, want)
-			}
+	_, section, _ := strings.Cut(readPage(t, repoRoot+"README.md"), "\n## Performance\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	headlines, _, _ := strings.Cut(readPage(t, repoRoot+"BENCHMARKS.md"), "\n## ")
+	rows := regexp.MustCompile(`(?m)^\| .* \|$`).FindAllString(section, -1)
+	if len(rows) < 2 {
+		t.Fatal("README.md has no table in its Performance section")
+	}
+	for _, row := range rows {
+		if !strings.Contains(headlines, "\n"+row) {
+			t.Errorf("README.md has a row that the first table of BENCHMARKS.md lacks:\n%s", row)
 		}
 	}
 }

@@ -162,18 +162,18 @@ func (s *Server) serveTunnel(st *h2.Stream) {
 		end := bytes.Index(buf[:have], crlfcrlf)
 		if end < 0 {
 			if have == len(buf) {
-				s.failStream(st, errors.New("a request head of more than 2 KiB"))
+				s.failStream(st, errors.New("request headers exceed 2 KiB"))
 				return
 			}
 			n, err := st.Read(buf[have:])
 			have += n
 			if err != nil {
 				if errors.Is(err, io.EOF) && have > 0 {
-					s.failStream(st, fmt.Errorf("a tunnel ended within a request: %q", buf[:have]))
+					s.failStream(st, fmt.Errorf("tunnel closed in the middle of a request: %q", buf[:have]))
 				} else if errors.Is(err, io.EOF) {
 					_ = st.CloseWrite(nil) // the peer may have disconnected
 				} else {
-					slog.Debug("a tunnel ended", "error", err)
+					slog.Debug("tunnel closed", "error", err)
 				}
 				return
 			}
@@ -212,7 +212,7 @@ func responseHeader(length int64) []byte {
 func (s *Server) respond(st *h2.Stream, request, extraBytes []byte) (read int, err error) {
 	s.requestCount.Add(1)
 	if w := s.requiredHeader.Load(); w != nil && !bytes.Contains(request, *w) {
-		err := fmt.Errorf("a request without %q: %q", *w, request)
+		err := fmt.Errorf("request lacks the header %q: %q", *w, request)
 		s.failStream(st, err)
 		return 0, err
 	}

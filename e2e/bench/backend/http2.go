@@ -61,7 +61,7 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 			if errors.Is(err, io.EOF) {
 				_ = st.CloseWrite(nil) // the peer may have disconnected
 			} else {
-				slog.Debug("an HTTP/2 connection in a tunnel ended", "error", err)
+				slog.Debug("tunneled HTTP/2 connection closed", "error", err)
 			}
 			return
 		}

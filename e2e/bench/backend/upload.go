@@ -25,7 +25,7 @@ func (s *Server) serveUpload(st *h2.Stream, request, extraBytes []byte) (read in
 		k, err := st.Read(buf[:min(left, int64(len(buf)))])
 		left -= int64(k)
 		if err != nil && left > 0 {
-			err = fmt.Errorf("%d bytes before the end of an upload: %w", left, err)
+			err = fmt.Errorf("upload is missing %d bytes: %w", left, err)
 			s.failStream(st, err)
 			return 0, err
 		}

@@ -214,14 +214,14 @@ func (c *Conn) handleFrames(h Handler) error {
 	b := c.readBuf[:c.bufferedReadBytes]
 	if n := min(len(b), len(c.remainingClientPreface)); n > 0 {
 		if string(b[:n]) != c.remainingClientPreface[:n] {
-			return fmt.Errorf("h2lite: no preface: %q", b[:n])
+			return fmt.Errorf("h2lite: invalid connection preface: %q", b[:n])
 		}
 		b, c.remainingClientPreface = b[n:], c.remainingClientPreface[n:]
 	}
 	for len(b) >= frameHeaderLen {
 		n := frameLen(b)
 		if n > maxFrameSize {
-			return fmt.Errorf("h2lite: a frame of %d bytes", n)
+			return fmt.Errorf("h2lite: frame of %d bytes is too large", n)
 		}
 		if len(b) < frameHeaderLen+n {
 			break
@@ -271,15 +271,15 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 	case frameRSTStream:
 		return fmt.Errorf("h2lite: stream %d was reset: %x", stream, p)
 	case frameGoAway:
-		return fmt.Errorf("h2lite: the peer goes away: %q", p)
+		return fmt.Errorf("h2lite: received GOAWAY: %q", p)
 	default:
-		return fmt.Errorf("h2lite: a frame of type %d", typ)
+		return fmt.Errorf("h2lite: unsupported frame type %d", typ)
 	}
 }
 
 func (c *Conn) handleHeaders(h Handler, flags byte, stream uint32, p []byte) error {
 	if flags&flagEndHeaders == 0 {
-		return errors.New("h2lite: a head of more than one frame")
+		return errors.New("h2lite: CONTINUATION frames are not supported")
 	}
 	skip := 0
 	if flags&flagPriority != 0 {
@@ -307,7 +307,7 @@ func stripFramePadding(flags byte, p []byte, skip int) ([]byte, error) {
 		pad, p = int(p[0]), p[1:]
 	}
 	if len(p) < skip+pad {
-		return nil, errors.New("h2lite: a frame shorter than its padding")
+		return nil, errors.New("h2lite: frame is shorter than its padding")
 	}
 	return p[skip : len(p)-pad], nil
 }
@@ -323,9 +323,9 @@ func (c *Conn) handleSettings(flags byte, p []byte) error {
 		id, value := binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])
 		switch {
 		case id == settingHeaderTableSize && value < hpackTableSize:
-			return fmt.Errorf("h2lite: the peer's header table has %d bytes only", value)
+			return fmt.Errorf("h2lite: the peer's header table size of %d bytes is too small", value)
 		case id == settingInitialWindow && value < maxFrameSize:
-			return fmt.Errorf("h2lite: the peer's streams take %d bytes only", value)
+			return fmt.Errorf("h2lite: the peer's initial window size of %d bytes is too small", value)
 		}
 	}
 	c.writeBuf = appendFrame(c.writeBuf, frameSettings, flagAck, 0, nil)

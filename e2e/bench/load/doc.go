@@ -9,7 +9,7 @@
 //	RunClosedLoop       each tunnel sends its next request after each response
 //	RunEchoLoop         a closed loop of TCP messages that are echoed
 //	RunOpenLoop         requests are due at fixed times, regardless of responses
-//	RunHTTP2ClosedLoop       each tunneled HTTP/2 connection has n streams in flight
+//	RunHTTP2ClosedLoop  each tunneled HTTP/2 connection has n streams in flight
 //	RunTunnelChurn      a new tunnel for each request
 //	RunConnectionChurn  a new TLS connection for each request
 //	Wrk                 wrk, with a Forwarder that tunnels its connections

@@ -24,7 +24,7 @@ func ModuleRoot(ctx context.Context) (string, error) {
 			return dir, nil
 		}
 	}
-	return "", errors.New("not inside gowaypoint: run this in its e2e directory")
+	return "", errors.New("cannot find the gowaypoint module: run this command in its e2e directory")
 }
 
 // Build compiles the package pkg of the module in dir and writes the executable

@@ -26,7 +26,7 @@ func StartOnCPUs(cpus []int, cmd *exec.Cmd) error {
 	}
 	set := cpuSet(cpus)
 	if err := unix.SchedSetaffinity(0, &set); err != nil {
-		return fmt.Errorf("processors %v: %w", cpus, err)
+		return fmt.Errorf("setting the CPU affinity to %v: %w", cpus, err)
 	}
 	return errors.Join(cmd.Start(), unix.SchedSetaffinity(0, &before))
 }
@@ -37,7 +37,7 @@ func PinToCPUs(cpus []int) error {
 	set := cpuSet(cpus)
 	err := forEachThread(func(tid int) error { return unix.SchedSetaffinity(tid, &set) })
 	if err != nil {
-		return fmt.Errorf("processors %v: %w", cpus, err)
+		return fmt.Errorf("setting the CPU affinity to %v: %w", cpus, err)
 	}
 	runtime.GOMAXPROCS(len(cpus))
 	return nil

@@ -42,9 +42,9 @@ func NetHTTPBaseline(binary string) ProxyKind {
 	return ProxyKind{Name: "nethttp", Start: start, UnsupportedSetupReason: func(s ProxySetup) string {
 		switch {
 		case s.Config.Policy.PolicyCount > 1:
-			return "it knows one policy only"
+			return "the baseline supports only one policy"
 		case s.Config.Telemetry != testmesh.Telemetry{}:
-			return "it has neither access log nor tracing"
+			return "the baseline does not support telemetry"
 		}
 		return ""
 	}}

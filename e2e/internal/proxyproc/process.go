@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// A process is a running proxy that was built from this repository. It runs in
-// a temporary directory.
+// A process is a running proxy other than Envoy. It runs in a temporary
+// directory.
 type process struct {
 	name          string
 	tempDir       string
 	cmd           *exec.Cmd
 	exited        chan struct{}
 	exitErr       error
-	exitRequested bool // End was called
+	exitRequested bool // Terminate was called
 	onStop        func()
 }
 
@@ -80,9 +80,9 @@ func (p *process) awaitReady(ctx context.Context, ready func(context.Context) er
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("it has ended: %w", nonNilExitError(p.exitErr))
+			return fmt.Errorf("exited before it was ready: %w", nonNilExitError(p.exitErr))
 		case <-ctx.Done():
-			return fmt.Errorf("it is not ready: %w", err)
+			return fmt.Errorf("timed out waiting for readiness: %w", err)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -118,7 +118,7 @@ func (p *process) Terminate(ctx context.Context) error {
 	case <-p.exited:
 		return p.exitErr
 	case <-ctx.Done():
-		return fmt.Errorf("%s does not end: %w", p.name, ctx.Err())
+		return fmt.Errorf("waiting for %s to exit: %w", p.name, ctx.Err())
 	}
 }
 
@@ -132,7 +132,7 @@ func (p *process) Stop() error {
 		if p.exitRequested {
 			break
 		}
-		err = fmt.Errorf("%s had ended: %w\n%s", p.name, nonNilExitError(p.exitErr), p.Log())
+		err = fmt.Errorf("%s exited unexpectedly: %w\n%s", p.name, nonNilExitError(p.exitErr), p.Log())
 	default:
 	}
 	p.kill()

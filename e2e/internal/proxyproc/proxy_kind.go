@@ -94,8 +94,9 @@ type ProxyKind struct {
 	Name  string
 	Start func(context.Context, ProxySetup) (Proxy, error)
 	// SupportsXDS reports whether the proxy can use [ProxySetup.ControlPlane].
-	// IsStockEnvoy reports whether it lacks Istio's extensions.
-	SupportsXDS, IsStockEnvoy bool
+	SupportsXDS bool
+	// IsEnvoy reports whether the proxy is Envoy, which lacks Istio's extensions.
+	IsEnvoy bool
 	// IsRelay reports whether the proxy copies bytes without parsing them. A
 	// relay enforces no policy and does not resolve service addresses, so a
 	// client must send CONNECT for the pod's address.
@@ -115,10 +116,10 @@ func (s ProxyKind) UnsupportedReason(setup ProxySetup) string {
 	return s.UnsupportedSetupReason(setup)
 }
 
-// Envoy returns the [ProxyKind] for a stock Envoy. If binary is empty, the
-// result of envoy.Binary is used.
+// Envoy returns the [ProxyKind] for an Envoy without Istio's extensions. If
+// binary is empty, the result of envoy.Binary is used.
 func Envoy(binary string) ProxyKind {
-	return ProxyKind{Name: "envoy", SupportsXDS: true, IsStockEnvoy: true,
+	return ProxyKind{Name: "envoy", SupportsXDS: true, IsEnvoy: true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
 			bootstrap, err := envoyBootstrap(s)
 			if err != nil {

@@ -83,7 +83,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 		// Some proxies evaluate the policy before they accept the tunnel, and
 		// others when the first bytes arrive.
 		if tunnel, err := c.OpenTunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
-			t.Error("a stranger was served")
+			t.Error("the proxy allowed a client that no policy allows")
 		}
 		p.checkBackendRequestCount(2)
 	})

@@ -30,7 +30,7 @@ func TestCPUTimeIncreases(t *testing.T) {
 			return
 		}
 	}
-	t.Error("5 s of work are not seen as 50 ms of CPU time")
+	t.Error("the CPU time grew by less than 50 ms during 5 s of work")
 }
 
 func TestCPUTimeIsFinerThanClockTicks(t *testing.T) {
@@ -97,7 +97,7 @@ func TestBusyTimeIncreases(t *testing.T) {
 			return
 		}
 	}
-	t.Error("5 s of work leave no trace in /proc/stat")
+	t.Error("the busy time did not grow during 5 s of work")
 }
 
 func TestStartOnCPUs(t *testing.T) {

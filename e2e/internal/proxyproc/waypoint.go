@@ -75,7 +75,7 @@ func startWaypoint(
 	}
 	files := map[string][]byte{
 		"var/run/secrets/istio/root-cert.pem": s.RootPEM,
-		"var/run/secrets/tokens/istio-token":  []byte("not a token: nobody asks for one"),
+		"var/run/secrets/tokens/istio-token":  []byte("placeholder token"),
 		"etc/istio/pod/labels": []byte("gateway.networking.k8s.io/gateway-name=\"waypoint\"\n" +
 			"gateway.istio.io/managed=\"istio.io-mesh-controller\"\n"),
 	}
@@ -116,7 +116,7 @@ func startWaypoint(
 	err = p.start(ctx, s, cmd, func(ctx context.Context) error {
 		select {
 		case nack := <-control.NACKs:
-			return fmt.Errorf("it rejects the configuration: %s", nack)
+			return fmt.Errorf("the waypoint rejected the configuration: %s", nack)
 		default:
 		}
 		return probeReady(ctx, fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", ports[2]))
@@ -152,7 +152,7 @@ func (w *waypointProcess) Profile(kind string, length time.Duration) ([]byte, er
 // response body. It supports only GET.
 func (w *waypointProcess) AdminRequest(ctx context.Context, method, path string) ([]byte, error) {
 	if method != http.MethodGet {
-		return nil, fmt.Errorf("%s %s: only GET is known", method, path)
+		return nil, fmt.Errorf("%s %s: only GET is supported", method, path)
 	}
 	return httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d%s", w.adminPort, path))
 }

@@ -97,7 +97,7 @@ func loadTLS(dir string) (*tls.Config, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(root) {
-		return nil, errors.New("root-cert.pem holds no certificate")
+		return nil, errors.New("root-cert.pem contains no certificate")
 	}
 	return &tls.Config{
 		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"},

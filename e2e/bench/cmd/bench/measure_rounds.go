@@ -1,0 +1,224 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+)
+
+// maxRetriesAfterMissedTarget is the maximum number of additional times that a
+// benchmark scenario is measured after it has missed a performance target.
+const maxRetriesAfterMissedTarget = 4
+
+// A runner measures scenarios with several proxies and adds the samples to a
+// report.
+type runner struct {
+	lab     *bench.Lab
+	proxies []proxyproc.ProxyKind
+	report  *bench.Report
+}
+
+// measure runs the scenarios as the flags in o specify and adds the results to
+// report. If it fails, report holds the results up to that point.
+func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, report *bench.Report) error {
+	root, err := proxyproc.ModuleRoot(ctx)
+	if err != nil {
+		return err
+	}
+	buildDir, err := os.MkdirTemp("", "bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(buildDir) }() // best-effort cleanup
+	r, err := newRunner(o, report)
+	if err != nil {
+		return err
+	}
+	report.ProxyNames = strings.Split(o.proxyNames, ",")
+	report.ReferenceProxy = report.ProxyNames[0]
+	for _, name := range report.ProxyNames {
+		kind, err := r.prepareProxy(ctx, name, o.waypointBinary, root, buildDir)
+		if err != nil {
+			return err
+		}
+		r.proxies = append(r.proxies, kind)
+	}
+
+	// The growth benchmarks run before this process is pinned, so that their
+	// builds can use all CPUs.
+	wholeSet := o.scenarioNames == ""
+	withGrowth := wholeSet || o.scenarioNames == costGrowthScenario
+	if withGrowth {
+		if report.CostScaling, err = bench.MeasureCostScaling(ctx, root); err != nil {
+			return err
+		}
+	}
+	if cpus := report.Machine.LoadGeneratorCPUs; len(cpus) > 0 {
+		if err := proxyproc.PinToCPUs(cpus); err != nil {
+			return err
+		}
+	}
+	for round := range o.rounds {
+		// A scenario that is selected by name runs in every round.
+		if err := r.measureRound(ctx, scenarios, wholeSet && round > 0); err != nil {
+			return err
+		}
+	}
+	if i := slices.Index(report.ProxyNames, bench.ProxyWaypoint); i >= 0 && withGrowth &&
+		o.scenarioSet != bench.ScenarioSetShort {
+		retained, err := r.lab.MeasureRetainedMemory(ctx, r.proxies[i])
+		if err != nil {
+			return err
+		}
+		report.CostScaling = append(report.CostScaling, retained)
+	}
+	// Other processes on the machine may have caused a miss. More rounds make the
+	// medians of the affected scenarios more reliable.
+	for retry := 0; o.checkTargets && retry < maxRetriesAfterMissedTarget; retry++ {
+		failing := report.ScenariosFailingTargets(scenarios, o.allowTargetTolerance)
+		if err := r.measureRound(ctx, failing, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// newRunner returns a runner without proxies, and records the machine and the
+// settings of this run in report.
+func newRunner(o commandFlags, report *bench.Report) (*runner, error) {
+	lab, err := bench.NewLab()
+	if err != nil {
+		return nil, err
+	}
+	lab.MeasureDuration = time.Duration(o.measureSeconds * float64(time.Second))
+	lab.WarmupDuration = time.Duration(o.warmupSeconds * float64(time.Second))
+	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
+		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil {
+			return nil, err
+		}
+	}
+	machine := bench.DescribeCurrentMachine()
+	machine.EnvoyVersion, machine.HAProxyVersion = envoy.Version, report.Machine.HAProxyVersion
+	if machine.ProxyCPUs, err = parseCPUList(o.proxyCPUs); err != nil {
+		return nil, fmt.Errorf("-proxy-cpus: %w", err)
+	}
+	if machine.LoadGeneratorCPUs, err = parseCPUList(o.loadGeneratorCPUs); err != nil {
+		return nil, fmt.Errorf("-load-cpus: %w", err)
+	}
+	lab.ProxyCPUs = machine.ProxyCPUs
+	report.Machine, report.MeasureSeconds, report.WarmupSeconds = machine, o.measureSeconds, o.warmupSeconds
+	if o.scenarioSet == bench.ScenarioSetFull {
+		report.Command = "make bench-full"
+	} else if report.Command == "" {
+		report.Command = "make bench"
+	}
+	debug.SetGCPercent(400) // trade memory for load generator CPU
+	return &runner{lab: lab, report: report}, nil
+}
+
+func parseCPUList(list string) ([]int, error) {
+	if list == "" {
+		return nil, nil
+	}
+	var cpus []int
+	for s := range strings.SplitSeq(list, ",") {
+		n, err := strconv.Atoi(s)
+		if err != nil || n < 0 {
+			return nil, fmt.Errorf("invalid CPU list %q: must be CPU numbers separated by commas", list)
+		}
+		cpus = append(cpus, n)
+	}
+	return cpus, nil
+}
+
+// prepareProxy locates the binary of the named proxy, or builds it in buildDir
+// from the module in the directory root.
+func (r *runner) prepareProxy(
+	ctx context.Context, name, waypointBinary, root, buildDir string,
+) (proxyproc.ProxyKind, error) {
+	built := filepath.Join(buildDir, name)
+	switch name {
+	case bench.ProxyEnvoy:
+		binary, err := envoy.Binary(ctx)
+		return proxyproc.Envoy(binary), err
+	case bench.ProxyWaypoint:
+		if waypointBinary != "" {
+			return proxyproc.Waypoint(waypointBinary), nil
+		}
+		return proxyproc.Waypoint(built), proxyproc.Build(ctx, root, "./cmd/waypoint", built)
+	case bench.ProxyHAProxy:
+		binary, version, err := proxyproc.FindHAProxy(ctx)
+		if err != nil {
+			return proxyproc.ProxyKind{}, fmt.Errorf("%w; to run without it, use -subjects envoy,waypoint", err)
+		}
+		r.report.Machine.HAProxyVersion = version
+		return proxyproc.HAProxyRelay(binary), nil
+	case bench.ProxyNetHTTP:
+		return proxyproc.NetHTTPBaseline(built),
+			proxyproc.Build(ctx, filepath.Join(root, "e2e"), "./bench/cmd/nethttp", built)
+	}
+	return proxyproc.ProxyKind{},
+		fmt.Errorf("-subjects: unknown proxy %q: must be envoy, waypoint, haproxy or nethttp", name)
+}
+
+// measureRound measures each scenario once with each proxy that it applies to.
+// The proxies alternate, so that changing conditions on the machine affect all of
+// them. If onlyRepeated is true, it omits the measurements that a set of
+// scenarios takes only once.
+func (r *runner) measureRound(ctx context.Context, scenarios []bench.Scenario, onlyRepeated bool) error {
+	for _, group := range bench.GroupComparedScenarios(scenarios) {
+		for _, kind := range r.proxies {
+			for _, scenario := range group {
+				if !scenario.AppliesTo(kind) || onlyRepeated && scenario.RunsOnce(kind) {
+					continue
+				}
+				if err := r.measureScenario(ctx, scenario, kind); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// measureScenario adds one sample to the report and prints a progress line.
+func (r *runner) measureScenario(ctx context.Context, scenario bench.Scenario, kind proxyproc.ProxyKind) error {
+	round := r.report.RoundCount(scenario.Name, kind.Name) + 1
+	label := fmt.Sprintf("%s with %s, round %d", scenario.Name, kind.Name, round)
+	began := time.Now()
+	s, err := r.lab.Measure(ctx, kind, scenario)
+	if skip, ok := errors.AsType[*bench.SkipError](err); ok {
+		r.report.RecordSkip(skip)
+		fmt.Fprintln(os.Stderr, skip)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", label, err)
+	}
+	r.report.AddSample(s)
+	result := ""
+	switch {
+	case s.Requests > 0:
+		result = fmt.Sprintf("%.2f µs/request, %.0f requests/s, p99 %.3f ms, ",
+			s.CPUMicrosPerReq, s.RequestsPerSec, s.P99Micros/1000)
+	case s.TimeToReadySeconds > 0:
+		result = fmt.Sprintf("ready in %.3f s (CPU %.2f s), endpoint change %.2f ms, new service %.1f ms, ",
+			s.TimeToReadySeconds, s.StartupCPUSeconds, s.EndpointUpdateLatencyMillis, s.NewServiceLatencyMillis)
+	case s.IdleCPUMicrosPerSec > 0:
+		result = fmt.Sprintf("%.0f µs/s, %.1f wake-ups/s, ", s.IdleCPUMicrosPerSec, s.IdleWakeupsPerSec)
+	}
+	fmt.Fprintf(os.Stderr, "%s: %s%.1f MB (took %.1f s)\n", label, result, float64(s.Memory.ResidentBytes)/1e6,
+		time.Since(began).Seconds())
+	return nil
+}

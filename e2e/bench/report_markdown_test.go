@@ -1,0 +1,150 @@
+package bench
+
+import (
+	"encoding/xml"
+	"io"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// newExampleReport returns a report in which Envoy is saturated at 5,000
+// requests/s, and gowaypoint has one more round of 4x99 than the other proxies.
+func newExampleReport() *Report {
+	r := &Report{ReferenceProxy: ProxyEnvoy, Machine: Machine{CPUs: 2, EnvoyVersion: "1.40.2", LoadAverage: "0.15"}}
+	openLoop := func(scenario, proxyName string, rate int, cpu, p99 float64) *Sample {
+		s := newSample(scenario, proxyName, cpu, float64(rate), 1e6)
+		s.OfferedRate, s.P99Micros, s.ProxyCPUPercent = rate, p99, cpu*float64(rate)/1e4
+		return s
+	}
+	for _, s := range []*Sample{
+		newSample("4x99", ProxyEnvoy, 100, 10_000, 1e6), newSample("4x99", ProxyHAProxy, 3, 150_000, 3e6),
+		newSample("4x99", ProxyWaypoint, 9, 100_000, 2e6), newSample("4x99", ProxyWaypoint, 9, 100_000, 2e6),
+		openLoop("open-2000", ProxyEnvoy, 2000, 300, 2000), openLoop("open-2000", ProxyWaypoint, 2000, 120, 1000),
+		openLoop("open-2000", ProxyHAProxy, 2000, 100, 500),
+		openLoop("open-5000", ProxyEnvoy, 5000, 199, 777_000), openLoop("open-5000", ProxyWaypoint, 5000, 50, 3000),
+		openLoop("open-5000", ProxyHAProxy, 5000, 40, 1500),
+		{Scenario: ScenarioIdleCPU, ProxyName: ProxyWaypoint, IdleCPUMicrosPerSec: 1200, IdleWakeupsPerSec: 4},
+	} {
+		r.AddSample(s)
+	}
+	r.Summarize()
+	return r
+}
+
+func render(t *testing.T, write func(io.Writer) error) string {
+	t.Helper()
+	var b strings.Builder
+	if err := write(&b); err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+func TestWriteMarkdown(t *testing.T) {
+	text := render(t, newExampleReport().WriteMarkdown)
+	for _, want := range []string{
+		"](" + ChartPath + ")\n",
+		"| Scenario | Measurement | gowaypoint | Envoy 1.40 | HAProxy floor | Ratio to Envoy | Ratio to floor |",
+		"| Full load, 396 concurrent requests | CPU per request | 9.0 µs | 100.0 µs | 3.0 µs | 0.090 | 3.00 |",
+		"It was quiet in the minute before the run: on average, 0.15 processes",
+		"Most scenarios ran for 1 round;",
+		"| CPU per request, 396 concurrent requests | ≤ 0.080 of Envoy's | 0.090 | 0.030 | - | missed |\n",
+		"| CPU per request, 5,000 requests/s | ≤ 0.300 of Envoy's | 0.251 | 0.201 | - | met |\n",
+		"| CPU per request, 100 concurrent requests | ≤ 0.125 of Envoy's | - | - | - | not measured |\n",
+		"| P99 latency at 2,000 requests/s | ≤ 0.200 of Envoy's | 0.500 | 0.250 | - | missed |\n",
+		"| `4x99` | 9.0 / 100.0 / 3.0 | 0.090 | 3.00 | 100,000 / 10,000 / 150,000 | - | - | 2.0 / 1.0 / 3.0 |\n",
+		"| 1.00 / 2.00 / 0.50 | - | 0.50 | 2.00 |\n",
+		"| 3.00 / saturated / 1.50 | - / saturated | saturated | 2.00 |\n",
+		"| `idle-cpu` | 1,200 | - | - | 4.0 |",
+		"| gowaypoint 2, Envoy 1, HAProxy 1 |\n",
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the report lacks %q", want)
+		}
+	}
+	if strings.Contains(text, "777") {
+		t.Error("the report shows the latency of a saturated proxy")
+	}
+	if t.Failed() {
+		t.Log(text)
+	}
+}
+
+func TestSaturationVoidsLatencyRatios(t *testing.T) {
+	for _, proxyName := range []string{ProxyEnvoy, ProxyWaypoint} {
+		r := newExampleReport()
+		r.samplesOf("open-2000", proxyName)[0].RequestsPerSec = 1900
+		r.Summarize()
+		const wantRow = "| P99 latency at 2,000 requests/s | ≤ 0.200 of Envoy's | - | "
+		if text := render(t, r.WriteMarkdown); !regexp.MustCompile(regexp.QuoteMeta(wantRow) + `.* saturated \|`).MatchString(text) {
+			t.Errorf("%s is saturated, but the P99 target has a value:\n%s", proxyName, text)
+		}
+		if got := r.CheckTargets([]Scenario{{Name: "open-2000"}}, false); len(got) != 1 ||
+			!strings.Contains(got[0], "saturated") {
+			t.Errorf("%s is saturated: CheckTargets = %q, want one message about saturation", proxyName, got)
+		}
+		for _, s := range r.Summary {
+			if s.ProxyName == ProxyWaypoint && s.P99LatencyRatio != 0 {
+				t.Errorf("%s is saturated: %s has the P99 ratio %v", proxyName, s.Scenario, s.P99LatencyRatio)
+			}
+		}
+	}
+}
+
+func TestWriteChart(t *testing.T) {
+	text := render(t, newExampleReport().WriteChart)
+	var chart struct {
+		Groups []struct {
+			Series []struct {
+				Class  string `xml:"class,attr"`
+				Points []struct {
+					Y float64 `xml:"cy,attr"`
+				} `xml:"circle"`
+			} `xml:"g"`
+		} `xml:"g"`
+	}
+	if err := xml.Unmarshal([]byte(text), &chart); err != nil {
+		t.Fatal(err)
+	}
+	panels := chart.Groups[len(chart.Groups)-2:] // the legend comes first
+	for i, wantCounts := range []map[string]int{
+		{ProxyWaypoint: 2, ProxyEnvoy: 2, ProxyHAProxy: 2},
+		{ProxyWaypoint: 2, ProxyEnvoy: 1, ProxyHAProxy: 2}, // no latency for the saturated Envoy
+	} {
+		if len(panels[i].Series) != len(wantCounts) {
+			t.Fatalf("panel %d has %d series, want %d", i, len(panels[i].Series), len(wantCounts))
+		}
+		for _, s := range panels[i].Series {
+			if len(s.Points) != wantCounts[s.Class] {
+				t.Errorf("panel %d has %d points for %s, want %d", i, len(s.Points), s.Class, wantCounts[s.Class])
+			}
+			for _, p := range s.Points {
+				if p.Y <= 0 || p.Y >= plotHeight {
+					t.Errorf("panel %d has a point for %s outside the plot, at y=%v", i, s.Class, p.Y)
+				}
+			}
+		}
+	}
+	if want := "Envoy is saturated at 5,000"; !strings.Contains(text, want) {
+		t.Errorf("the chart lacks the note %q", want)
+	}
+}
+
+func TestHeadlinesHaveScenarios(t *testing.T) {
+	for _, h := range headlines() {
+		if scenarios, err := SelectScenarios(h.scenarioName, ""); err != nil || scenarios[0].OnlyInFullSuite {
+			t.Errorf("%s is not in the usual set (error %v)", h.scenarioName, err)
+		}
+	}
+}
+
+func TestFormatNumber(t *testing.T) {
+	for v, want := range map[float64]string{
+		0.04: "0.0", 999.96: "1,000.0", 1234567.8: "1,234,567.8", -123: "-123.0", -1234: "-1,234.0",
+	} {
+		if got := formatNumber(v, 1); got != want {
+			t.Errorf("formatNumber(%v, 1) = %q, want %q", v, got, want)
+		}
+	}
+}

@@ -1,0 +1,225 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// These are the table cells that take the place of a number.
+const (
+	noValue        = "-"
+	saturatedValue = "saturated"
+)
+
+// A quantity is a metric together with the rules for printing it.
+type quantity struct {
+	metric   metric
+	decimals int
+	// isLatency hides the values of a saturated proxy.
+	isLatency bool
+}
+
+// latency returns the quantity for a latency metric in milliseconds.
+func latency(m metric) quantity { return quantity{metric: m, decimals: 2, isLatency: true} }
+
+// A resultTable is one table of the report's full results. It has a row for each
+// scenario whose samples match its filter.
+type resultTable struct {
+	heading, intro string
+	filter         func(*Sample) bool
+	columns        []resultColumn
+}
+
+// A resultColumn is one column of a [resultTable].
+type resultColumn struct {
+	header     string
+	formatCell func(scenarioName string) string
+}
+
+func (r *Report) resultTables() []resultTable {
+	values := func(header string, m metric, decimals int) resultColumn {
+		return r.valueColumn(header, quantity{metric: m, decimals: decimals})
+	}
+	cpuToEnvoy := r.ratioColumn("CPU ratio to Envoy", ProxyEnvoy, quantity{metric: cpuMicros})
+	cpuToFloor := r.ratioColumn("CPU ratio to floor", ProxyHAProxy, quantity{metric: cpuMicros})
+	memory, anonymous := values("Memory (MB)", memoryMB, 1), values("Anonymous memory (MB)", anonymousMB, 1)
+	return []resultTable{
+		{
+			"Requests", "Context switches and allocations are per request. Allocations are counted only for gowaypoint, " +
+				"and not in open loops.",
+			func(s *Sample) bool { return s.RequestsPerSec > 0 },
+			[]resultColumn{
+				values("CPU per request (µs)", cpuMicros, 1), cpuToEnvoy, cpuToFloor,
+				values("Requests/s", requestsPerSecond, 0), values("Context switches", contextSwitches, 2),
+				values("Allocations", allocations, 2), memory,
+			},
+		},
+		{
+			"Latency", "Only open loops are listed, because in a closed loop each proxy runs at a different rate.",
+			func(s *Sample) bool { return s.OfferedRate > 0 },
+			[]resultColumn{
+				r.valueColumn("P50 (ms)", latency(p50Millis)), r.valueColumn("P99 (ms)", latency(p99Millis)),
+				r.valueColumn("P99.9 (ms)", latency(p999Millis)),
+				r.ratioColumn("P99 ratio to Envoy", ProxyEnvoy, latency(p99Millis)),
+				r.ratioColumn("P99 ratio to floor", ProxyHAProxy, latency(p99Millis)),
+			},
+		},
+		{
+			"Body throughput", "",
+			func(s *Sample) bool { return s.GigabitsPerSecond > 0 },
+			[]resultColumn{
+				values("Gbit/s", gigabitsPerSecond, 2), values("CPU per MB (µs)", cpuMicrosPerMegabyte, 0),
+				values("Peak memory (MB)", memoryMB, 1),
+			},
+		},
+		{
+			"Transfers over a high-latency link", "",
+			func(s *Sample) bool { return s.HighLatencyTransferSeconds > 0 },
+			[]resultColumn{
+				values("Transfer time (s)", transferSeconds, 2),
+				values("Without a waypoint (s)", directTransferSeconds, 2), memory,
+			},
+		},
+		{
+			"Idle proxy", "Idle CPU time includes the responses to the keepalive PINGs that ztunnel sends every 10 s.",
+			func(s *Sample) bool {
+				return s.RequestsPerSec == 0 && s.HighLatencyTransferSeconds == 0 && s.TimeToReadySeconds == 0
+			},
+			[]resultColumn{
+				values("CPU per second (µs)", cpuMicros, 0), cpuToEnvoy, cpuToFloor,
+				values("Wake-ups per second", idleWakeupsPerSecond, 1), memory, anonymous,
+			},
+		},
+		{
+			"Configuration", "",
+			func(s *Sample) bool { return s.TimeToReadySeconds > 0 },
+			[]resultColumn{
+				values("Startup (s)", startupSeconds, 2), values("Endpoint change (ms)", endpointUpdateMillis, 1),
+				values("New service (ms)", newServiceMillis, 0), memory, anonymous,
+			},
+		},
+	}
+}
+
+// writeResultTables writes every result table that has at least one row.
+func (r *Report) writeResultTables(b *strings.Builder) {
+	var names []string
+	for _, proxyName := range r.reportedProxies() {
+		names = append(names, displayName(proxyName))
+	}
+	fmt.Fprintf(b, "\n## Full results\n\nA cell with several values lists them as **%s**. "+
+		"The [scenarios](#scenarios) are described at the end.\n", strings.Join(names, " / "))
+	for _, table := range r.resultTables() {
+		var rows strings.Builder
+		for _, scenario := range Scenarios() {
+			matches := func(s *Sample) bool { return s.Scenario == scenario.Name && table.filter(s) }
+			if !slices.ContainsFunc(r.Samples, matches) {
+				continue
+			}
+			cells := []string{"`" + scenario.Name + "`"}
+			for _, c := range table.columns {
+				cells = append(cells, c.formatCell(scenario.Name))
+			}
+			writeTableRow(&rows, cells...)
+		}
+		if rows.Len() == 0 {
+			continue
+		}
+		fmt.Fprintf(b, "\n### %s\n\n", table.heading)
+		if table.intro != "" {
+			b.WriteString(table.intro + "\n\n")
+		}
+		headers := []string{"Scenario"}
+		for _, c := range table.columns {
+			headers = append(headers, c.header)
+		}
+		writeTableRow(b, headers...)
+		fmt.Fprintf(b, "|---|%s\n%s", strings.Repeat("--:|", len(table.columns)), rows.String())
+	}
+}
+
+// valueColumn returns a column whose cells list the median of q for each proxy.
+// Missing values at the end of a cell are omitted.
+func (r *Report) valueColumn(header string, q quantity) resultColumn {
+	return resultColumn{header, func(scenarioName string) string {
+		var values []string
+		for _, proxyName := range r.reportedProxies() {
+			values = append(values, r.formatMedian(scenarioName, proxyName, q))
+		}
+		for len(values) > 1 && values[len(values)-1] == noValue {
+			values = values[:len(values)-1]
+		}
+		return strings.Join(values, " / ")
+	}}
+}
+
+// ratioColumn returns a column with gowaypoint's ratio to the proxy otherProxy.
+func (r *Report) ratioColumn(header, otherProxy string, q quantity) resultColumn {
+	return resultColumn{header, func(scenarioName string) string { return r.formatRatio(scenarioName, otherProxy, q) }}
+}
+
+// formatMedian formats the median of q for one scenario and proxy.
+func (r *Report) formatMedian(scenarioName, proxyName string, q quantity) string {
+	v := r.median(scenarioName, proxyName, q.metric)
+	switch {
+	case q.isLatency && r.saturated(scenarioName, proxyName):
+		return saturatedValue
+	case v == 0:
+		return noValue
+	}
+	return formatNumber(v, q.decimals)
+}
+
+// formatRatio formats gowaypoint's value of q divided by that of otherProxy.
+func (r *Report) formatRatio(scenarioName, otherProxy string, q quantity) string {
+	v := r.proxyRatio(scenarioName, ProxyWaypoint, otherProxy, q.metric)
+	switch {
+	case v == 0:
+		return noValue
+	case q.isLatency && (r.saturated(scenarioName, ProxyWaypoint) || r.saturated(scenarioName, otherProxy)):
+		return saturatedValue
+	case v < 0.2: // two decimals would be too coarse
+		return formatNumber(v, 3)
+	}
+	return formatNumber(v, 2)
+}
+
+// reportedProxies returns the names of the measured proxies in the order in which
+// the Markdown report lists them.
+func (r *Report) reportedProxies() []string {
+	return slices.DeleteFunc([]string{ProxyWaypoint, ProxyEnvoy, ProxyHAProxy, ProxyNetHTTP}, func(name string) bool {
+		return !slices.ContainsFunc(r.Samples, func(s *Sample) bool { return s.ProxyName == name })
+	})
+}
+
+// displayName returns the name by which the Markdown report calls a proxy.
+func displayName(proxyName string) string {
+	switch proxyName {
+	case ProxyWaypoint:
+		return "gowaypoint"
+	case ProxyEnvoy:
+		return "Envoy"
+	case ProxyHAProxy:
+		return "HAProxy"
+	}
+	return proxyName
+}
+
+func writeTableRow(b *strings.Builder, cells ...string) {
+	b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
+}
+
+// formatNumber formats v with the given number of decimals and with commas
+// between groups of three digits.
+func formatNumber(v float64, decimals int) string {
+	text := strconv.FormatFloat(v, 'f', decimals, 64)
+	whole, _, _ := strings.Cut(text, ".")
+	for i := len(whole) - 3; i > 0 && whole[i-1] != '-'; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+func formatThousands(n int) string { return formatNumber(float64(n), 0) }
