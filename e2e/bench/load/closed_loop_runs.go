@@ -136,7 +136,7 @@ func (r *loadRun) waitForWorkers() error {
 	select {
 	case <-ended:
 	case <-time.After(RequestTimeout):
-		return fmt.Errorf("requests without an answer after %v", RequestTimeout)
+		return fmt.Errorf("some requests got no response within %v", RequestTimeout)
 	}
 	select {
 	case err := <-r.firstErr:

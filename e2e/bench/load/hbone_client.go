@@ -53,7 +53,7 @@ func h2Options() h2.Options {
 type Conn struct {
 	target          Target
 	h2Conn          *h2.Conn
-	grantOnReadConn *hbonepeer.Conn // replaces h2 if GrantWindowOnRead is set
+	grantOnReadConn *hbonepeer.Conn // replaces h2Conn if GrantWindowOnRead is set
 }
 
 // Dial opens an HBONE connection to the proxy.
@@ -191,13 +191,13 @@ func (r *Request) AddHeader(field string) {
 }
 
 func (t Target) newRequest(method, path string, status int, length int64, body []byte) *Request {
-	length0 := ""
+	contentLength := ""
 	if method == "POST" {
-		length0 = "content-length: 0\r\n"
+		contentLength = "content-length: 0\r\n"
 	}
 	return &Request{
 		WireBytes: fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method,
-			path, t.Host, length0),
+			path, t.Host, contentLength),
 		WantStatus: status, WantBodyLength: length, WantBody: body,
 	}
 }
@@ -241,12 +241,12 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 	have, end := 0, -1
 	for end < 0 {
 		if have == len(t.buf) {
-			return nil, fmt.Errorf("an answer's head of more than %d bytes", maxResponseHeaderBytes)
+			return nil, fmt.Errorf("response headers exceed %d bytes", maxResponseHeaderBytes)
 		}
 		n, err := t.stream.Read(t.buf[have:])
 		have += n
 		if err != nil {
-			return nil, fmt.Errorf("within the answer's head %q: %w", t.buf[:have], eofAsUnexpected(err))
+			return nil, fmt.Errorf("reading the response headers after %q: %w", t.buf[:have], eofAsUnexpected(err))
 		}
 		end = bytes.Index(t.buf[:have], crlfcrlf)
 	}
@@ -255,7 +255,7 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 		return nil, err
 	}
 	if status != r.WantStatus || length != r.WantBodyLength {
-		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus,
+		return nil, fmt.Errorf("got response %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus,
 			r.WantBodyLength, t.buf[:have])
 	}
 	return t.buf[end+len(crlfcrlf) : have], nil
@@ -266,16 +266,16 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 // along with the headers.
 func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 	if int64(len(bodyStart)) > r.WantBodyLength {
-		return fmt.Errorf("%d bytes after the answer's end", int64(len(bodyStart))-r.WantBodyLength)
+		return fmt.Errorf("received %d extra bytes after the response", int64(len(bodyStart))-r.WantBodyLength)
 	}
 	if r.WantBody != nil {
 		got := bytes.Clone(bodyStart)
 		rest := make([]byte, r.WantBodyLength-int64(len(bodyStart)))
 		if _, err := io.ReadFull(t.stream, rest); err != nil {
-			return fmt.Errorf("within the answer's body: %w", eofAsUnexpected(err))
+			return fmt.Errorf("reading the response body: %w", eofAsUnexpected(err))
 		}
 		if got = append(got, rest...); !bytes.Equal(got, r.WantBody) {
-			return fmt.Errorf("answer %q, want %q", got, r.WantBody)
+			return fmt.Errorf("got response %q, want %q", got, r.WantBody)
 		}
 		return nil
 	}
@@ -289,7 +289,7 @@ func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 		n, err := t.stream.Read(buf[:min(left, int64(len(buf)))])
 		left -= int64(n)
 		if err != nil {
-			return fmt.Errorf("%d bytes before the answer's end: %w", left, eofAsUnexpected(err))
+			return fmt.Errorf("response body is missing %d bytes: %w", left, eofAsUnexpected(err))
 		}
 		if r.ReadBytesPerSecond > 0 {
 			due := time.Duration(float64(r.WantBodyLength-left) / float64(r.ReadBytesPerSecond) * float64(time.Second))
@@ -312,7 +312,7 @@ func (t *Tunnel) Echo(message []byte) error {
 		return eofAsUnexpected(err)
 	}
 	if !bytes.Equal(got, message) {
-		return fmt.Errorf("answer %q, want %q", got, message)
+		return fmt.Errorf("got response %q, want %q", got, message)
 	}
 	return nil
 }
@@ -326,7 +326,7 @@ func (t *Tunnel) Close() error {
 	var b [1]byte
 	switch n, err := t.stream.Read(b[:]); {
 	case n > 0:
-		return errors.New("bytes after the last answer")
+		return errors.New("received extra bytes after the last response")
 	case errors.Is(err, io.EOF):
 		return nil
 	default:
@@ -369,10 +369,10 @@ var (
 func parseResponseHeader(h []byte) (status int, length int64, err error) {
 	line, rest, _ := bytes.Cut(h, crlfcrlf[:2])
 	if len(line) < 12 || !bytes.HasPrefix(line, []byte("HTTP/1.1 ")) {
-		return 0, 0, fmt.Errorf("status line %q", line)
+		return 0, 0, fmt.Errorf("invalid status line %q", line)
 	}
 	if status, err = strconv.Atoi(string(line[9:12])); err != nil {
-		return 0, 0, fmt.Errorf("status line %q", line)
+		return 0, 0, fmt.Errorf("invalid status line %q", line)
 	}
 	for len(rest) > 0 {
 		line, rest, _ = bytes.Cut(rest, crlfcrlf[:2])

@@ -2,10 +2,8 @@ package load
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"time"
 
 	"golang.org/x/net/http2/hpack"
@@ -136,7 +134,7 @@ func (c *HTTP2Conn) startStream(e *streamState) {
 func (c *HTTP2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error {
 	e := c.openStreams[stream]
 	if e == nil {
-		return fmt.Errorf("a head on stream %d, which is not open", stream)
+		return fmt.Errorf("received headers on stream %d, which is not open", stream)
 	}
 	for _, f := range fields {
 		switch f.Name {
@@ -156,7 +154,7 @@ func (c *HTTP2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end boo
 func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
 	e := c.openStreams[stream]
 	if e == nil {
-		return fmt.Errorf("data on stream %d, which is not open", stream)
+		return fmt.Errorf("received data on stream %d, which is not open", stream)
 	}
 	e.bodyLength += len(p)
 	if end {
@@ -168,10 +166,8 @@ func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
 func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	m := c.request
 	if e.status != m.WantStatus || e.bodyLength != m.WantBodyLength || e.grpcStatus != m.WantGRPCStatus {
-		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.bodyLength) + " bytes and grpc-status " +
-			strconv.Quote(e.grpcStatus) +
-			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantBodyLength) + " and " +
-			strconv.Quote(m.WantGRPCStatus))
+		return fmt.Errorf("got response %s with %d bytes and grpc-status %q, want %s with %d and %q",
+			e.status, e.bodyLength, e.grpcStatus, m.WantStatus, m.WantBodyLength, m.WantGRPCStatus)
 	}
 	delete(c.openStreams, stream)
 	c.onStreamDone(e)

@@ -170,7 +170,7 @@ func TestBackendRequiresHeader(t *testing.T) {
 		t.Error(err)
 	}
 	if tunnels[0].Do(target.NewGetRequest("/", backend.DefaultBodyLength)) == nil || b.Err() == nil {
-		t.Error("a request without the field is answered")
+		t.Error("a request without the required header succeeded")
 	}
 }
 
@@ -214,7 +214,7 @@ func TestRunOnceReadsWholeBodies(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.RequestCount != 4 {
-		t.Errorf("%d answers, want 4", r.RequestCount)
+		t.Errorf("got %d responses, want 4", r.RequestCount)
 	}
 }
 
@@ -232,8 +232,8 @@ func TestWrongResponseFailsRun(t *testing.T) {
 			_, tunnels := dialTunnels(t, target, 1, 1)
 			_, err := load.RunClosedLoop(context.Background(), tunnels, r,
 				load.MeasurementWindow{Duration: 10 * time.Second})
-			if err == nil || !strings.Contains(err.Error(), "answer") {
-				t.Errorf("error %v; want one about the answer", err)
+			if err == nil || !strings.Contains(err.Error(), "got response") {
+				t.Errorf("error %v; want one about the response", err)
 			}
 		})
 	}
@@ -287,8 +287,8 @@ func TestWrongHTTP2ResponseFailsRun(t *testing.T) {
 	status.WantGRPCStatus = "7"
 	for _, m := range []*load.HTTP2Request{short, status, target.NewDeniedHTTP2Request("GET", "/")} {
 		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil ||
-			!strings.Contains(err.Error(), "answer 200") {
-			t.Errorf("error %v; want one about the answer", err)
+			!strings.Contains(err.Error(), "got response 200") {
+			t.Errorf("error %v; want one about the response", err)
 		}
 	}
 }

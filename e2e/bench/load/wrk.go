@@ -111,11 +111,11 @@ func (k Wrk) parseOutput(out string) (*Result, error) {
 	}
 	switch {
 	case at != 1:
-		return nil, fmt.Errorf("wrk says %q", out)
+		return nil, fmt.Errorf("cannot parse the output of wrk: %q", out)
 	case lost > 0 || bad > 0:
-		return nil, fmt.Errorf("wrk: %d connections failed, %d answers were errors", lost, bad)
+		return nil, fmt.Errorf("wrk: %d connections failed, %d responses were errors", lost, bad)
 	case bytes < requests*k.MinBodyLength:
-		return nil, fmt.Errorf("wrk: %d bytes in %d answers, want %d in each", bytes, requests, k.MinBodyLength)
+		return nil, fmt.Errorf("wrk: %d bytes in %d responses, want %d in each", bytes, requests, k.MinBodyLength)
 	}
 	micro := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 	return &Result{

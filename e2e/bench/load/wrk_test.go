@@ -20,7 +20,7 @@ func TestParseWrkOutput(t *testing.T) {
 		"nothing":         before,
 		"failed":          before + "figures 1000 2000000 600000 1 0 150 900 1200\n",
 		"an error's code": before + "figures 1000 2000000 600000 0 1 150 900 1200\n",
-		"short answers":   before + "figures 1000 2000000 400000 0 0 150 900 1200\n",
+		"short responses": before + "figures 1000 2000000 400000 0 0 150 900 1200\n",
 	} {
 		if _, err := k.parseOutput(out); err == nil {
 			t.Errorf("%s: no error", name)
