@@ -32,6 +32,7 @@ type streamedBody struct {
 	// The following fields are guarded by session.mu.
 	queuedChunks         []bodyChunk // read but not yet forwarded
 	queuedBytes          int         // total size of chunks
+	copyBytes            int         // reserved for the copies of the last chunk
 	processorHasOnlyCopy bool        // only the processor has part of the body
 	sourceEnded          bool        // source has returned io.EOF
 	sourceTrailers       *header.Fields
@@ -58,6 +59,14 @@ type bodyChunk struct {
 // maxQueuedChunkBytes limits the bytes of a body that may wait for the
 // processor's responses.
 const maxQueuedChunkBytes = 256 << 10
+
+// maxChunkBytes is the size of the largest chunk that is sent to the processor.
+const maxChunkBytes = 32 << 10
+
+// copiesPerChunk is the number of copies of a chunk that exist outside the
+// queue while it is being sent: in the read buffer, in the request to the
+// processor, and in that request's encoding.
+const copiesPerChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
@@ -121,7 +130,7 @@ func (f *streamedBody) replace(b []byte) {
 // sendLoop reads the original body and sends each chunk to the processor as it
 // arrives.
 func (f *streamedBody) sendLoop() {
-	buf := make([]byte, 32<<10)
+	buf := make([]byte, maxChunkBytes)
 	for {
 		n, err := 0, error(nil)
 		for n < len(buf) && err == nil { // include buffered bytes and the end
@@ -158,7 +167,14 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 		c.mu.Unlock()
 		return false
 	}
-	if !f.memoryReservation.Resize(f.queuedBytes + len(b)) {
+	// A small body stays exempt from the budget, so its copies are not counted.
+	copies := 0
+	if f.queuedBytes+len(b) > maxChunkBytes {
+		copies = copiesPerChunk * len(b)
+	}
+	if f.memoryReservation.Resize(f.queuedBytes + len(b) + copies) {
+		f.copyBytes = copies
+	} else {
 		b, tail, err = nil, nil,
 			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
 	}
@@ -245,7 +261,7 @@ func (f *streamedBody) nextChunk() error {
 	f.queuedChunks[0] = bodyChunk{}
 	f.queuedChunks = f.queuedChunks[1:]
 	f.queuedBytes -= len(p.bytes)
-	f.memoryReservation.Resize(f.queuedBytes)
+	f.memoryReservation.Resize(f.queuedBytes + f.copyBytes)
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
 	f.unreadBytes = b
