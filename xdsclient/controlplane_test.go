@@ -48,8 +48,8 @@ func newControlPlane() *controlPlane {
 }
 
 // serve starts the control plane on addr. The results are those of [serveADS].
-func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string, opts ...grpc.ServerOption) (string, func()) {
-	return serveADS(t, p, addr, cp.newADSServer(t), opts...)
+func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string) (string, func()) {
+	return serveADS(t, p, addr, cp.newADSServer(t))
 }
 
 func (cp *controlPlane) newADSServer(t *testing.T) serverv3.Server {
