@@ -95,7 +95,7 @@ func (f *Files) Open(path string) (*File, error) {
 	}
 	file := &File{
 		owner: f, path: path, flushRequested: make(chan struct{}, 1), quit: make(chan struct{}),
-		done: make(chan struct{}),
+		done: make(chan struct{}), openedAt: time.Now(), flushTimer: time.NewTimer(f.opts.FlushInterval),
 	}
 	opened := make(chan error, 1)
 	go func() { opened <- file.reopen() }()
@@ -206,6 +206,10 @@ type File struct {
 	buf                    []byte // lines waiting to be written
 	unreportedDroppedLines uint64 // lines dropped since the last report
 	closed                 bool
+	flushTimerSet          bool // since the last flush
+
+	openedAt   time.Time
+	flushTimer *time.Timer
 
 	outMu  sync.Mutex // held while writing; never held with mu
 	out    io.Writer
@@ -225,6 +229,13 @@ const flushThreshold = 64 << 10
 // counts the line if the buffer is full or the file is closed.
 func (f *File) write(line []byte) {
 	f.mu.Lock()
+	if !f.flushTimerSet {
+		// Flush at multiples of the interval, as a ticker would. A ticker would
+		// also wake an idle process.
+		interval := f.owner.opts.FlushInterval
+		f.flushTimer.Reset(interval - time.Since(f.openedAt)%interval)
+		f.flushTimerSet = true
+	}
 	if f.closed || len(f.buf)+len(line) > f.owner.opts.Buffer {
 		f.unreportedDroppedLines++
 		f.mu.Unlock()
@@ -246,17 +257,16 @@ func (f *File) requestFlush() {
 	}
 }
 
-// flushLoop flushes the file's buffer periodically and on request until the
-// file is closed. It runs in the file's own goroutine, the only one that blocks
-// on writes to the disk.
+// flushLoop flushes the file's buffer when flushTimer fires and on request,
+// until the file is closed. It runs in the file's own goroutine, the only one
+// that blocks on writes to the disk.
 func (f *File) flushLoop() {
 	defer close(f.done)
-	tick := time.NewTicker(f.owner.opts.FlushInterval)
-	defer tick.Stop()
+	defer f.flushTimer.Stop()
 	var spare []byte
 	for {
 		select {
-		case <-tick.C:
+		case <-f.flushTimer.C:
 		case <-f.flushRequested:
 		case <-f.quit:
 			f.mu.Lock()
@@ -304,7 +314,7 @@ func (f *File) isStdStream() bool { return f.path == "/dev/stdout" || f.path == 
 func (f *File) flush(spare []byte) []byte {
 	f.mu.Lock()
 	full := f.buf
-	f.buf = spare[:0]
+	f.buf, f.flushTimerSet = spare[:0], false
 	f.mu.Unlock()
 	if len(full) > 0 {
 		if !f.writeToUnderlyingFile(full) {

@@ -59,6 +59,7 @@ type Manager struct {
 	configuredClusters       map[string]*compiled.Cluster // clusters of the last Update
 	clusters                 atomic.Pointer[map[string]*Cluster]
 	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastIdleConnSweepInterval
+	fastSweepScheduled       bool              // sweepShortIdleTimeoutClusters will be called
 	ctx                      context.Context   // for background work; canceled by Close
 	cancel                   context.CancelFunc
 
@@ -134,6 +135,7 @@ func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]
 		c.applyConfig(cfg)
 		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= maxIdleTimeoutForFastSweep {
 			m.shortIdleTimeoutClusters[c] = true
+			m.scheduleFastSweepLocked()
 		} else {
 			delete(m.shortIdleTimeoutClusters, c)
 		}
@@ -198,22 +200,15 @@ const (
 	maxIdleTimeoutForFastSweep = 2 * time.Minute
 )
 
+// idleConnSweepLoop closes the expired idle connections of clusters with a long
+// idle timeout, until the Manager is closed.
 func (m *Manager) idleConnSweepLoop() {
-	tick := time.Tick(fastIdleConnSweepInterval)
-	for n := 1; ; n++ {
+	tick := time.Tick(idleConnSweepInterval)
+	for {
 		select {
 		case <-m.ctx.Done():
 			return
 		case now := <-tick:
-			m.mu.Lock()
-			shortIdleList := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))
-			m.mu.Unlock()
-			for _, c := range shortIdleList {
-				c.closeExpiredIdleConns(now, fastIdleConnSweepInterval)
-			}
-			if n%int(idleConnSweepInterval/fastIdleConnSweepInterval) != 0 {
-				continue
-			}
 			m.googleGRPCClusters.removeIdleConnsAndClusters(now, idleConnSweepInterval)
 			for _, c := range m.All() {
 				if d := c.Config().IdleTimeout; d == 0 || d > maxIdleTimeoutForFastSweep {
@@ -221,5 +216,29 @@ func (m *Manager) idleConnSweepLoop() {
 				}
 			}
 		}
+	}
+}
+
+// scheduleFastSweepLocked schedules sweepShortIdleTimeoutClusters if a cluster
+// needs it. Most meshes have no such cluster, and their proxies should not wake
+// up every second. The caller must hold m.mu.
+func (m *Manager) scheduleFastSweepLocked() {
+	if !m.fastSweepScheduled && len(m.shortIdleTimeoutClusters) > 0 && m.ctx.Err() == nil {
+		m.fastSweepScheduled = true
+		time.AfterFunc(fastIdleConnSweepInterval, m.sweepShortIdleTimeoutClusters)
+	}
+}
+
+// sweepShortIdleTimeoutClusters closes the expired idle connections of clusters
+// with a short idle timeout, and schedules its next call.
+func (m *Manager) sweepShortIdleTimeoutClusters() {
+	m.mu.Lock()
+	clusters := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))
+	m.fastSweepScheduled = false
+	m.scheduleFastSweepLocked()
+	m.mu.Unlock()
+	now := time.Now()
+	for _, c := range clusters {
+		c.closeExpiredIdleConns(now, fastIdleConnSweepInterval)
 	}
 }

@@ -11,10 +11,10 @@ import (
 //
 // A handler that waits for an idle peer holds a goroutine whose stack has grown
 // to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
-// proxy's memory. [Conn.ParkIdle], which is called about once a second,
-// therefore parks handlers that have been waiting since its previous call. When
-// the peer sends data, a new goroutine resumes the handler. Busy streams are
-// not affected.
+// proxy's memory. [Conn.ParkIdle], which is called about once a second while
+// handlers are waiting, therefore parks handlers that have been waiting since
+// its previous call. When the peer sends data, a new goroutine resumes the
+// handler. Busy streams are not affected.
 type parkState struct {
 	awaitingData   bool          // blocked in AwaitOrPark
 	idleAtLastScan bool          // already waiting at the last ParkIdle
@@ -53,6 +53,7 @@ func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
 	p.awaitingData, p.idleAtLastScan, p.parkRequested = true, false, false
+	t.conn.requestIdleScan()
 	for wouldBlock() && !p.parkRequested {
 		r.readCond.Wait()
 	}
@@ -84,10 +85,20 @@ func (t tunnel) CloseIdle(after time.Duration) {
 	t.recv.parkState.idleTimeout = after
 }
 
+// requestIdleScan calls [Options.OnIdleScanNeeded], unless it has been called
+// since the last call of ParkIdle.
+func (c *Conn) requestIdleScan() {
+	if c.opts.OnIdleScanNeeded != nil && !c.idleScanRequested.Load() && !c.idleScanRequested.Swap(true) {
+		c.opts.OnIdleScanNeeded()
+	}
+}
+
 // ParkIdle releases the goroutines of streams that have been waiting in
 // AwaitOrPark since the previous call, and returns their number. It also
-// enforces the idle timeouts set by CloseIdle.
-func (c *Conn) ParkIdle() (parked int) {
+// enforces the idle timeouts set by CloseIdle, and returns the time until the
+// next one expires, or 0 if there is none.
+func (c *Conn) ParkIdle() (parked int, nextTimeout time.Duration) {
+	c.idleScanRequested.Store(false)
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
@@ -99,9 +110,14 @@ func (c *Conn) ParkIdle() (parked int) {
 		if p.awaitingData && !p.idleAtLastScan {
 			p.waitingSince = now
 		}
-		idle := (p.awaitingData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
-			now-p.waitingSince >= int64(p.idleTimeout) &&
-			r.bodyQueue.queuedBytes == 0 && !r.readClosed
+		idle := false
+		if (p.awaitingData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
+			r.bodyQueue.queuedBytes == 0 && !r.readClosed {
+			left := p.idleTimeout - time.Duration(now-p.waitingSince)
+			if idle = left <= 0; !idle && (nextTimeout == 0 || left < nextTimeout) {
+				nextTimeout = left
+			}
+		}
 		if idle {
 			r.readClosed, r.writeStillOpen = true, true
 		}
@@ -109,6 +125,8 @@ func (c *Conn) ParkIdle() (parked int) {
 			if p.parkRequested = p.idleAtLastScan; p.parkRequested {
 				parked++
 				r.readCond.Broadcast()
+			} else {
+				c.requestIdleScan()
 			}
 			p.idleAtLastScan = true
 		}
@@ -117,7 +135,7 @@ func (c *Conn) ParkIdle() (parked int) {
 			s.wakeReader() // the handler sees the end and closes
 		}
 	}
-	return parked
+	return parked, nextTimeout
 }
 
 // wakeReader wakes the goroutine that waits to read from s, or resumes the

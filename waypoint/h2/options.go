@@ -99,6 +99,11 @@ type Options struct {
 	// must not block.
 	OnGoAway func(*Conn)
 
+	// OnIdleScanNeeded, if non-nil, is called when a handler waits for data and
+	// [Conn.ParkIdle] should therefore be called. It is called at most once
+	// between two calls of that method, from any goroutine, and must not block.
+	OnIdleScanNeeded func()
+
 	// Logger receives stream errors at debug level and handler panics at error
 	// level. The default is slog.Default().
 	Logger *slog.Logger

@@ -64,7 +64,8 @@ func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
 	case "rtt":
 		return fmt.Sprintf("shortest %v, now %v", c.RTT(), c.currentRTT(int64(time.Since(c.startTime))))
 	case "park-idle":
-		return c.ParkIdle()
+		parked, _ := c.ParkIdle()
+		return parked
 	case "at-work":
 		n, stalled := c.BusyStreams()
 		return fmt.Sprintf("%d, %d stalled", n, stalled)

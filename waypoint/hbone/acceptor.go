@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"net"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -134,7 +133,8 @@ func (a *Acceptor) Serve(ctx context.Context, l net.Listener) error {
 	}()
 	done := make(chan struct{})
 	defer close(done)
-	go a.parkIdleTunnelsLoop(done)
+	scanner := &idleTunnelScanner{acceptor: a, scanRequests: make(chan struct{}, 1)}
+	go scanner.run(done)
 	var pause time.Duration
 	for {
 		c, err := l.Accept()
@@ -161,13 +161,13 @@ func (a *Acceptor) Serve(ctx context.Context, l net.Listener) error {
 		}
 		go func() {
 			defer a.ConnLimit.release()
-			a.serveConn(c)
+			a.serveConn(c, scanner)
 		}()
 	}
 }
 
 // serveConn performs the TLS handshake on raw and serves it until it is closed.
-func (a *Acceptor) serveConn(raw net.Conn) {
+func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 	id := a.Stats.Accepted.Add(1)
 	pending := a.PendingConns.add(raw)
 	defer a.PendingConns.remove(pending)
@@ -196,6 +196,7 @@ func (a *Acceptor) serveConn(raw net.Conn) {
 		a.OnOpen(conn)
 	}
 	options := a.H2Options()
+	options.OnIdleScanNeeded = scanner.requestScan
 	if a.ShouldRejectStream != nil {
 		options.ShouldRefuseStream = func() bool { return a.ShouldRejectStream(conn) }
 	}
@@ -228,45 +229,6 @@ func (a *Acceptor) serveConn(raw net.Conn) {
 		// Count the connection too, because it uses at least as much memory as
 		// a tunnel.
 		a.OnTunnelsParked(1 + int(conn.h2.Stats().StreamsOpenAtClose))
-	}
-}
-
-// idleTunnelScanInterval is how often idle tunnels are checked. A tunnel
-// releases its goroutine after one to two idle intervals. Parking is not
-// worthwhile for a client that sends a request every second, and costs a
-// quieter client a few microseconds.
-//
-// A goroutine's stack takes 8 KiB, so with at least highLoadGoroutineThreshold
-// goroutines, tunnels are checked every parkScanIntervalUnderLoad instead. The
-// goroutines are always counted at that shorter interval, because thousands of
-// tunnels can be opened within one idleTunnelScanInterval.
-const (
-	idleTunnelScanInterval     = time.Second
-	parkScanIntervalUnderLoad  = idleTunnelScanInterval / 4
-	highLoadGoroutineThreshold = 1000
-)
-
-func (a *Acceptor) parkIdleTunnelsLoop(done chan struct{}) {
-	tick := time.Tick(parkScanIntervalUnderLoad)
-	last := time.Now()
-	for {
-		select {
-		case <-done:
-			return
-		case now := <-tick:
-			if now.Sub(last) < idleTunnelScanInterval-parkScanIntervalUnderLoad/2 &&
-				runtime.NumGoroutine() < highLoadGoroutineThreshold {
-				continue
-			}
-			last = now
-			parked := 0
-			for _, c := range a.Conns() {
-				parked += c.h2.ParkIdle()
-			}
-			if parked > 0 && a.OnTunnelsParked != nil {
-				a.OnTunnelsParked(parked)
-			}
-		}
 	}
 }
 
