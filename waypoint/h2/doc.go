@@ -12,7 +12,9 @@
 // and wakes each stream once. Streams append frames to a single output buffer.
 // The writer yields the CPU once before it writes, so that all streams of a
 // batch can add their frames, and then sends everything in one Write. One write
-// per frame costs five times as much CPU.
+// per frame costs five times as much CPU. At light load there is nothing to
+// combine, so streams send small frames from their own goroutines if the
+// transport is a [NonBlockingWriter].
 //
 // # Guarantees
 //

@@ -42,6 +42,7 @@ type frameWriter struct {
 	peerAllowsExtendedConnect bool // the peer accepts extended CONNECT
 
 	headerEncoder headerEncoder
+	direct        directWriter
 
 	writerSleeping      bool      // the writer is waiting on writerCond
 	writerCond          sync.Cond // signals work for the writer
@@ -198,8 +199,11 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
-		for o.buf == nil {
-			if o.closing {
+		for o.buf == nil || o.direct.inProgress {
+			if o.direct.err != nil {
+				return o.fail(o.direct.err)
+			}
+			if o.closing && !o.direct.inProgress {
 				o.err = errWriterClosed
 				return nil
 			}
@@ -215,6 +219,7 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		o.buf, o.queuedControlFrames = nil, 0
 		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.reusableChunkList = o.reusableChunkList, 0, nil
 		o.bufGeneration++
+		o.direct.recordBatch()
 		o.wakeNextWaiter()
 		o.headersWritableCond.Broadcast()
 		o.bufferFull.Store(false)
@@ -229,11 +234,17 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		o.recentWriteBytes = max(size, o.recentWriteBytes-o.recentWriteBytes/8)
 		o.reusableChunkList = blocks[:0]
 		if err != nil {
-			o.err = err
-			o.headersWritableCond.Broadcast() // wake streams that have no ID yet
-			return err
+			return o.fail(err)
 		}
 	}
+}
+
+// fail records that a write to the transport has failed with err, and returns
+// err. The caller must hold o.mu.
+func (o *frameWriter) fail(err error) error {
+	o.err = err
+	o.headersWritableCond.Broadcast() // wake streams that have no ID yet
+	return err
 }
 
 // close queues the connection's final frame, which the callback appends. The

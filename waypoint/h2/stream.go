@@ -392,7 +392,11 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 		if left -= int(k); left == 0 || k >= minDataFrameSizeForTokens {
 			o.dataFramesSent.Add(1)
 		}
-		o.wakeWriter()
+		if left == 0 && o.canWriteDirectly() {
+			o.writeDirectly(&s.conn.stats.bytesWritten)
+		} else {
+			o.wakeWriter()
+		}
 	}
 	return n, nil
 }
@@ -462,6 +466,7 @@ func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffe
 	b := o.pendingBuffer()
 	w.lastFrameOffset, w.lastFrameBufferGeneration, w.frameQueued = int32(len(b.b)), o.bufGeneration, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
+	o.direct.queuedStreamFrames++
 	return b
 }
 
@@ -606,6 +611,7 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
 		o.buf.b[w.lastFrameOffset+4] |= flagEndStream
+		o.direct.queuedStreamFrames++ // a direct write would have needed a second frame
 		w.endStreamSent = true
 	default:
 		s.beginFrame(0, frameData, flagEndStream)

@@ -18,7 +18,7 @@ import (
 type ioState struct {
 	raw         syscall.RawConn // nil if the connection is closed
 	tryIO       func(fd uintptr) bool
-	tryIONoWait func(fd uintptr) bool // like step, but never waits for the poller
+	tryIONoWait func(fd uintptr) bool // like tryIO, but never waits for the poller
 	buf         []byte
 	n           int
 	err         error
@@ -32,6 +32,7 @@ func (s *socket) init() {
 	s.readState.raw, s.readState.tryIO = raw, s.readState.read
 	s.readState.tryIONoWait = func(fd uintptr) bool { s.readState.read(fd); return true }
 	s.writeState.raw, s.writeState.tryIO = raw, s.writeState.write
+	s.writeState.tryIONoWait = func(fd uintptr) bool { s.writeState.write(fd); return true }
 }
 
 // Read implements net.Conn.
@@ -72,14 +73,20 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 }
 
 // Write implements net.Conn.
-func (s *socket) Write(p []byte) (int, error) {
+func (s *socket) Write(p []byte) (int, error) { return s.write(p, s.writeState.tryIO) }
+
+// writeReady writes as much of p as the kernel accepts without blocking. A
+// short write is not an error.
+func (s *socket) writeReady(p []byte) (int, error) { return s.write(p, s.writeState.tryIONoWait) }
+
+func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 	t := &s.writeState
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
 	s.sendBuffer.RecordTransfer(len(p))
 	t.buf, t.n, t.err = p, 0, nil
-	err := t.raw.Write(t.tryIO)
+	err := t.raw.Write(step)
 	t.buf = nil
 	if err == nil {
 		err = t.err

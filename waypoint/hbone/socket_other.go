@@ -17,4 +17,8 @@ func (s *socket) init() {}
 // check for data without blocking.
 func (s *socket) readReady([]byte) (int, error) { return 0, h2.ErrWouldBlock }
 
+// writeReady writes nothing, because this platform cannot write without
+// blocking.
+func (s *socket) writeReady([]byte) (int, error) { return 0, nil }
+
 func (s *socket) minRTT() time.Duration { return 0 }

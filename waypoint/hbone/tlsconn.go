@@ -1,10 +1,12 @@
 package hbone
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,6 +98,17 @@ func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 	return n, err
 }
 
+// WriteNonBlocking implements [h2.NonBlockingWriter]. It may be called only if
+// SupportsBulkIO returns true, and not concurrently with another write.
+func (c *TLSConn) WriteNonBlocking(p []byte) (sent bool) {
+	c.batcher.beginBatch()
+	_, err := c.Conn.Write(p)
+	return c.batcher.tryFlush(err)
+}
+
+// FinishWrite implements [h2.NonBlockingWriter].
+func (c *TLSConn) FinishWrite() error { return c.batcher.flush() }
+
 // Close sends close_notify and closes the connection. Like [tls.Conn.Close], it
 // skips the alert and interrupts a Write that is in progress. That includes a
 // blocked flush of batched records, which crypto/tls does not know about.
@@ -141,17 +154,14 @@ func (c *TLSConn) NetConn() net.Conn {
 	return c.Conn.NetConn()
 }
 
-// maxRecordBatchBytes is the number of bytes at which a batch is written with
-// one system call. It is the amount that the kernel segments into packets at
-// once (GSO).
-const maxRecordBatchBytes = 64 << 10
+// maxRecordBatchBytes is the most bytes that are written with one system call.
+// It fits five full records and a few short ones. Twice the size saves only 1%
+// of CPU time, and a connection whose peer has stalled keeps its buffer.
+const maxRecordBatchBytes = 88 << 10
 
-// batchBufferPool holds buffers with space for maxRecordBatchBytes bytes plus
-// one more record, including its header and tag. The buffers carry no state
-// between uses.
-var batchBufferPool = sync.Pool{New: func() any {
-	return new(make([]byte, 0, maxRecordBatchBytes+maxRecordSize+256))
-}}
+// batchBufferPool holds buffers with space for maxRecordBatchBytes bytes. The
+// buffers carry no state between uses.
+var batchBufferPool = sync.Pool{New: func() any { return new(make([]byte, 0, maxRecordBatchBytes)) }}
 
 // A recordBatcher buffers the TLS records that are written between beginBatch
 // and flush, and sends them together. An alert or KeyUpdate that the reading
@@ -183,13 +193,17 @@ func (c *recordBatcher) Write(p []byte) (int, error) {
 	if !c.batching {
 		return c.socket.Write(p)
 	}
+	// Send only when the next record does not fit. A batch often ends with a
+	// short record, which then needs no system call of its own.
+	if c.buf != nil && len(*c.buf)+len(p) > maxRecordBatchBytes {
+		if err := c.sendLocked(); err != nil {
+			return 0, err
+		}
+	}
 	if c.buf == nil {
 		c.buf = batchBufferPool.Get().(*[]byte)
 	}
 	*c.buf = append(*c.buf, p...)
-	if len(*c.buf) >= maxRecordBatchBytes {
-		return len(p), c.sendLocked()
-	}
 	return len(p), nil
 }
 
@@ -206,6 +220,27 @@ func (c *recordBatcher) flush() error {
 	return c.sendLocked()
 }
 
+// tryFlush sends as much of the batch as the socket accepts without blocking,
+// and reports whether that was all of it. Otherwise the batch stays open until
+// flush is called. A non-nil tlsErr fails the batch, and flush returns it.
+func (c *recordBatcher) tryFlush(tlsErr error) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.err = cmp.Or(c.err, tlsErr); c.err != nil {
+		return false
+	}
+	if c.buf != nil {
+		var n int
+		if n, c.err = c.socket.writeReady(*c.buf); c.err != nil || n < len(*c.buf) {
+			*c.buf = slices.Delete(*c.buf, 0, n)
+			return false
+		}
+		c.releaseBuffer()
+	}
+	c.batching = false
+	return true
+}
+
 func (c *recordBatcher) sendLocked() error {
 	if c.buf == nil || c.err != nil {
 		return c.err
@@ -213,10 +248,17 @@ func (c *recordBatcher) sendLocked() error {
 	c.flushing.Store(true)
 	_, c.err = c.socket.Write(*c.buf)
 	c.flushing.Store(false)
-	*c.buf = (*c.buf)[:0]
-	batchBufferPool.Put(c.buf)
-	c.buf = nil
+	c.releaseBuffer()
 	return c.err
 }
 
-var _ h2.BulkTransport = (*TLSConn)(nil)
+func (c *recordBatcher) releaseBuffer() {
+	*c.buf = (*c.buf)[:0]
+	batchBufferPool.Put(c.buf)
+	c.buf = nil
+}
+
+var (
+	_ h2.BulkTransport     = (*TLSConn)(nil)
+	_ h2.NonBlockingWriter = (*TLSConn)(nil)
+)

@@ -156,7 +156,8 @@ func TestNetConnIsTheSocket(t *testing.T) {
 }
 
 // TestRecordBatcherFlushPoints verifies that batched records are sent when the
-// batch is full or flushed, and that other records are sent immediately.
+// next one does not fit or the batch is flushed, and that other records are
+// sent immediately.
 func TestRecordBatcherFlushPoints(t *testing.T) {
 	s, peer := newSocketPair(t)
 	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
@@ -164,10 +165,10 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 	for i, step := range []struct {
 		do            string
 		size, arrives int
+		buffered      bool
 	}{
-		{"", 1, 1}, {"hold", 10, 0}, {"", maxRecordBatchBytes - 11, 0}, {"", 1, maxRecordBatchBytes}, {"", 5, 0},
-		{"flush", 1, 6},
-		{"flush", 2, 2},
+		{"", 1, 1, false}, {"hold", 10, 0, true}, {"", maxRecordBatchBytes - 11, 0, true}, {"", 1, 0, true},
+		{"", 5, maxRecordBatchBytes, true}, {"flush", 1, 6, false}, {"flush", 2, 2, false},
 	} {
 		got := make(chan []byte, 1)
 		go func() {
@@ -185,7 +186,7 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 		if n, err := c.Write(make([]byte, step.size)); n != step.size || err != nil {
 			t.Fatal(i, n, err)
 		}
-		if b := <-got; len(b) != step.arrives || (c.buf == nil) != (step.arrives > 0) || c.flushing.Load() {
+		if b := <-got; len(b) != step.arrives || (c.buf != nil) != step.buffered || c.flushing.Load() {
 			t.Fatalf("step %d: %d bytes have arrived, want %d; some are held: %v", i, len(b),
 				step.arrives, c.buf != nil)
 		}
