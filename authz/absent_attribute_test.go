@@ -5,7 +5,7 @@ import "testing"
 // TestAbsentAttributes verifies that a request attribute that is absent never
 // makes an ALLOW policy match. It also verifies that an attribute that might be
 // present is enough to make a DENY policy match.
-func TestAbsentAttributes(t *testing.T) {
+func TestAbsentAttributesNeverMatchAllow(t *testing.T) {
 	anyName := &Certificate{Names: AnyName}
 	lacks := func(from MetadataSource) Clause {
 		return &MetadataIs{From: from, Filter: "f", Path: []string{"key"}, Value: ValueBool(true), Invert: true}

@@ -66,25 +66,25 @@ func (e *requestEvaluation) mismatchReasonsForOperands(
 // For example, a policy with ten thousand principals yields one Reason. To keep
 // merging cheap, the expected values are joined only once, at the end.
 type mismatchReasonMerger struct {
-	reasons                  []Reason
-	expectedValues           [][]string        // expected values of each reason
-	indexByAttributeAndValue map[[2]string]int // keyed by attribute and actual value
+	reasons                        []Reason
+	expectedValues                 [][]string        // expected values of each reason
+	reasonIndexByAttributeAndValue map[[2]string]int // keyed by attribute and actual value
 }
 
 func (m *mismatchReasonMerger) add(reasons ...Reason) {
 	for _, x := range reasons {
 		subject := [2]string{x.Attribute, x.Got}
-		if at, ok := m.indexByAttributeAndValue[subject]; ok && x.AnyOf == nil {
+		if at, ok := m.reasonIndexByAttributeAndValue[subject]; ok && x.AnyOf == nil {
 			if w := m.expectedValues[at]; len(w) > 1 || w[0] != x.Wanted {
 				m.expectedValues[at] = append(w, x.Wanted)
 			}
 			continue
 		}
 		if x.AnyOf == nil {
-			if m.indexByAttributeAndValue == nil {
-				m.indexByAttributeAndValue = map[[2]string]int{}
+			if m.reasonIndexByAttributeAndValue == nil {
+				m.reasonIndexByAttributeAndValue = map[[2]string]int{}
 			}
-			m.indexByAttributeAndValue[subject] = len(m.reasons)
+			m.reasonIndexByAttributeAndValue[subject] = len(m.reasons)
 		}
 		m.reasons, m.expectedValues = append(m.reasons, x), append(m.expectedValues, []string{x.Wanted})
 	}

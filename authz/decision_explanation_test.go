@@ -9,14 +9,14 @@ import (
 
 // headerEqualsOneClause returns a clause that requires the named header to have
 // the value "1".
-func headerEqualsOneClause(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
+func headerIsSetTo1(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
 // anyHeaderEqualsOneClause returns an Or of headerEqualsOneClause clauses for
 // the headers named "0" to n-1.
-func anyHeaderEqualsOneClause(n int) Or {
+func anyHeaderIsSetTo1(n int) Or {
 	var all Or
 	for i := range n {
-		all = append(all, headerEqualsOneClause(fmt.Sprint(i)))
+		all = append(all, headerIsSetTo1(fmt.Sprint(i)))
 	}
 	return all
 }
@@ -37,8 +37,8 @@ func exactMethodClause(name string) Clause { return &Header{Name: ":method", Pat
 // the clauses that made it match, and that the reasons of any other policy are
 // the clauses that would have to change.
 func TestExplainPolicyReasons(t *testing.T) {
-	a, b, c, d := headerEqualsOneClause("a"), headerEqualsOneClause("b"), headerEqualsOneClause("c"),
-		headerEqualsOneClause("d")
+	a, b, c, d := headerIsSetTo1("a"), headerIsSetTo1("b"), headerIsSetTo1("c"),
+		headerIsSetTo1("d")
 	var methods Or
 	for i := range minIndexedOrOperands {
 		methods = append(methods, exactMethodClause(fmt.Sprint(i)))
@@ -55,7 +55,7 @@ header a: "1" matches "1"
 header b: "1" matches "1"`},
 		{"the first of an Or that holds", Or{a, b, c}, requestWithHeaders("b", "c"), `
 header b: "1" matches "1"`},
-		{"… of a long one too", anyHeaderEqualsOneClause(minIndexedOrOperands), requestWithHeaders("3", "4"), `
+		{"… of a long one too", anyHeaderIsSetTo1(minIndexedOrOperands), requestWithHeaders("3", "4"), `
 header 3: "1" matches "1"`},
 		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, requestWithHeaders("a"), `
 header b: absent matches not "1"`},
@@ -123,9 +123,9 @@ one of the following:
 // TestNearestPolicy verifies which policy an explanation reports as closest to
 // matching a request. It is the first policy with the fewest failing clauses.
 // For an Or, only the alternative with the fewest failing clauses is counted.
-func TestNearestPolicy(t *testing.T) {
-	a, b, c, d := headerEqualsOneClause("a"), headerEqualsOneClause("b"), headerEqualsOneClause("c"),
-		headerEqualsOneClause("d")
+func TestExplainReportsClosestPolicy(t *testing.T) {
+	a, b, c, d := headerIsSetTo1("a"), headerIsSetTo1("b"), headerIsSetTo1("c"),
+		headerIsSetTo1("d")
 	for _, row := range []struct {
 		name          string
 		first, second Clause
@@ -155,9 +155,9 @@ func TestNearestPolicy(t *testing.T) {
 // then other matching policies, then the nearest ones, and that it lists them
 // in evaluation order.
 func TestExplainTopSelection(t *testing.T) {
-	s := mustCompileSet(Allow, policyWithClauses("p", headerEqualsOneClause("a"), headerEqualsOneClause("b")),
-		policyWithClauses("q", headerEqualsOneClause("c")),
-		policyWithClauses("r", headerEqualsOneClause("d")), policyWithClauses("s", headerEqualsOneClause("e")))
+	s := mustCompileSet(Allow, policyWithClauses("p", headerIsSetTo1("a"), headerIsSetTo1("b")),
+		policyWithClauses("q", headerIsSetTo1("c")),
+		policyWithClauses("r", headerIsSetTo1("d")), policyWithClauses("s", headerIsSetTo1("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
@@ -195,8 +195,8 @@ func TestExplanationValues(t *testing.T) {
 	s := mustCompileSet(Allow,
 		Policy{
 			"p", []Clause{
-				And{headerEqualsOneClause("a"), &Not{headerEqualsOneClause("b")}}, headerEqualsOneClause("a"),
-			}, []Clause{headerEqualsOneClause("c")},
+				And{headerIsSetTo1("a"), &Not{headerIsSetTo1("b")}}, headerIsSetTo1("a"),
+			}, []Clause{headerIsSetTo1("c")},
 		},
 		policyWithClauses("q", paths),
 	)
@@ -207,7 +207,7 @@ func TestExplanationValues(t *testing.T) {
 }
 
 func TestExplanationString(t *testing.T) {
-	p, q := policyWithClauses("p", headerEqualsOneClause("a")), policyWithClauses("q", headerEqualsOneClause("b"))
+	p, q := policyWithClauses("p", headerIsSetTo1("a")), policyWithClauses("q", headerIsSetTo1("b"))
 	nameless, err := CompileOrdered([]Rule{{Deny, policyWithClauses("", Always{})}})
 	if err != nil {
 		t.Fatal(err)

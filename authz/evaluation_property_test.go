@@ -301,7 +301,7 @@ func (w policyGenerator) hasIPClauseOnNonIPKey(c Clause) bool {
 	return false
 }
 
-func TestDoubleNegation(t *testing.T) {
+func TestDoubleNegationKeepsResult(t *testing.T) {
 	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
@@ -433,7 +433,7 @@ func TestCompileErrors(t *testing.T) {
 	}
 }
 
-func TestNilSet(t *testing.T) {
+func TestNilPolicySetAllowsRequests(t *testing.T) {
 	var s *PolicySet
 	want := Decision{Allowed: true}
 	if d := s.Decide(&Request{}); d != want || s.Len() != 0 || s.Action() != Allow {

@@ -6,7 +6,7 @@ import "testing"
 // comma-separated line, so that its policies never see the individual values.
 // It verifies that a match on one individual value is enough for a DENY policy,
 // but not for an ALLOW policy.
-func TestCoalescedHeaders(t *testing.T) {
+func TestOneValueOfJoinedHeaderMatchesOnlyDeny(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		pattern        Pattern

@@ -9,7 +9,7 @@ import (
 // TestHostAndRemoteAddress verifies that clauses on the host and on the remote
 // address match more broadly in a DENY policy than in an ALLOW policy. See
 // "Differences from Envoy" in the package documentation.
-func TestHostAndRemoteAddress(t *testing.T) {
+func TestDenyMatchesHostAndAddressMoreBroadly(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
 	regex, err := Regex(`(www|admin)\.example`)
 	if err != nil {
@@ -118,7 +118,7 @@ func TestKeepHostCaseInAllClauses(t *testing.T) {
 // an identity is treated as if it could have any identity. It is allowed
 // neither by a policy that requires an identity nor by one that only excludes
 // some.
-func TestUnknownPeerIdentity(t *testing.T) {
+func TestUnknownPeerIdentityFailsClosed(t *testing.T) {
 	evil := &FilterStateIs{PeerPrincipal, Prefix("spiffe://cluster.local/ns/evil/")}
 	for _, c := range []struct {
 		action                           Action

@@ -26,7 +26,7 @@ type policySetIndexer struct {
 	indexes      []*matchIndex
 	// conditionsByIndexAndMember[i][j] lists the conditions that are necessary
 	// for member j of indexes[i] to match.
-	conditionsByIndexAndMember [][][]indexCondition
+	matchConditionsPerIndex [][][]indexCondition
 	// indexedAttributePositions maps each of the extractor's attributes to its
 	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
 	// indexed.
@@ -57,7 +57,7 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 	s.indexedAttributes = b.chooseIndexedAttributes()
 	for i, x := range b.indexes {
-		b.populateIndex(x, b.conditionsByIndexAndMember[i])
+		b.populateIndex(x, b.matchConditionsPerIndex[i])
 	}
 }
 
@@ -90,7 +90,7 @@ func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []ind
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.indexes, b.conditionsByIndexAndMember = append(b.indexes, x), append(b.conditionsByIndexAndMember, all)
+	b.indexes, b.matchConditionsPerIndex = append(b.indexes, x), append(b.matchConditionsPerIndex, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
@@ -119,8 +119,8 @@ func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 // A policyToIndex is a policy, or an alternative of an Or, that the index
 // builder is assigning to a node.
 type policyToIndex struct {
-	positionInList         int32
-	splitConditionsBitmask uint32 // bit mask of conditions already split on
+	positionInList        int32
+	usedConditionsBitmask uint32 // bit mask of conditions already split on
 }
 
 // A policyIndexTreeBuilder builds the lookup tree of one matchIndex node by
@@ -132,26 +132,26 @@ type policyToIndex struct {
 // policies have clauses, regardless of how they share keys.
 type policyIndexTreeBuilder struct {
 	*matchIndex
-	indexedAttributePositions []int8
-	conditionsByMember        [][]indexCondition
-	keyFrequencyCounters      []uint32 // two hashed rows; see keyCounterIndexes
-	keyHashMask               uint32
-	remainingKeyBudget        int
-	groupsToSplit             []unsplitPolicyGroup // groups that still need splitting
-	policyPositionArena       sliceArena[int32]
+	indexedAttributePositions   []int8
+	conditionsByPolicyOrOperand [][]indexCondition
+	keyFrequencyCounters        []uint32 // two hashed rows; see keyCounterIndexes
+	keyHashMask                 uint32
+	remainingKeyBudget          int
+	groupsToSplit               []unsplitPolicyGroup // groups that still need splitting
+	policyPositionArena         sliceArena[int32]
 }
 
 // An unsplitPolicyGroup is a list of policies or Or alternatives that the index
 // builder still has to partition by another request attribute. Several
 // attribute values can lead to the same list, which is then split only once.
 type unsplitPolicyGroup struct {
-	entries    []indexEntry
-	candidates []policyToIndex
+	referringIndexEntries []indexEntry
+	policiesToIndex       []policyToIndex
 }
 
 func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition) {
 	w := &policyIndexTreeBuilder{
-		matchIndex: x, indexedAttributePositions: b.indexedAttributePositions, conditionsByMember: reads,
+		matchIndex: x, indexedAttributePositions: b.indexedAttributePositions, conditionsByPolicyOrOperand: reads,
 	}
 	all := make([]policyToIndex, len(reads))
 	for i := range all {
@@ -165,14 +165,14 @@ func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition
 		groups := w.groupsToSplit
 		w.groupsToSplit = nil
 		slices.SortStableFunc(groups, func(a, b unsplitPolicyGroup) int {
-			return cmp.Compare(len(b.candidates), len(a.candidates))
+			return cmp.Compare(len(b.policiesToIndex), len(a.policiesToIndex))
 		})
 		for _, g := range groups {
 			if w.remainingKeyBudget <= 0 {
 				continue
 			}
-			n := w.buildNode(g.candidates)
-			for _, e := range g.entries {
+			n := w.buildNode(g.policiesToIndex)
+			for _, e := range g.referringIndexEntries {
 				w.policyGroups[^e].childNode, w.policyGroups[^e].policyPositions = n, nil
 			}
 		}
@@ -183,8 +183,8 @@ func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition
 func (w *policyIndexTreeBuilder) countCandidateKeys(candidates []policyToIndex) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.conditionsByMember[c.positionInList] {
-			n += len(condition.alternativeKeys)
+		for _, condition := range w.conditionsByPolicyOrOperand[c.positionInList] {
+			n += len(condition.anyOfKeys)
 		}
 	}
 	return n
@@ -212,8 +212,8 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNod
 			n.unindexedPolicyPositions = append(n.unindexedPolicyPositions, c.positionInList)
 			continue
 		}
-		candidates[i].splitConditionsBitmask |= 1 << chosen[i]
-		for _, k := range w.conditionsByMember[c.positionInList][chosen[i]].alternativeKeys {
+		candidates[i].usedConditionsBitmask |= 1 << chosen[i]
+		for _, k := range w.conditionsByPolicyOrOperand[c.positionInList][chosen[i]].anyOfKeys {
 			sizes[w.lookupTableIDForKey(&k)]++
 		}
 	}
@@ -232,7 +232,7 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNod
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.conditionsByMember[c.positionInList][chosen[i]].alternativeKeys {
+		for _, k := range w.conditionsByPolicyOrOperand[c.positionInList][chosen[i]].anyOfKeys {
 			id := w.lookupTableIDForKey(&k)
 			if t := tables[id]; t.lowestPolicyPosition < 0 {
 				t.lowestPolicyPosition = c.positionInList
@@ -264,12 +264,12 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex)
 	w.keyHashMask = uint32(keyCounterRowSize(w.countCandidateKeys(candidates))) - 1
 	clear(w.keyFrequencyCounters[:2*(w.keyHashMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.conditionsByMember[c.positionInList] {
-			if c.splitConditionsBitmask&(1<<i) != 0 {
+		for i, condition := range w.conditionsByPolicyOrOperand[c.positionInList] {
+			if c.usedConditionsBitmask&(1<<i) != 0 {
 				continue
 			}
-			for j := range condition.alternativeKeys {
-				one, two := w.keyCounterIndexes(condition.alternativeKeys[j].hash)
+			for j := range condition.anyOfKeys {
+				one, two := w.keyCounterIndexes(condition.anyOfKeys[j].hash)
 				w.keyFrequencyCounters[one]++
 				w.keyFrequencyCounters[two]++
 			}
@@ -292,12 +292,12 @@ func (w *policyIndexTreeBuilder) keyCounterIndexes(hash uint32) (one, two uint32
 // candidates share, or -1 if c has no usable one left.
 func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.conditionsByMember[c.positionInList]
+	conditions := w.conditionsByPolicyOrOperand[c.positionInList]
 	for i := range conditions {
-		if c.splitConditionsBitmask&(1<<i) != 0 {
+		if c.usedConditionsBitmask&(1<<i) != 0 {
 			continue
 		}
-		most, ok := w.maxKeyFrequency(conditions[i].alternativeKeys)
+		most, ok := w.maxKeyFrequency(conditions[i].anyOfKeys)
 		if !ok {
 			continue
 		}
@@ -305,7 +305,7 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 			// While at most three members share a key, prefer a cheaper lookup
 			// to a rarer key.
 			const few = maxLinearScanGroupSize / 2
-			a, b := conditions[i].alternativeKeys, conditions[best].alternativeKeys
+			a, b := conditions[i].anyOfKeys, conditions[best].anyOfKeys
 			if cmp.Or(
 				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(firstKeyMatchKind(a), firstKeyMatchKind(b)),
 				cmp.Compare(most, rarest), cmp.Compare(len(a), len(b)),
@@ -384,8 +384,8 @@ func (w *policyIndexTreeBuilder) compactAndQueuePolicyGroups(from int, candidate
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
 		if position, ok := same[name]; ok {
 			p := &w.groupsToSplit[position]
-			p.entries = append(p.entries, ^indexEntry(i))
-			g.policyPositions = w.policyGroups[^p.entries[0]].policyPositions
+			p.referringIndexEntries = append(p.referringIndexEntries, ^indexEntry(i))
+			g.policyPositions = w.policyGroups[^p.referringIndexEntries[0]].policyPositions
 			continue
 		}
 		same[name] = len(w.groupsToSplit)

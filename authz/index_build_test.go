@@ -89,7 +89,7 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 // TestLargeGroupsAreSplit covers indexed policies that all require the same
 // attribute value. It verifies that up to six of them are evaluated one by one,
 // and that a larger group is partitioned by another attribute.
-func TestLargeGroupsAreSplit(t *testing.T) {
+func TestIndexSplitsLargePolicyGroups(t *testing.T) {
 	tried := &FilterStateIs{"k", Contains("never")} // reads filter state on each evaluation
 	for size, want := range map[int]int{6: 6, 7: 1} {
 		// The first size policies share a=0. The remaining policies make each

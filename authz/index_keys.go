@@ -34,11 +34,11 @@ const (
 // attribute values. A request can match the clause only if it has at least one
 // of them. A condition without keys means that the clause never matches.
 type indexCondition struct {
-	alternativeKeys []indexKey
-	attributeIndex  int32 // common to all keys, or mixedAttributesIndex
+	anyOfKeys      []indexKey
+	attributeIndex int32 // common to all keys, or mixedAttributesIndex
 }
 
-const mixedAttributesIndex = -1
+const noCommonAttributeIndex = -1
 
 // maxConditionsPerClause limits how many lookup requirements (indexCondition
 // values) the policy index derives from one clause, because an And of Ors can
@@ -72,18 +72,18 @@ func newIndexKeyExtractor() *indexKeyExtractor {
 }
 
 // A sliceArena allocates small slices from larger chunks.
-type sliceArena[T any] struct{ unusedChunk []T }
+type sliceArena[T any] struct{ freeSpace []T }
 
 func (a *sliceArena[T]) alloc(n int) []T {
 	const chunk = 512
-	if n > len(a.unusedChunk) {
+	if n > len(a.freeSpace) {
 		if n >= chunk/4 {
 			return make([]T, n)
 		}
-		a.unusedChunk = make([]T, chunk)
+		a.freeSpace = make([]T, chunk)
 	}
-	s := a.unusedChunk[:n:n]
-	a.unusedChunk = a.unusedChunk[n:]
+	s := a.freeSpace[:n:n]
+	a.freeSpace = a.freeSpace[n:]
 	return s
 }
 
@@ -94,10 +94,10 @@ func (x *indexKeyExtractor) conditionListFromKeys(keys []indexKey) []indexCondit
 }
 
 func newIndexCondition(keys []indexKey) indexCondition {
-	attr := int32(mixedAttributesIndex)
+	attr := int32(noCommonAttributeIndex)
 	for i := range keys {
 		if attr = int32(keys[i].attributeIndex); attr != int32(keys[0].attributeIndex) {
-			return indexCondition{keys, mixedAttributesIndex}
+			return indexCondition{keys, noCommonAttributeIndex}
 		}
 	}
 	return indexCondition{keys, attr}
@@ -209,7 +209,7 @@ func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondi
 	var all []indexCondition
 	for i := range parts[0] {
 		attr := parts[0][i].attributeIndex
-		if attr == mixedAttributesIndex || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
+		if attr == noCommonAttributeIndex || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
 			continue
 		}
 		if c, ok := x.unionOfConditions(parts, attr); ok {
@@ -217,7 +217,7 @@ func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondi
 		}
 	}
 	if all == nil {
-		c, _ := x.unionOfConditions(parts, mixedAttributesIndex)
+		c, _ := x.unionOfConditions(parts, noCommonAttributeIndex)
 		all = append(all, c)
 	}
 	return all
@@ -247,7 +247,7 @@ func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int
 	for i, conditions := range parts {
 		for j := range conditions {
 			c := &conditions[j]
-			if attr != mixedAttributesIndex && c.attributeIndex != attr && len(c.alternativeKeys) > 0 {
+			if attr != noCommonAttributeIndex && c.attributeIndex != attr && len(c.anyOfKeys) > 0 {
 				continue
 			}
 			if chosen[i] == nil || x.selectivityRank(c) < x.selectivityRank(chosen[i]) {
@@ -257,11 +257,11 @@ func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int
 		if chosen[i] == nil {
 			return indexCondition{}, false
 		}
-		n += len(chosen[i].alternativeKeys)
+		n += len(chosen[i].anyOfKeys)
 	}
 	keys := x.keyArena.alloc(n)[:0]
 	for _, c := range chosen {
-		keys = append(keys, c.alternativeKeys...)
+		keys = append(keys, c.anyOfKeys...)
 	}
 	return newIndexCondition(dedupeAdjacentKeys(keys)), true
 }
@@ -283,8 +283,8 @@ func dedupeAdjacentKeys(keys []indexKey) []indexKey {
 // namespaces, then prefixes and suffixes, then ports and methods.
 func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 	worst := 0
-	for i := range c.alternativeKeys {
-		k := &c.alternativeKeys[i]
+	for i := range c.anyOfKeys {
+		k := &c.anyOfKeys[i]
 		rank := [...]int{
 			keyExact: 0, keyExactIgnoreCase: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixIgnoreCase: 4, keySuffix: 5,
 			keySuffixIgnoreCase: 5, keyPort: 8,

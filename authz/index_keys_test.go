@@ -30,7 +30,7 @@ func formatConditions(t *testing.T, c Clause) string {
 	var all []string
 	for _, condition := range x.extractConditions(c) {
 		var keys []string
-		for _, k := range condition.alternativeKeys {
+		for _, k := range condition.anyOfKeys {
 			a, text := x.attributes[k.attributeIndex], k.value
 			switch k.matchKind {
 			case keyCIDR:
@@ -57,7 +57,7 @@ func formatConditions(t *testing.T, c Clause) string {
 // under which a policy index files the clause. In the expected strings, "~"
 // marks a case-insensitive comparison. An empty string means that the clause
 // cannot be indexed and is evaluated for every request.
-func TestKeyExtraction(t *testing.T) {
+func TestIndexKeysForEachClauseType(t *testing.T) {
 	a := Exact("a")
 	path := func(s string) Clause { return &Path{Exact(s)} }
 	id := func(expr string) Clause { return &FilterStateIs{PeerPrincipal, mustRegex(t, expr)} }
@@ -137,13 +137,13 @@ func TestKeyExtraction(t *testing.T) {
 		{Or{And{&Path{Prefix("/a")}, ten}, port}, "address in 10.0.0.0/8 or port is 8080"},
 		{Or{And{ten, id(".*/ns/a/.*")}, port}, "namespace is a or port is 8080"},
 		{Or{And{id(".*/sa/a/.*"), &ServerName{a.IgnoreCase()}}, port}, "sni is~ a or port is 8080"},
-		{Or{And{&ServerName{a.IgnoreCase()}, headerEqualsOneClause("x")}, port}, "header x is 1 or port is 8080"},
+		{Or{And{&ServerName{a.IgnoreCase()}, headerIsSetTo1("x")}, port}, "header x is 1 or port is 8080"},
 	} {
 		if got := formatConditions(t, c.clause); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
-	if got := strings.Count(formatConditions(t, And(anyHeaderEqualsOneClause(33))), "header"); got != 32 {
+	if got := strings.Count(formatConditions(t, And(anyHeaderIsSetTo1(33))), "header"); got != 32 {
 		t.Errorf("%d conditions are read off an And of 33", got)
 	}
 }
@@ -153,7 +153,7 @@ func TestKeyExtraction(t *testing.T) {
 func TestIndexSizeThresholds(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
-		policies = append(policies, policyWithClauses(fmt.Sprint(i), headerEqualsOneClause("a")))
+		policies = append(policies, policyWithClauses(fmt.Sprint(i), headerIsSetTo1("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
 		mustCompileSet(Allow, policies...); few.index != nil || few.indexedAttributes != nil || enough.index == nil {
@@ -161,9 +161,9 @@ func TestIndexSizeThresholds(t *testing.T) {
 	}
 	for _, n := range []int{9, 10} {
 		for _, c := range []Clause{
-			anyHeaderEqualsOneClause(n), And{headerEqualsOneClause("a"), anyHeaderEqualsOneClause(n)},
-			Or{headerEqualsOneClause("a"), anyHeaderEqualsOneClause(n)},
-			&Not{anyHeaderEqualsOneClause(n)},
+			anyHeaderIsSetTo1(n), And{headerIsSetTo1("a"), anyHeaderIsSetTo1(n)},
+			Or{headerIsSetTo1("a"), anyHeaderIsSetTo1(n)},
+			&Not{anyHeaderIsSetTo1(n)},
 		} {
 			ordered, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", c)}})
 			if err != nil {
@@ -181,12 +181,12 @@ func TestIndexSizeThresholds(t *testing.T) {
 // TestTooManyAttributesForKeys verifies that the policy index stops accepting
 // new request attributes well before the 16-bit attribute number in an indexKey
 // can overflow.
-func TestTooManyAttributesForKeys(t *testing.T) {
+func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
 	x.attributes, x.keyCountByAttribute = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.extractConditions(headerEqualsOneClause("a")),
-		x.extractConditions(headerEqualsOneClause("b")),
-		x.extractConditions(headerEqualsOneClause("a")); last == nil || further != nil || again == nil {
+	if last, further, again := x.extractConditions(headerIsSetTo1("a")),
+		x.extractConditions(headerIsSetTo1("b")),
+		x.extractConditions(headerIsSetTo1("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

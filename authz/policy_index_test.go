@@ -258,7 +258,7 @@ func (w largePolicySetGenerator) maybeMutateString(s string) string {
 
 // compileForEveryActionAndOrdered compiles rules as an Allow set, a Deny set, a
 // Log set and an ordered set.
-func compileForEveryActionAndOrdered(rules []Rule) []*PolicySet {
+func compileAllPolicySetKinds(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
 		policies = append(policies, r.Policy)
@@ -297,7 +297,7 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 		w := largePolicySetGenerator{
 			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, generateAmbiguousValues: true},
 		}
-		built := compileForEveryActionAndOrdered(w.randomRules())
+		built := compileAllPolicySetKinds(w.randomRules())
 		for range 25 {
 			r := w.randomRequest()
 			for _, s := range built {
@@ -325,7 +325,7 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 // TestLongCaseInsensitiveKeys verifies that case-insensitive lookups also work
 // for keys and values longer than maxCaseInsensitiveKeyLength, the size of the
 // stack buffer.
-func TestLongCaseInsensitiveKeys(t *testing.T) {
+func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 	long := strings.Repeat("a.B", maxCaseInsensitiveKeyLength)
 	var policies []Policy
 	for i, text := range []string{
@@ -353,7 +353,7 @@ func TestLongCaseInsensitiveKeys(t *testing.T) {
 // TestPoliciesOnUnindexedAttributes verifies that policies are still found, in
 // the right order, if they test more than maxIndexedAttributes distinct
 // attributes.
-func TestPoliciesOnUnindexedAttributes(t *testing.T) {
+func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 	var policies []Policy
 	headers := mapHeaders{}
 	for i := range 3 * maxIndexedAttributes {
@@ -440,7 +440,7 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		r := w.randomRequest()
 		r.Path, r.Headers = path, mapHeaders{"x-a": header, "x-b": w.randomHeaderLines()}
 		r.FilterState = mapFilterState{PeerPrincipal: identity}
-		for _, s := range compileForEveryActionAndOrdered(rules) {
+		for _, s := range compileAllPolicySetKinds(rules) {
 			if problem := diffIndexAndLinear(s, r); problem != "" {
 				t.Error(problem)
 			}

@@ -32,7 +32,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
-		s := mustCompileSet(c.action, policyWithClauses(name, headerEqualsOneClause("a")))
+		s := mustCompileSet(c.action, policyWithClauses(name, headerIsSetTo1("a")))
 		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
 			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
 		}
@@ -63,9 +63,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		t.Errorf("Compile: %v", d)
 	}
 	s, err := CompileOrdered([]Rule{
-		{Deny, policyWithClauses("z", headerEqualsOneClause("a"))},
-		{Allow, policyWithClauses("z", headerEqualsOneClause("b"))},
-		{Deny, policyWithClauses("a", headerEqualsOneClause("b"))},
+		{Deny, policyWithClauses("z", headerIsSetTo1("a"))},
+		{Allow, policyWithClauses("z", headerIsSetTo1("b"))},
+		{Deny, policyWithClauses("a", headerIsSetTo1("b"))},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 // decision.
 func TestChainVerdictFields(t *testing.T) {
 	set := func(a Action, name string) *PolicySet {
-		return mustCompileSet(a, policyWithClauses(name, headerEqualsOneClause("a")))
+		return mustCompileSet(a, policyWithClauses(name, headerIsSetTo1("a")))
 	}
 	chain := Chain{
 		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},

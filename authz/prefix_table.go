@@ -79,7 +79,7 @@ func (p *prefixTable) longestMatch(v string) int32 {
 		middle := int(uint(from+to) / 2)
 		text := p.keys[middle]
 		n := p.commonPrefixOrSuffixLength(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && p.byteInMatchOrder(text, n) < p.caseFoldedByteAt(v, n) {
+		if n == len(text) || n < len(v) && p.nthByteFromStartOrEnd(text, n) < p.caseFoldedByteAt(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n
@@ -103,13 +103,13 @@ func (p *prefixTable) commonPrefixOrSuffixLength(text, v string, n int) int {
 		}
 		return n
 	}
-	for n < least && p.byteInMatchOrder(text, n) == p.caseFoldedByteAt(v, n) {
+	for n < least && p.nthByteFromStartOrEnd(text, n) == p.caseFoldedByteAt(v, n) {
 		n++
 	}
 	return n
 }
 
-func (p *prefixTable) byteInMatchOrder(s string, n int) byte {
+func (p *prefixTable) nthByteFromStartOrEnd(s string, n int) byte {
 	if p.matchSuffixes {
 		n = len(s) - 1 - n
 	}
@@ -117,7 +117,7 @@ func (p *prefixTable) byteInMatchOrder(s string, n int) byte {
 }
 
 func (p *prefixTable) caseFoldedByteAt(s string, n int) byte {
-	b := p.byteInMatchOrder(s, n)
+	b := p.nthByteFromStartOrEnd(s, n)
 	if p.ignoreCase {
 		b = lowerByte(b)
 	}

@@ -122,7 +122,7 @@ func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 			if !ok || len(all)*len(tails) > maxGlobsPerRegex {
 				return nil, false
 			}
-			all = concatTokenAlternatives(all, tails)
+			all = crossProductOfTokenSequences(all, tails)
 		}
 		return all, true
 	}
@@ -147,7 +147,7 @@ func parseSimpleGlob(expr string) (glob, bool) {
 	return glob{literals, make([]int, len(literals)-1)}, true
 }
 
-func concatTokenAlternatives(heads, tails [][]globToken) [][]globToken {
+func crossProductOfTokenSequences(heads, tails [][]globToken) [][]globToken {
 	var all [][]globToken
 	for _, head := range heads {
 		for _, tail := range tails {

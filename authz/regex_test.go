@@ -84,7 +84,7 @@ func TestUnterminatedQuoteIsRejected(t *testing.T) {
 // TestMaxLengthRegex verifies that an expression of the maximum length
 // compiles. In a host clause, adding (?i) would exceed the limit, so the
 // expression is used unchanged.
-func TestMaxLengthRegex(t *testing.T) {
+func TestRegexOfMaxLengthCompiles(t *testing.T) {
 	host := strings.Repeat("a", maxRegexLength)
 	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
 	if isAllowedByClause(Deny, clause, 1, &Request{HTTP: true, Authority: host}) ||
@@ -117,7 +117,7 @@ func TestGlobCountLimit(t *testing.T) {
 // expression is compiled to. Adjacent wildcards and adjacent literals must be
 // merged. Literals separated by single .* wildcards must be converted without
 // the regexp parser.
-func TestGlobStructure(t *testing.T) {
+func TestRegexCompilesToExpectedGlob(t *testing.T) {
 	for _, c := range []struct {
 		expr  string
 		want  glob
@@ -141,7 +141,7 @@ func TestGlobStructure(t *testing.T) {
 
 // TestCaseFoldingScope verifies that (?i) applies until the end of its group,
 // and only to letters and character classes.
-func TestCaseFoldingScope(t *testing.T) {
+func TestIgnoreCaseFlagEndsWithGroup(t *testing.T) {
 	for expr, want := range map[string]string{
 		`(?s)\Qa.\E`:          `(?s)\Qa.\E`,
 		"(?i)@azAZ`{é":        "(?)@[aA][zZ][Aa][Zz]`{é",
@@ -170,7 +170,7 @@ func TestCaseFoldingScope(t *testing.T) {
 // TestEscapeAndClassLength verifies that escapeLen and charClassLen find the
 // same token boundaries as regexp/syntax. In each case, a space marks the end
 // of the first token.
-func TestEscapeAndClassLength(t *testing.T) {
+func TestRegexTokenLengthsMatchGoParser(t *testing.T) {
 	for _, row := range []string{
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,
 		`\0 `, `\0 8`, `\0 /`, `\01 `, `\007 7`, `\700 0`, `\177 0`,

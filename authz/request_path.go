@@ -88,14 +88,14 @@ func equalUnescaped(a, b string) bool {
 // path without its query and fragment. The match mode r determines how an
 // ambiguous path is treated. In possibleMatch mode, an unknown path always
 // matches.
-func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) bool) bool {
+func (e *requestEvaluation) matchPath(r matchMode, matchFunc func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
-		return accepts(p.path)
+		return matchFunc(p.path)
 	case pathAmbiguous:
-		return accepts(p.path) || p.alsoMatchUnnormalized && accepts(e.request.pathFromTarget(e.request.Path)) ||
-			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, accepts)
+		return matchFunc(p.path) || p.alsoMatchUnnormalized && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
+			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, matchFunc)
 	}
 	return r == possibleMatch && p.parseState == pathUnknown
 }
@@ -104,13 +104,13 @@ func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) boo
 // request path including its query. The match mode r determines how an
 // ambiguous path is treated. In possibleMatch mode, an unknown path always
 // matches.
-func (e *requestEvaluation) matchPathWithQuery(r matchMode, accepts func(target string) bool) bool {
+func (e *requestEvaluation) matchPathWithQuery(r matchMode, matchFunc func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
-		return accepts(p.pathWithQuery)
+		return matchFunc(p.pathWithQuery)
 	case pathAmbiguous:
-		if accepts(p.pathWithQuery) || p.alsoMatchUnnormalized && accepts(e.request.Path) {
+		if matchFunc(p.pathWithQuery) || p.alsoMatchUnnormalized && matchFunc(e.request.Path) {
 			return true
 		}
 		_, query, hasQuery := strings.Cut(p.pathWithQuery, "?")
@@ -118,7 +118,7 @@ func (e *requestEvaluation) matchPathWithQuery(r matchMode, accepts func(target 
 			query = "?" + query
 		}
 		return r == possibleMatch &&
-			slices.ContainsFunc(e.request.OtherPaths, func(path string) bool { return accepts(path + query) })
+			slices.ContainsFunc(e.request.OtherPaths, func(path string) bool { return matchFunc(path + query) })
 	}
 	return r == possibleMatch && p.parseState == pathUnknown
 }

@@ -80,7 +80,7 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 // TestIndexedPathHeader covers indexed policies that test the :path header. It
 // verifies that the index finds a policy for every form of the request path
 // that policies are matched against.
-func TestIndexedPathHeader(t *testing.T) {
+func TestIndexFindsPathHeaderPolicies(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
 		policies = append(policies, policyWithClauses(path, &Header{Name: ":path", Pattern: Exact(path)}))
@@ -133,7 +133,7 @@ func TestIgnoredPathParameters(t *testing.T) {
 // might interpret the request path. It verifies that a DENY policy and a path
 // exclusion match any of these paths, while an ALLOW policy matches only the
 // request path itself.
-func TestOtherPaths(t *testing.T) {
+func TestDenyMatchesAlternativePaths(t *testing.T) {
 	template, err := ParseTemplate("/admin/*")
 	if err != nil {
 		t.Fatal(err)

@@ -115,16 +115,16 @@ func TestReasonFormatting(t *testing.T) {
 // the number of examined clauses. It examines a policy only if all of the
 // policy's clauses, at any depth, fit in the remainder of the limit.
 func TestWhyRespectsClauseBudget(t *testing.T) {
-	many := anyHeaderEqualsOneClause(minIndexedOrOperands)
+	many := anyHeaderIsSetTo1(minIndexedOrOperands)
 	for name, c := range map[string]struct {
 		clause  Clause
 		clauses int // including the principal clause
 	}{
-		"one":                 {headerEqualsOneClause("a"), 2},
-		"And":                 {And{headerEqualsOneClause("a"), headerEqualsOneClause("b")}, 3},
-		"Or":                  {Or{headerEqualsOneClause("a"), headerEqualsOneClause("b")}, 3},
+		"one":                 {headerIsSetTo1("a"), 2},
+		"And":                 {And{headerIsSetTo1("a"), headerIsSetTo1("b")}, 3},
+		"Or":                  {Or{headerIsSetTo1("a"), headerIsSetTo1("b")}, 3},
 		"an Or with an index": {many, minIndexedOrOperands + 1},
-		"Not":                 {&Not{And{headerEqualsOneClause("a"), headerEqualsOneClause("b")}}, 3},
+		"Not":                 {&Not{And{headerIsSetTo1("a"), headerIsSetTo1("b")}}, 3},
 	} {
 		s := mustCompileSet(Allow, policyWithClauses("p", c.clause))
 		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
@@ -145,8 +145,8 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 			}
 		}
 	}
-	s := mustCompileSet(Allow, policyWithClauses("a", headerEqualsOneClause("a")), policyWithClauses("b", many),
-		policyWithClauses("c", headerEqualsOneClause("c")))
+	s := mustCompileSet(Allow, policyWithClauses("a", headerIsSetTo1("a")), policyWithClauses("b", many),
+		policyWithClauses("c", headerIsSetTo1("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("it goes on after a policy that is too large: %+v", w)
 	}

@@ -93,7 +93,7 @@ func TestTemplateErrorMessages(t *testing.T) {
 
 // TestWildcardMatchesOnlyPchar verifies that a wildcard matches exactly the
 // bytes that RFC 3986 defines as pchar.
-func TestWildcardMatchesOnlyPchar(t *testing.T) {
+func TestWildcardMatchesOnlyRFC3986PathBytes(t *testing.T) {
 	const pchar = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~%!$&'()*+,;=:@"
 	star := mustTemplate(t, "/*").Template
 	for c := range 256 {

@@ -10,7 +10,7 @@ import (
 
 // TestVersionsMatch verifies that the chart, the image that it references and
 // the binary have the same version.
-func TestVersionsMatch(t *testing.T) {
+func TestChartImageAndBinaryVersionsMatch(t *testing.T) {
 	found := map[string][]string{}
 	for file, pattern := range map[string]string{
 		"charts/waypoint/Chart.yaml": `(?m)^appVersion: (.*)$`,
@@ -32,7 +32,7 @@ func TestVersionsMatch(t *testing.T) {
 	}
 }
 
-func TestEmbedsHelpers(t *testing.T) {
+func TestEmbeddedChartIncludesHelperFiles(t *testing.T) {
 	for _, name := range []string{"Chart.yaml", "values.schema.json", "templates/_helpers.tpl", ".helmignore"} {
 		if _, err := fs.Stat(Waypoint(), name); err != nil {
 			t.Error(err)

@@ -11,7 +11,7 @@ import (
 // TestDebianPackage verifies that the binary works when installed from each
 // package. As root, the test installs the package with dpkg into a separate
 // root directory. Otherwise it only extracts the package.
-func TestDebianPackage(t *testing.T) {
+func TestDebianPackageInstallsAndRuns(t *testing.T) {
 	dpkg := requireTool(t, "dpkg", "dpkg")
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {
 		t.Run(arch, func(t *testing.T) {

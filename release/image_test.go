@@ -110,7 +110,7 @@ func runInChroot(t *testing.T, root, version string) {
 }
 
 // TestMakeImage verifies that "make image" can build for another architecture.
-func TestMakeImage(t *testing.T) {
+func TestMakeImageCrossBuilds(t *testing.T) {
 	arch := linuxArchitectures(releasedTargets(t))
 	other := arch[len(arch)-1]
 	skopeo, dir := requireTool(t, "skopeo", "skopeo"), t.TempDir()
@@ -126,7 +126,7 @@ func TestMakeImage(t *testing.T) {
 
 // TestChartArtifact verifies that the OCI artifact contains the packed chart.
 // e2e/chart tests such a package with Helm.
-func TestChartArtifact(t *testing.T) {
+func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	skopeo := requireTool(t, "skopeo", "skopeo")
 	packed, version := releaseArtifact(t, "waypoint-VERSION.tgz")
 	archive, _ := releaseArtifact(t, "gowaypoint_VERSION_chart.tar")

@@ -15,7 +15,7 @@ import (
 
 // TestReproducible verifies that building the same commit in another directory
 // yields identical artifacts.
-func TestReproducible(t *testing.T) {
+func TestReleaseIsReproducible(t *testing.T) {
 	sums, version := releaseArtifact(t, "SHA256SUMS")
 	root := ".."
 	if changed := mustRun(t, "git", "-C", checkoutRoot(t), "status", "--porcelain"); changed == "" {
@@ -33,7 +33,7 @@ func TestReproducible(t *testing.T) {
 	}
 }
 
-func TestChecksums(t *testing.T) {
+func TestChecksumsMatchArtifacts(t *testing.T) {
 	sums, _ := releaseArtifact(t, "SHA256SUMS")
 	releaseDir, _ := releaseArtifact(t, "")
 	out, err := runInDir(t, releaseDir, nil, "sha256sum", "--strict", "--check", sums)
@@ -51,7 +51,7 @@ func TestChecksums(t *testing.T) {
 
 // TestSBOM verifies that the SBOM is valid SPDX and lists the binary's main
 // dependencies with their licenses.
-func TestSBOM(t *testing.T) {
+func TestSBOMListsDependencies(t *testing.T) {
 	file, version := releaseArtifact(t, "gowaypoint_VERSION.spdx.json")
 	doc, err := json.Read(bytes.NewReader(readFile(t, file)))
 	if err != nil {

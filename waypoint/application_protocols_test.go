@@ -248,7 +248,7 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 
 // TestPipelining verifies that pipelined HTTP/1.1 requests get their responses
 // in order.
-func TestPipelining(t *testing.T) {
+func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -278,7 +278,7 @@ func TestPipelining(t *testing.T) {
 
 // TestUpstreamPooling verifies that upstream connections are reused, and that
 // tunnels to the same pod share one HBONE connection.
-func TestUpstreamPooling(t *testing.T) {
+func TestUpstreamConnectionsAreReused(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	p := m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1IP+":5000")

@@ -142,7 +142,7 @@ func (m *testMesh) startHelloPods() {
 // TestGetOnlyPolicy verifies an authorization policy that allows only GET. GET
 // requests reach both backend pods, one over HBONE and one over plain TCP. All
 // other methods are denied with the same response as in Envoy.
-func TestGetOnlyPolicy(t *testing.T) {
+func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -213,7 +213,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 // TestConnectToUnknownDestination verifies that a CONNECT request without a
 // matching destination fails in one of Envoy's two ways: with status 503, or
 // with a reset after status 200.
-func TestConnectToUnknownDestination(t *testing.T) {
+func TestConnectToUnknownDestinationFails(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
@@ -255,9 +255,9 @@ func TestConnectToUnknownDestination(t *testing.T) {
 // TestServerFirstTCP verifies that the client of a TCP port receives the
 // greeting of a server-first protocol, and that half-closes are propagated in
 // order.
-func TestServerFirstTCP(t *testing.T) {
+func TestServerFirstProtocolIsProxied(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
@@ -267,7 +267,7 @@ func TestServerFirstTCP(t *testing.T) {
 			if err != nil {
 				return
 			}
-			go serveServerFirstGreeting(c)
+			go serveServerFirstProtocol(c)
 		}
 	}()
 	m.mapPodAddrToLoopback(podV2IP+":9000", l.Addr().String())
@@ -296,7 +296,7 @@ func TestServerFirstTCP(t *testing.T) {
 // serveServerFirstGreeting implements a server-first protocol on c. It sends a
 // greeting, replies to each line, and sends "bye" when the client closes its
 // side.
-func serveServerFirstGreeting(c net.Conn) {
+func serveServerFirstProtocol(c net.Conn) {
 	fmt.Fprint(c, "220 who are you?\n")
 	r := bufio.NewReader(c)
 	for {
@@ -315,7 +315,7 @@ func serveServerFirstGreeting(c net.Conn) {
 // chain an empty ALLOW policy, which denies all clients.
 func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	m := newSampleMesh(t)
-	p := m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	p := m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	// The reset follows the 200 so closely that the client may see either one.
 	if conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr); err == nil {
@@ -330,7 +330,7 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 
 // TestSniffedPort verifies that a port without a declared protocol serves HTTP
 // clients as HTTP and all other clients as TCP.
-func TestSniffedPort(t *testing.T) {
+func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -411,7 +411,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 }
 
 // TestLargeBodies verifies that 100 MB bodies arrive intact in both directions.
-func TestLargeBodies(t *testing.T) {
+func TestLargeBodiesArriveIntact(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	size := int64(100 << 20)
 	if testing.Short() {
@@ -462,20 +462,20 @@ func TestLargeBodies(t *testing.T) {
 type bytePatternReader struct{}
 
 // bytePatternBlock is the data that a bytePatternReader repeats.
-var bytePatternBlock = func() (b [32 << 10]byte) {
+var repeatingBodyPattern = func() (b [32 << 10]byte) {
 	for i := range b {
 		b[i] = byte(i * 7)
 	}
 	return b
 }()
 
-func (bytePatternReader) Read(p []byte) (int, error) { return copy(p, bytePatternBlock[:]), nil }
+func (bytePatternReader) Read(p []byte) (int, error) { return copy(p, repeatingBodyPattern[:]), nil }
 
 // TestPolicyChangeEndsTCPSession verifies that an open TCP session is reset
 // when a new policy denies it. Envoy would keep the session open.
 func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)

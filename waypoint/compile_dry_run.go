@@ -19,7 +19,7 @@ import (
 // It returns the unsupported-configuration report and the report's findings for
 // each part of the configuration. Only the Node, Compressors and Extensions
 // fields of c are used.
-func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFinding, error) {
+func DryRun(c Config, res config.Resources) (*config.Report, []config.UnsupportedFieldFinding, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
 		Extensions: c.Extensions, dryRun: true,

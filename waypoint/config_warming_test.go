@@ -19,7 +19,7 @@ import (
 // TestModuleDelaysOnlyItsService verifies that a Service keeps its previous
 // configuration while it waits for a Wasm module, and that a policy for another
 // port takes effect meanwhile.
-func TestModuleDelaysOnlyItsService(t *testing.T) {
+func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	requested, release := make(chan struct{}, 10), make(chan struct{})
@@ -32,7 +32,7 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 	defer close(release)
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.startHBONEPod(podV2IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV2IP, serveServerFirstProtocol)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.setEndpoints(tcpServiceCluster, podV2IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

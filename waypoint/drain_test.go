@@ -16,7 +16,7 @@ import (
 // TestDrain verifies the shutdown sequence after SIGTERM. The server
 // immediately becomes unready and sends GOAWAY. In-flight requests complete,
 // the old connection accepts no new tunnels, and Run then returns.
-func TestDrain(t *testing.T) {
+func TestDrainCompletesInFlightRequests(t *testing.T) {
 	t.Parallel()
 	const grace = 6 * time.Second
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
@@ -121,7 +121,7 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 // TestControlPlaneOutage verifies that the proxy keeps serving with its last
 // configuration while istiod is down, and receives changes after istiod
 // returns.
-func TestControlPlaneOutage(t *testing.T) {
+func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -67,7 +67,7 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 // TestEarlyResponseEndsRequestDuration verifies that the request duration
 // metric stops when the response is complete, even if the client has not
 // finished sending a body that is no longer needed.
-func TestEarlyResponseEndsRequestDuration(t *testing.T) {
+func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {

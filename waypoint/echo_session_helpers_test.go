@@ -29,9 +29,9 @@ type echoSession struct {
 type sessionAdmissionResult string
 
 const (
-	sessionAdmitted sessionAdmissionResult = "admitted"
-	sessionDenied   sessionAdmissionResult = "denied"   // by RBAC, or reset without a response
-	sessionRejected sessionAdmissionResult = "rejected" // with a response from a route or a filter
+	sessionAdmitted      sessionAdmissionResult = "admitted"
+	sessionDenied        sessionAdmissionResult = "denied"   // by RBAC, or reset without a response
+	sessionGotLocalReply sessionAdmissionResult = "rejected" // with a response from a route or a filter
 )
 
 const sessionKindAwaitingResponse = "POST awaiting its response"
@@ -47,7 +47,7 @@ var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echo
 		}
 		return (&echoSession{
 			w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() },
-		}).probeWhetherAllowed()
+		}).probeAdmission()
 	},
 	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
 	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
@@ -83,7 +83,7 @@ func http1SessionOpener(
 		if s.awaitingResponseHeaders = want == http.StatusContinue; s.awaitingResponseHeaders {
 			return s, sessionAdmitted
 		}
-		return s.probeWhetherAllowed()
+		return s.probeAdmission()
 	}
 }
 
@@ -110,7 +110,7 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 			defer s.closeIfOpen()
 			return nil, admissionResultFromLocalReply(resp)
 		}
-		return s.probeWhetherAllowed()
+		return s.probeAdmission()
 	}
 }
 
@@ -120,13 +120,13 @@ func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
 	}
-	return sessionRejected
+	return sessionGotLocalReply
 }
 
 // probeWhetherAllowed determines whether the waypoint allowed the session s by
 // sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
-func (s *echoSession) probeWhetherAllowed() (*echoSession, sessionAdmissionResult) {
+func (s *echoSession) probeAdmission() (*echoSession, sessionAdmissionResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()
 		return nil, sessionDenied

@@ -86,7 +86,7 @@ func (m *testMesh) waitForNewConfig(t *testing.T, before uint64) {
 
 // TestBadConfiguration verifies that an error in one resource is reported with
 // the resource's name and field, and that the other services keep working.
-func TestBadConfiguration(t *testing.T) {
+func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 	healthy := func(t *testing.T, m *testMesh) {
 		t.Helper()
 		conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
@@ -98,7 +98,7 @@ func TestBadConfiguration(t *testing.T) {
 	}
 	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 		m := newSampleMesh(t, append(edit, removeRBACFilters)...)
-		m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+		m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 		m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
 		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 		return m
@@ -167,7 +167,7 @@ func TestBadConfiguration(t *testing.T) {
 
 // TestMalformedRequests verifies that malformed requests get an error response
 // and never reach the backend.
-func TestMalformedRequests(t *testing.T) {
+func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	var reached atomic.Int64
 	m.startHBONEPod(podV1IP,
@@ -239,7 +239,7 @@ func (m *testMesh) startChunkedUpload(t *testing.T) net.Conn {
 
 // TestMalformedBody verifies that a framing error in the middle of a request
 // body gets status 400, even though the request has already been forwarded.
-func TestMalformedBody(t *testing.T) {
+func TestMalformedRequestBodyGets400(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
 	_, err := io.WriteString(conn, "zz\r\n")
@@ -255,7 +255,7 @@ func TestMalformedBody(t *testing.T) {
 // TestTruncatedRequestBody verifies that a client that closes its connection in
 // the middle of a request is treated as disconnected. It gets no response, and
 // the endpoint is not blamed.
-func TestTruncatedRequestBody(t *testing.T) {
+func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
@@ -267,7 +267,7 @@ func TestTruncatedRequestBody(t *testing.T) {
 // TestBackendFaults verifies the handling of a backend that fails before it
 // responds. The proxy retries the request if nothing was sent, and otherwise
 // sends a local reply.
-func TestBackendFaults(t *testing.T) {
+func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.setEndpoints(httpClusterName, podV1IP+":5000") // no pod listens there yet
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -313,7 +313,7 @@ func TestBackendFaults(t *testing.T) {
 
 // TestTruncatedResponse verifies that a response that the upstream cuts short
 // does not look complete to the client.
-func TestTruncatedResponse(t *testing.T) {
+func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {

@@ -198,7 +198,7 @@ func startWasmModuleServer(t *testing.T) (url string, requested, release chan st
 // TestPluginOfAnotherServiceNeverRuns configures two ports with plugins that
 // have the same filter name. It verifies that a port that is loading its next
 // module runs its own previous plugin and not the other port's.
-func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
+func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 	url, requested, _ := startWasmModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
@@ -246,7 +246,7 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 // TestNotReadyWhileAModuleLoads verifies that the pod becomes ready only after
 // its Wasm module has loaded, even if the download outlasts the timeouts for
 // all other resources.
-func TestNotReadyWhileAModuleLoads(t *testing.T) {
+func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 	t.Parallel()
 	url, requested, release := startWasmModuleServer(t)
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
@@ -268,7 +268,7 @@ func TestNotReadyWhileAModuleLoads(t *testing.T) {
 // TestPluginPropertiesAndCallWithEmptyAuthority runs a plugin that traps unless
 // it can read the xds properties and dispatch an HTTP call with an empty
 // authority.
-func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
+func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")

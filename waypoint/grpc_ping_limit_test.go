@@ -23,7 +23,7 @@ const streamMessageBytes = 32 << 10
 // gRPC server close the connection. With default settings, a server closes
 // connections that get too many PINGs while it is not sending. That happens
 // when it has sent a snapshot and the client is still reading it slowly.
-func TestGRPCServerKeepsConnection(t *testing.T) {
+func TestPingsStayBelowGRPCServerLimit(t *testing.T) {
 	t.Parallel()
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		var n wrapperspb.Int64Value

@@ -99,7 +99,7 @@ func readRawHeaders(r *bufio.Reader) (string, error) {
 
 // TestHeaderCase verifies that preserve_case keeps the spelling of header names
 // such as "X-FOO" and "X-bar" in both directions.
-func TestHeaderCase(t *testing.T) {
+func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
 	testutil.NoError(t, err)
 	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{

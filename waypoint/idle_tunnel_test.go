@@ -63,7 +63,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 // state although it releases its goroutine and its HTTP/1.1 codec. The
 // connection's limits, its request count and partially received headers must
 // survive.
-func TestParkedTunnelsKeepState(t *testing.T) {
+func TestIdleTunnelsKeepConnectionState(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -130,7 +130,7 @@ func waitForIdleTunnelGoroutinesExit(t *testing.T) {
 // TestParkedTunnelDetectsClose verifies that an idle tunnel that has released
 // its goroutine is still closed when its client disconnects, either gracefully
 // or abruptly.
-func TestParkedTunnelDetectsClose(t *testing.T) {
+func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -114,7 +114,7 @@ func waitForReadError(t *testing.T, r io.Reader) {
 // response to a request that was already forwarded, because the upstream may
 // have acted on the request. For example, a client that got a redirect instead
 // would place its order twice.
-func TestSentRequestKeepsItsResponse(t *testing.T) {
+func TestPushKeepsResponseOfForwardedRequest(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
@@ -154,7 +154,7 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 // TestPushDuringAuthorization verifies that a push that arrives during an
 // ext_authz check applies to the request, and that the service is not called
 // again.
-func TestPushDuringAuthorization(t *testing.T) {
+func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(*listenerv3.Listener)
 		want int
@@ -194,7 +194,7 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
 		editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())))
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.startHBONEPod(podV2IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV2IP, serveServerFirstProtocol)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.setEndpoints(tcpServiceCluster, podV2IP+":9000")
 	var calls atomic.Int64
@@ -231,7 +231,7 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 // TestPerRouteGuardChange verifies that open streams are drained when the
 // per-route configuration of an access control filter, such as ext_authz,
 // changes. A change to an unrelated route does not drain them.
-func TestPerRouteGuardChange(t *testing.T) {
+func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 	disable := func(path string) func(*listenerv3.Listener) {
 		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			r := firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1]
@@ -264,7 +264,7 @@ func TestPerRouteGuardChange(t *testing.T) {
 // ExtensionWithMatcher drains open streams. The proxy cannot reevaluate the
 // wrapped policy for a stream that is already open, so it drains the stream as
 // it does after an ext_authz change.
-func TestMatcherChangeDrains(t *testing.T) {
+func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 	skipping := func(prefix string) func(*listenerv3.Listener) {
 		var wrapper matchingv3.ExtensionWithMatcher
 		testutil.NoError(t, protojson.Unmarshal([]byte(`{
@@ -299,7 +299,7 @@ func TestMatcherChangeDrains(t *testing.T) {
 // TestNewConnectGuardDrainsTunnels verifies that open tunnels are drained, as
 // in Envoy, when an xDS push adds an access control filter for CONNECT
 // requests. The filter cannot run for a tunnel that is already open.
-func TestNewConnectGuardDrainsTunnels(t *testing.T) {
+func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
 		t.Run(drainTime.String(), func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)
@@ -326,7 +326,7 @@ func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 	}
 }
 
-func TestRejectedClientIsDrained(t *testing.T) {
+func TestTLSChangeDrainsRejectedClient(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.drainTime = 100 * time.Millisecond
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))

@@ -78,7 +78,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 		testutil.NoError(t, s.WriteHead(&message.Head{
 			Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff",
 		}, true))
-		wantErrorOrReset(t, s)
+		expectErrorStatusOrReset(t, s)
 	})
 	t.Run("an upgrade to an HTTP/2 endpoint without extended CONNECT", func(t *testing.T) {
 		conn, err := c.openTunnel(grpcServiceAddr)
@@ -94,7 +94,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 	})
 }
 
-func wantErrorOrReset(t *testing.T, s *h2.Stream) {
+func expectErrorStatusOrReset(t *testing.T, s *h2.Stream) {
 	t.Helper()
 	timer := time.AfterFunc(testutil.WaitLimit, func() { s.Reset(message.Cancel) })
 	defer timer.Stop()

@@ -114,7 +114,7 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 			return l, err
 		},
 		Dialer: m,
-		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.receiveWindowBudget,
+		Drain:  drain, DrainTime: m.drainTime, ReceiveWindowBudgetBytes: m.receiveWindowBudget,
 		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog,
 		ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
 	})

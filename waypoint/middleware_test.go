@@ -100,7 +100,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 
 // TestCustomRateLimitFilterIsKept verifies that a custom filter named
 // "ratelimit" takes precedence over the built-in one.
-func TestCustomRateLimitFilterIsKept(t *testing.T) {
+func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.extensions = append(m.extensions, extend.Filter("ratelimit", func(c struct{ Status int }) extend.Hooks {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}

@@ -375,7 +375,7 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 			}
 		}
 	}
-	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	conn, r, line := dialAndReadServerGreeting(t, client, tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
 		t.Fatalf("%q", line)

@@ -27,7 +27,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 	x, tcp, t, out := &s.httpProxyDeps.Stats, &s.tcpProxyDeps.Stats, s.tunnelServer, s.telemetry
 	return []promfunc.Metric{
 		{
-			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldSupportCounts, Type: gauge,
+			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldsBySupportClass, Type: gauge,
 			Help: "xDS fields set in the active configuration, by support class.",
 		},
 		promfunc.Gauge("config_refusals", func() int {
@@ -243,7 +243,7 @@ func readRuntimeMetric(name string) uint64 {
 	return sample[0].Value.Uint64()
 }
 
-func (s *Server) collectXDSFieldSupportCounts(emit promfunc.EmitFunc) {
+func (s *Server) collectXDSFieldsBySupportClass(emit promfunc.EmitFunc) {
 	for class, n := range s.SupportReport().FieldCountsByClass {
 		emit(float64(n), xdsfields.SupportClass(class).String())
 	}

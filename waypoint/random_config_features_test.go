@@ -46,27 +46,27 @@ type configFeature struct {
 	supportKind           featureSupportKind
 	editHCM               func(*hcmv3.HttpConnectionManager)
 	newNetworkFilter      func() *listenerv3.Filter
-	inFlightRequestEffect inFlightRequestEffect
+	inFlightRequestEffect effectOnActiveRequests
 }
 
 // An inFlightRequestEffect describes how adding a configFeature affects
 // in-flight requests.
-type inFlightRequestEffect uint8
+type effectOnActiveRequests uint8
 
 const (
-	inFlightEffectOther inFlightRequestEffect = iota
+	effectUnclassified effectOnActiveRequests = iota
 	// inFlightEffectAccessControl marks a filter that could reject requests.
 	// filterCallCounts counts its calls.
-	inFlightEffectAccessControl
-	inFlightEffectRewrite // a filter that changes request headers
+	effectChangesAccessControl
+	effectRewritesHeaders // a filter that changes request headers
 	// inFlightEffectRouteOnly marks an unsupported route, which fails closed
 	// only for the requests that match it.
-	inFlightEffectRouteOnly
+	effectFailsMatchingRoute
 )
 
 // namesWithInFlightEffect returns the names of the features in s whose effect
 // on in-flight requests is one of the given effects.
-func (s configFeatureList) namesWithInFlightEffect(effects ...inFlightRequestEffect) (names []string) {
+func (s configFeatureList) namesWithInFlightEffect(effects ...effectOnActiveRequests) (names []string) {
 	for _, p := range s {
 		if slices.Contains(effects, p.inFlightRequestEffect) {
 			names = append(names, p.name)
@@ -97,7 +97,7 @@ next:
 // responseAffectingFeaturesKey returns a string that identifies the features in
 // s that can affect a response. It joins their names, and omits ignored and
 // invalid features.
-func (s configFeatureList) responseAffectingFeaturesKey() string {
+func (s configFeatureList) joinEffectiveFeatureNames() string {
 	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
 }
 
@@ -110,86 +110,86 @@ func (s configFeatureList) hasSupportKind(kind featureSupportKind) bool {
 	return false
 }
 
-var candidateServiceConfigFeatures = []configFeature{
+var serviceConfigFeatures = []configFeature{
 	{"DENY /a", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(&rbacv3.Permission{
 			Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
 				Rule: &matcherv3.PathMatcher_Path{
 					Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
 				}}},
-		})), nil, inFlightEffectOther},
+		})), nil, effectUnclassified},
 	{
 		"DENY POST", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerEqualsPermission(":method", "POST"))),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
 	{
 		"DENY who=one", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerEqualsPermission("x-who", "one"))),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
 	{
 		"DENY who=two", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerEqualsPermission("x-who", "two"))),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
-	{"who=one", featureSupported, hcmEditAddingHTTPFilter(setXWhoHeaderFilter("one")), nil, inFlightEffectRewrite},
-	{"who=two", featureSupported, hcmEditAddingHTTPFilter(setXWhoHeaderFilter("two")), nil, inFlightEffectRewrite},
-	{"ext_authz", featureSupported, hcmEditAddingHTTPFilter(extAuthzFilter()), nil, inFlightEffectAccessControl},
+	{"who=one", featureSupported, hcmEditAddingHTTPFilter(headerSettingFilterConfig("one")), nil, effectRewritesHeaders},
+	{"who=two", featureSupported, hcmEditAddingHTTPFilter(headerSettingFilterConfig("two")), nil, effectRewritesHeaders},
+	{"ext_authz", featureSupported, hcmEditAddingHTTPFilter(extAuthzFilter()), nil, effectChangesAccessControl},
 	{
 		"first counter", featureSupported, hcmEditAddingHTTPFilter(callCountingFilterConfig("first counter")), nil,
-		inFlightEffectAccessControl,
+		effectChangesAccessControl,
 	},
 	{
 		"second counter", featureSupported, hcmEditAddingHTTPFilter(callCountingFilterConfig("second counter")), nil,
-		inFlightEffectAccessControl,
+		effectChangesAccessControl,
 	},
 	{
 		"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes },
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
-	{"403 for /b", featureSupported, hcmEditAddingRoute("/b", directResponseRoute(403)), nil, inFlightEffectOther},
+	{"403 for /b", featureSupported, hcmEditAddingRoute("/b", directResponseRoute(403)), nil, effectUnclassified},
 	{
 		"redirect of /a", featureSupported, hcmEditAddingRoute("/a",
 			&routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
-	{"403 for all", featureSupported, hcmEditAddingRoute("/", directResponseRoute(403)), nil, inFlightEffectOther},
+	{"403 for all", featureSupported, hcmEditAddingRoute("/", directResponseRoute(403)), nil, effectUnclassified},
 	{
 		"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{
 			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
-		}), inFlightEffectOther,
+		}), effectUnclassified,
 	},
 
 	{
 		"a transcoder", featureUnsupported, hcmEditAddingHTTPFilter(emptyTypedStruct(
-			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, inFlightEffectOther,
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectUnclassified,
 	},
 	{
 		"an external processor", featureUnsupported, hcmEditAddingHTTPFilter(
-			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, inFlightEffectOther,
+			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectUnclassified,
 	},
 	{
 		"an unknown filter", featureUnsupported, hcmEditAddingHTTPFilter(emptyTypedStruct("example.com.Filter")),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
 	{
 		"OAuth", featureUnsupported,
 		hcmEditAddingHTTPFilter(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
 	{
 		"an unknown network filter", featureUnsupported, nil,
-		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), inFlightEffectOther,
+		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectUnclassified,
 	},
 	{"another authority", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
-	}, nil, inFlightEffectOther},
+	}, nil, effectUnclassified},
 	{
 		"an unknown action for /odd", featureUnsupported, hcmEditAddingRoute("/odd",
 			&routev3.Route{
 				Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}},
-			}), nil, inFlightEffectRouteOnly,
+			}), nil, effectFailsMatchingRoute,
 	},
 	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1])
@@ -197,35 +197,35 @@ var candidateServiceConfigFeatures = []configFeature{
 			r.Match, r.GetRoute().MetadataMatch = prefixMatch("/b"), &corev3.Metadata{}
 			prependRoute(h, r)
 		}
-	}, nil, inFlightEffectRouteOnly},
+	}, nil, effectFailsMatchingRoute},
 
-	{"gRPC statistics", featureIgnored, hcmEditAddingHTTPFilter(&grpcstatsv3.FilterConfig{}), nil, inFlightEffectOther},
+	{"gRPC statistics", featureIgnored, hcmEditAddingHTTPFilter(&grpcstatsv3.FilterConfig{}), nil, effectUnclassified},
 	{
 		"peer metadata", featureIgnored,
 		hcmEditAddingHTTPFilter(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
-	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, inFlightEffectOther},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectUnclassified},
 	{
 		"delayed close", featureIgnored,
-		func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, inFlightEffectOther,
+		func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, effectUnclassified,
 	},
 	{
 		"metadata exchange", featureIgnored, nil,
 		networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")),
-		inFlightEffectOther,
+		effectUnclassified,
 	},
 
 	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch,
 			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
 				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpClusterName}}}})
-	}, nil, inFlightEffectOther},
+	}, nil, effectUnclassified},
 	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstVirtualHostRoutes(h)[0])
 		r.Match = invalidRegexMatch
 		firstVirtualHostRoutes(h)[0] = r
-	}, nil, inFlightEffectOther},
+	}, nil, effectUnclassified},
 }
 
 // connectTerminateConfigFeatures lists the filters and settings that the tests
@@ -233,14 +233,14 @@ var candidateServiceConfigFeatures = []configFeature{
 var connectTerminateConfigFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{
-			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, inFlightEffectOther},
+			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectUnclassified},
 	{"DENY of tunnels to port 9000", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{
-			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, inFlightEffectOther},
-	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, inFlightEffectOther},
+			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectUnclassified},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectUnclassified},
 	{
 		"an unknown filter", featureUnsupported, hcmEditAddingHTTPFilter(emptyTypedStruct("example.com.Filter")),
-		nil, inFlightEffectOther,
+		nil, effectUnclassified,
 	},
 }
 
@@ -332,7 +332,7 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 
 // setXWhoHeaderFilter returns a filter configuration that sets the x-who
 // request header to the given value.
-func setXWhoHeaderFilter(who string) proto.Message {
+func headerSettingFilterConfig(who string) proto.Message {
 	return &mutationv3.HeaderMutation{
 		Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
 			Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{

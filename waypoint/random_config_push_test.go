@@ -56,7 +56,7 @@ const (
 // Set GOWAYPOINT_PAIRS=10000 for a long run, and GOWAYPOINT_PAIRS_FROM=1000 to
 // start at a seed other than 0. To rerun a failed seed, use -run
 // TestPushMatchesFreshProxy/seed=7.
-func TestPushMatchesFreshProxy(t *testing.T) {
+func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
 	testutil.NoError(t, err)
 	from, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS_FROM"), "0"))
@@ -166,10 +166,10 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 		}
 		want, got := fresh.sendProbes(t), s.sendProbes(t)
 		mistake, same := s.configFeatures.hasSupportKind(featureInvalid),
-			s.configFeatures.responseAffectingFeaturesKey() == s.prevConfigFeatures.responseAffectingFeaturesKey() &&
+			s.configFeatures.joinEffectiveFeatureNames() == s.prevConfigFeatures.joinEffectiveFeatureNames() &&
 				!s.prevConfigFeatures.hasSupportKind(featureInvalid) &&
-				x.connectTerminateFeatures.responseAffectingFeaturesKey() ==
-					x.prevConnectTerminateFeatures.responseAffectingFeaturesKey()
+				x.connectTerminateFeatures.joinEffectiveFeatureNames() ==
+					x.prevConnectTerminateFeatures.joinEffectiveFeatureNames()
 		for q, w := range want {
 			switch g := got[q]; {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
@@ -393,9 +393,9 @@ func (x *configPushSimulation) randomConnectTerminateFeatures() (s configFeature
 
 func (x *configPushSimulation) randomConfigFeature(kind featureSupportKind) *configFeature {
 	var all []*configFeature
-	for i := range candidateServiceConfigFeatures {
-		if candidateServiceConfigFeatures[i].supportKind == kind {
-			all = append(all, &candidateServiceConfigFeatures[i])
+	for i := range serviceConfigFeatures {
+		if serviceConfigFeatures[i].supportKind == kind {
+			all = append(all, &serviceConfigFeatures[i])
 		}
 	}
 	return all[x.rng.IntN(len(all))]

@@ -57,7 +57,7 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 func (c *filterCallCounts) checkAccessFiltersRanOnce(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.configFeaturesWhenOpened {
-		if p.inFlightRequestEffect == inFlightEffectAccessControl && s.requestID != "" {
+		if p.inFlightRequestEffect == effectChangesAccessControl && s.requestID != "" {
 			want[p.name]++
 		}
 	}
@@ -87,16 +87,16 @@ func (x *configPushSimulation) expectedSessionOutcome(
 	kind string, s *simulatedService, freshResult sessionAdmissionResult,
 ) sessionOutcome {
 	isHTTP := kind != "TCP"
-	before, now := s.prevConfigFeatures.namesWithInFlightEffect(inFlightEffectAccessControl, inFlightEffectRewrite),
-		s.configFeatures.namesWithInFlightEffect(inFlightEffectAccessControl, inFlightEffectRewrite)
+	before, now := s.prevConfigFeatures.namesWithInFlightEffect(effectChangesAccessControl, effectRewritesHeaders),
+		s.configFeatures.namesWithInFlightEffect(effectChangesAccessControl, effectRewritesHeaders)
 	sameStages := !isHTTP || slices.Equal(before, now)
-	newGuard := isHTTP && slices.ContainsFunc(s.configFeatures.namesWithInFlightEffect(inFlightEffectAccessControl),
+	newGuard := isHTTP && slices.ContainsFunc(s.configFeatures.namesWithInFlightEffect(effectChangesAccessControl),
 		func(name string) bool {
 			return !slices.Contains(before, name)
 		})
 	failsClosed := x.connectTerminateFeatures.hasSupportKind(featureUnsupported) ||
 		slices.ContainsFunc(s.configFeatures, func(p *configFeature) bool {
-			return p.supportKind == featureUnsupported && p.inFlightRequestEffect != inFlightEffectRouteOnly &&
+			return p.supportKind == featureUnsupported && p.inFlightRequestEffect != effectFailsMatchingRoute &&
 				(isHTTP || p.newNetworkFilter != nil)
 		})
 	switch {
@@ -152,9 +152,9 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 			// affected it.
 			unaffected := want == sessionContinues && freshResult == sessionAdmitted &&
 				kind != sessionKindAwaitingResponse &&
-				slices.Equal(s.prevConfigFeatures.namesWithInFlightEffect(inFlightEffectAccessControl,
-					inFlightEffectRewrite),
-					s.configFeatures.namesWithInFlightEffect(inFlightEffectAccessControl, inFlightEffectRewrite))
+				slices.Equal(s.prevConfigFeatures.namesWithInFlightEffect(effectChangesAccessControl,
+					effectRewritesHeaders),
+					s.configFeatures.namesWithInFlightEffect(effectChangesAccessControl, effectRewritesHeaders))
 			if unaffected {
 				continue
 			}

@@ -117,7 +117,7 @@ type Config struct {
 	// WindowBudget limits the total size of the receive windows of all HTTP/2
 	// streams, in bytes. If it is zero, the budget is a quarter of the memory
 	// limit, or 256 MiB if there is no memory limit.
-	WindowBudget int64
+	ReceiveWindowBudgetBytes int64
 	// LogFiles holds the log files of the process. If it is set, the caller
 	// must close it. If it is nil, [New] creates a set of files and
 	// [Server.Run] closes it.

@@ -19,7 +19,7 @@ import (
 
 // unreadBytesFromPort returns the total number of unread bytes in all TCP
 // sockets whose remote port is port.
-func unreadBytesFromPort(t *testing.T, port int) (total int64) {
+func unreadSocketBytesFromPort(t *testing.T, port int) (total int64) {
 	table, err := os.ReadFile("/proc/net/tcp")
 	testutil.NoError(t, err)
 	for line := range strings.Lines(string(table)) {
@@ -83,7 +83,7 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 		<-stalled
 	}
 	// A socket that was just shrunk can still hold its initial 64 KiB window.
-	queued, most := unreadBytesFromPort(t, l.Addr().(*net.TCPAddr).Port), int64(budget/2+downloads*64<<10)
+	queued, most := unreadSocketBytesFromPort(t, l.Addr().(*net.TCPAddr).Port), int64(budget/2+downloads*64<<10)
 	if t.Logf("%d KiB are queued", queued>>10); queued == 0 || queued > most {
 		t.Errorf("%d bytes are queued in the kernel, want between 1 and %d", queued, most)
 	}

@@ -116,7 +116,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, log, "%REQUESTED_SERVER_NAME%\n")}
 	})
 	m := newSampleMesh(t, removeRBACFilters, addTLSInspector, logged)
-	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(explicitTCPPortCluster, podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
@@ -174,7 +174,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 // is still checked against the policy.
 func TestListenerFiltersTimeout(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, withListenerFiltersTimeout(200*time.Millisecond, false))
-	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(protocolSniffingTCPCluster, podV1IP+":7000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")

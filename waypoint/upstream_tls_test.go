@@ -158,7 +158,7 @@ func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (sto
 // TLS is enabled, however busy the connections are, and that no request fails
 // because of the change. Long-lived plaintext streams such as WebSockets must
 // be reset.
-func TestEnablingTLSUnderLoad(t *testing.T) {
+func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	plain := m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
 		http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -197,7 +197,7 @@ func TestEnablingTLSUnderLoad(t *testing.T) {
 func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, serveServerFirstGreeting)
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(tcpCluster, podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	_, r, line := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)

@@ -61,7 +61,7 @@ func (m *testMesh) pushWasmPluginConfig(url, greeting string) {
 // TestStartWithUnavailableRegistry verifies that a Wasm registry that is down
 // does not keep a new pod from serving its other Services. The kubelet would
 // restart the pod after 30 seconds.
-func TestStartWithUnavailableRegistry(t *testing.T) {
+func TestStartsWhileWasmRegistryIsDown(t *testing.T) {
 	t.Parallel() // It waits for the retries.
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)

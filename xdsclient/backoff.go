@@ -32,7 +32,7 @@ func (b Backoff) withDefaults() Backoff {
 	}
 	b.Max = max(b.Max, b.Initial)
 	if b.Waiting <= 0 {
-		b.Waiting = defaultWaitingBackoff
+		b.Waiting = defaultStartupMaxBackoff
 	}
 	b.Waiting = min(b.Waiting, b.Max)
 	return b

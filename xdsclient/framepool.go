@@ -43,7 +43,7 @@ const (
 	// message starts in another block. Consecutive large messages thus
 	// alternate between two blocks, and each block uses no more memory than one
 	// message.
-	blockSwitchThresholdBytes = 16 << 20
+	blockBytesBeforeSwitching = 16 << 20
 	// blockIdleTimeout is how long an unused large block is kept. It covers the
 	// gap between services that are added in succession, which is when large
 	// messages are frequent.
@@ -104,7 +104,7 @@ func (f *framePool) Get(n int) *[]byte {
 		f.switchToBlock(f.heapBlock)
 	}
 	long := n >= fullDataFrameSize
-	full := f.lastBufferEndedMessage && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockSwitchThresholdBytes
+	full := f.lastBufferEndedMessage && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockBytesBeforeSwitching
 	if n >= len(f.unallocatedSpace) || long && (f.currentBlock == f.heapBlock || full) {
 		f.switchToBlock(f.unusedLargeBlock(n))
 	}

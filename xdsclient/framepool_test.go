@@ -34,7 +34,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			(*p)[0], (*p)[n-1] = byte(i), byte(i)
 			parts = append(parts, p)
 		}
-		if n := len(f.offHeapBlocks.blocks); n > 170/(blockSwitchThresholdBytes>>20)+1 {
+		if n := len(f.offHeapBlocks.blocks); n > 170/(blockBytesBeforeSwitching>>20)+1 {
 			t.Fatalf("round %d: %d blocks for 170 MB", round, n)
 		}
 		f.releaseIdleBlocks() // all buffers are still in use
@@ -57,7 +57,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 // TestBackToBackMessagesReuseBlocks simulates services that are added in quick
 // succession, so that each push starts before the previous one has been
 // processed. No push may need additional memory.
-func TestBackToBackMessagesReuseBlocks(t *testing.T) {
+func TestConsecutiveMessagesReusePoolMemory(t *testing.T) {
 	f := newFramePool()
 	var before []*[]byte
 	for push := range 100 {
@@ -82,7 +82,7 @@ func TestBackToBackMessagesReuseBlocks(t *testing.T) {
 // TestMessagesAreReadInPlace verifies that contiguous frames are read without
 // copying, that the remaining frames are returned as a second slice, and that
 // all buffers are released.
-func TestMessagesAreReadInPlace(t *testing.T) {
+func TestMessagesAreReadWithoutCopying(t *testing.T) {
 	frame := func(f *framePool, what, n int) mem.Buffer {
 		if n <= 1<<10 { // gRPC also bypasses the pool here
 			b := make([]byte, n)

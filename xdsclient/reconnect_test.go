@@ -20,7 +20,7 @@ import (
 )
 
 // A scriptedAttempt describes one connection attempt and the wait after it.
-type scriptedAttempt struct {
+type scriptedConnectAttempt struct {
 	// code rejects the stream. With OK, the server sends one response and then
 	// closes the stream.
 	code            codes.Code
@@ -33,7 +33,7 @@ type scriptedAttempt struct {
 // default Backoff.
 func TestReconnectBackoff(t *testing.T) {
 	const s, ok, down, denied = time.Second, codes.OK, codes.Unavailable, codes.Unauthenticated
-	for name, attempts := range map[string][]scriptedAttempt{
+	for name, attempts := range map[string][]scriptedConnectAttempt{
 		"rejected streams back off up to Max": {
 			{denied, 0, s / 2}, {denied, 0, s}, {denied, 0, 2 * s}, {denied, 0, 4 * s}, {denied, 0, 8 * s},
 			{denied, 0, 16 * s}, {denied, 0, 30 * s}, {denied, 0, 30 * s},
@@ -50,9 +50,9 @@ func TestReconnectBackoff(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			target := serveAttempts(t, attempts)
+			target := startScriptedADSServer(t, attempts)
 			synctest.Test(t, func(t *testing.T) {
-				for i, wait := range measureWaits(t, target, attempts) {
+				for i, wait := range measureReconnectDelays(t, target, attempts) {
 					if limit := attempts[i].maxWait; wait < limit/2 || wait > limit {
 						t.Errorf("waited %v after attempt %d, want between %v and %v", wait, i, limit/2, limit)
 					}
@@ -66,7 +66,7 @@ func TestReconnectBackoff(t *testing.T) {
 // server handles each successive stream as the next scriptedAttempt specifies.
 // It must run outside the synctest bubble, where a goroutine blocked in Accept
 // would stop the clock.
-func serveAttempts(t *testing.T, attempts []scriptedAttempt) string {
+func startScriptedADSServer(t *testing.T, attempts []scriptedConnectAttempt) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	var streams atomic.Int32
@@ -86,7 +86,7 @@ func serveAttempts(t *testing.T, attempts []scriptedAttempt) string {
 // long the client waits after each of the scripted connection attempts.
 // Simulated time does not advance while the client's socket is open, so the
 // time between the ends of two attempts is exactly the wait.
-func measureWaits(t *testing.T, target string, attempts []scriptedAttempt) (waits []time.Duration) {
+func measureReconnectDelays(t *testing.T, target string, attempts []scriptedConnectAttempt) (waits []time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var c *Client

@@ -18,7 +18,7 @@ const (
 	// unchangedFieldSearchWindow is the number of the previous version's fields
 	// that reuseUnchangedFields searches for a match. If that many consecutive
 	// fields were removed, the fields after them are treated as new.
-	unchangedFieldSearchWindow = 8
+	maxOldFieldsToSearch = 8
 )
 
 // Bytes returns the serialized message, which the caller must not modify. For a
@@ -76,9 +76,9 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 // A fieldsAllocation describes the single allocation that holds the copy of a
 // large serialized xDS resource. The entire allocation stays in memory as long
 // as any protobuf field in it is in use.
-type fieldsAllocation struct {
-	size                 int
-	containsFieldByIndex []bool // whether Fields[i] is in the allocation
+type resourceBackingArray struct {
+	size       int
+	holdsField []bool // whether Fields[i] is in the allocation
 }
 
 // copyFields copies the given serialized message into a single allocation,
@@ -90,7 +90,7 @@ func (r *Resource) copyFields(value []byte) {
 		out = append(out, field[:len(field):len(field)])
 		return nil
 	}) == nil {
-		r.Fields, r.fieldsAllocation = out, fieldsAllocation{len(value), slices.Repeat([]bool{true}, len(out))}
+		r.Fields, r.backingArray = out, resourceBackingArray{len(value), slices.Repeat([]bool{true}, len(out))}
 	}
 }
 
@@ -104,21 +104,21 @@ func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0
 	err := forEachField(value, func(_ protowire.Number, field, _ []byte) error {
-		ahead := old.Fields[next:min(next+unchangedFieldSearchWindow, len(old.Fields))]
+		ahead := old.Fields[next:min(next+maxOldFieldsToSearch, len(old.Fields))]
 		k := slices.IndexFunc(ahead, func(o []byte) bool { return bytes.Equal(o, field) })
 		if k < 0 {
 			out, in = append(out, bytes.Clone(field)), append(in, false)
 			return nil
 		}
 		next += k
-		out, in = append(out, old.Fields[next]), append(in, old.fieldsAllocation.containsFieldByIndex[next])
-		if old.fieldsAllocation.containsFieldByIndex[next] {
+		out, in = append(out, old.Fields[next]), append(in, old.backingArray.holdsField[next])
+		if old.backingArray.holdsField[next] {
 			used += len(field)
 		}
 		next++
 		return nil
 	})
-	if err == nil && used > old.fieldsAllocation.size/2 {
-		r.Fields, r.fieldsAllocation = out, fieldsAllocation{old.fieldsAllocation.size, in}
+	if err == nil && used > old.backingArray.size/2 {
+		r.Fields, r.backingArray = out, resourceBackingArray{old.backingArray.size, in}
 	}
 }

@@ -80,7 +80,7 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
 	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] ||
-		res.fieldsAllocation.size != len(rest) {
+		res.backingArray.size != len(rest) {
 		t.Error("what has gone is kept by what has stayed")
 	}
 	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||

@@ -13,19 +13,19 @@ func TestRun(t *testing.T) { authztest.Run(t, "testdata/policies", "testdata/cas
 
 // TestFailure verifies the output of Run when a policy test case has an
 // unexpected result. It runs the failing test in a subprocess.
-func TestFailure(t *testing.T) {
+func TestRunReportsFailingCase(t *testing.T) {
 	if os.Getenv("AUTHZTEST_FAILS") != "" {
 		authztest.Run(t, "testdata/policies", "testdata/fails.yaml")
 		return
 	}
-	self := exec.Command(os.Args[0], "-test.run=^TestFailure$", "-test.v")
+	self := exec.Command(os.Args[0], "-test.run=^TestRunReportsFailingCase$", "-test.v")
 	self.Env = append(os.Environ(), "AUTHZTEST_FAILS=1")
 	out, err := self.CombinedOutput()
 	if err == nil {
 		t.Error("it passed")
 	}
 	for _, want := range []string{
-		"--- FAIL: TestFailure/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts",
+		"--- FAIL: TestRunReportsFailingCase/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts",
 		"POST /cart/1 from cluster.local/ns/web/sa/front",
 		"- ALLOWED", "+ DENIED: no ALLOW policy matches", `expected "GET" or "HEAD", got "POST"`,
 		"not covered by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",

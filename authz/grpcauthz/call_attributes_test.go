@@ -54,7 +54,7 @@ func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 
 // TestRequestAttributes verifies the attributes that Options.Request derives
 // from a call.
-func TestRequestAttributes(t *testing.T) {
+func TestAttributesAreDerivedFromCall(t *testing.T) {
 	claims := func(context.Context) (map[string]any, error) { return map[string]any{"iss": "me"}, nil }
 	r, err := grpcauthz.Options{
 		Port: 443, Claims: claims, Identity: func(context.Context) (string, error) { return webIdentity, nil },

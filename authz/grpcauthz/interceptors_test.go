@@ -153,7 +153,7 @@ func TestDenialLogNamesClient(t *testing.T) {
 
 // TestFailsClosed verifies that a client without TLS is treated as if it could
 // have any identity, and that a server without policies denies all calls.
-func TestFailsClosed(t *testing.T) {
+func TestFailsClosedWithoutTLSOrPolicies(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		source grpcauthz.Source

@@ -161,7 +161,7 @@ func TestIdentityFromCertificate(t *testing.T) {
 
 // TestUnverifiedCertificate verifies that an unverified certificate provides no
 // identity, and that the log suggests Options.Identity.
-func TestUnverifiedCertificate(t *testing.T) {
+func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
 	log := &syncLogBuffer{}
 	s := httptest.NewUnstartedServer(httpauthz.Options{
@@ -188,7 +188,7 @@ func TestUnverifiedCertificate(t *testing.T) {
 
 // TestAmbiguousRequests verifies that a client cannot bypass policies with raw
 // requests that could be mistaken for a different host or path.
-func TestAmbiguousRequests(t *testing.T) {
+func TestAmbiguousRequestsCannotBypassPolicies(t *testing.T) {
 	guard := loadPolicies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`,
 		`ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
 	s, log := startServer(t, nil, httpauthz.Options{}, guard)
@@ -306,7 +306,7 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 
 // TestRequestAttributes verifies that Options.Request provides every attribute
 // that policies can test.
-func TestRequestAttributes(t *testing.T) {
+func TestRequestProvidesAllPolicyAttributes(t *testing.T) {
 	r := httptest.NewRequest("PUT", "https://shop.example/a/./b?q=1", nil)
 	r.RemoteAddr = "10.0.0.9:1234"
 	r.Header = http.Header{"X-Team": {"a", "b"}, "X-Forwarded-For": {"1.1.1.1, 192.0.2.7", "10.0.0.8"}}

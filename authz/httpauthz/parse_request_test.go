@@ -87,7 +87,7 @@ func TestHostValidation(t *testing.T) {
 
 // TestSchemeAndServerName verifies that the scheme and the server name are
 // taken from the connection.
-func TestSchemeAndServerName(t *testing.T) {
+func TestSchemeAndServerNameTakenFromConnection(t *testing.T) {
 	for _, c := range []struct {
 		state        *tls.ConnectionState
 		scheme, name string
@@ -104,7 +104,7 @@ func TestSchemeAndServerName(t *testing.T) {
 // TestClientAndDestinationAddresses verifies the peer, client and destination
 // addresses that policies see. An unknown address stays unset, so that policies
 // that test it fail closed.
-func TestClientAndDestinationAddresses(t *testing.T) {
+func TestAddressesSeenByPolicies(t *testing.T) {
 	for _, c := range []struct {
 		desc                            string
 		remote, forwarded               string
@@ -174,7 +174,7 @@ func TestClientAndDestinationAddresses(t *testing.T) {
 // TestIdentityAndClaimsErrors verifies that Options.Request returns an error
 // and no request if the Identity or Claims function fails or returns an invalid
 // value.
-func TestIdentityAndClaimsErrors(t *testing.T) {
+func TestIdentityAndClaimsErrorsAreReturned(t *testing.T) {
 	failed := errors.New("the directory is down")
 	for desc, o := range map[string]httpauthz.Options{
 		failed.Error():          {Identity: func(*http.Request) (string, error) { return "spiffe://a/b", failed }},

@@ -101,7 +101,7 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 // TestOtherPathSpellings verifies that Request.OtherPaths lists each path that
 // a handler might derive from the request, in each of its percent-encoded
 // forms, exactly once.
-func TestOtherPathSpellings(t *testing.T) {
+func TestOtherPathsListsEachEncodingOnce(t *testing.T) {
 	for target, want := range map[string][]string{
 		"/":             nil,
 		"/azAZ09-._~":   nil,

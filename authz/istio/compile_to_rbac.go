@@ -300,7 +300,7 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 		if err != nil {
 			return fmt.Errorf("rules[%d].%w", i, err)
 		}
-		for _, reason := range tr.droppedPartReasons {
+		for _, reason := range tr.droppedValueOrRuleReasons {
 			r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 		}
 		for _, text := range tr.overlyBroadValueNotes {

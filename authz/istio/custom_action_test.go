@@ -47,7 +47,7 @@ var helloworldTarget = Target{Objects: []Object{{Kind: "Service", Namespace: "de
 // TestUnusableProviders verifies which configurations make a provider unusable.
 // The requests that match its policies are then denied, and a note reports the
 // reason.
-func TestUnusableProviders(t *testing.T) {
+func TestUnusableProviderDeniesRequests(t *testing.T) {
 	const good = `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`
 	for _, c := range []struct {
 		version   Version
@@ -185,7 +185,7 @@ func noteTexts(r *Rules) (out []string) {
 
 // TestCustomChain verifies that a chain reports the provider to call for a
 // matching request, and denies the request if the provider is unusable.
-func TestCustomChain(t *testing.T) {
+func TestChainReportsCustomActionProvider(t *testing.T) {
 	target := helloworldTarget
 	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
 	for _, c := range []struct {
@@ -241,7 +241,7 @@ func TestInvalidUTF8IsRejected(t *testing.T) {
 
 // TestMalformedProviders verifies that providers are validated even if the
 // hosts of the mesh are not known.
-func TestMalformedProviders(t *testing.T) {
+func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 	notText := parseProviders(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
 	notText[0].GetEnvoyExtAuthzHttp().HeadersToUpstreamOnAllow = []string{"\xff"}
 	for want, providers := range map[string][]*extensionProvider{
@@ -261,7 +261,7 @@ func TestMalformedProviders(t *testing.T) {
 // TestSeveralProvidersInOneGroup covers CUSTOM policies that name different
 // extension providers. It verifies that, before Istio 1.30, they are combined
 // into one Custom entry that has no provider and is marked as unusable.
-func TestSeveralProvidersInOneGroup(t *testing.T) {
+func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 	target := helloworldTarget
 	target.Version = V127
 	got := mustCompile(t, target, customPolicy("p"), customPolicy("q")).Custom
@@ -287,7 +287,7 @@ func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
 // TestProviderHeaderLists verifies that each header list of an HTTP provider is
 // translated independently, and that no empty message is generated if there are
 // no lists.
-func TestProviderHeaderLists(t *testing.T) {
+func TestProviderHeaderListsAreTranslated(t *testing.T) {
 	a := headerNameMatchers([]string{"a"})
 	type response = httpextauthzv3.AuthorizationResponse
 	for _, c := range []struct {

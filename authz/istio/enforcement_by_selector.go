@@ -242,7 +242,7 @@ func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads 
 
 // allowsGatewayAsSource reports whether a rule of the policy may allow g as a
 // client.
-func (e *enforcementQuery) allowsGatewayAsSource(g *Gateway) bool {
+func (e *enforcementQuery) policyMayAllowGatewayAsClient(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
 	})
@@ -251,7 +251,7 @@ func (e *enforcementQuery) allowsGatewayAsSource(g *Gateway) bool {
 // allWorkloadsAllowGateway reports whether g is allowed as a client of every
 // one of workloads, either by this policy or by another ALLOW policy.
 func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Workload) bool {
-	if e.allowsGatewayAsSource(g) {
+	if e.policyMayAllowGatewayAsClient(g) {
 		return true
 	}
 	for _, w := range workloads {
@@ -266,7 +266,7 @@ func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Wor
 // allows g as a client.
 func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool {
-		return e.withPolicy(p).isAllowEnforcedOnWorkload(w) && e.withPolicy(p).allowsGatewayAsSource(g)
+		return e.withPolicy(p).isAllowEnforcedOnWorkload(w) && e.withPolicy(p).policyMayAllowGatewayAsClient(g)
 	}
 	selecting, plain := e.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {
@@ -277,10 +277,10 @@ func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 		// namespace, except that an empty selector matches no ambient workload.
 		// The cache key therefore includes the mode.
 		key := gatewayAndNamespaceKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
-		found, known := e.mesh.gatewayAllowedAsSourceCache[key]
+		found, known := e.mesh.namespaceAllowsGatewayCache[key]
 		if !known {
 			found = slices.ContainsFunc(list, admits)
-			e.mesh.gatewayAllowedAsSourceCache[key] = found
+			e.mesh.namespaceAllowsGatewayCache[key] = found
 		}
 		if found {
 			return true

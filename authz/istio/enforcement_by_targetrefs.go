@@ -241,7 +241,7 @@ func (e *enforcementQuery) servicesAllowingWaypointBypass(g *Gateway) []*Service
 // workloadRestrictsClients reports whether ALLOW policies restrict which
 // clients may connect to the workload w. The result is cached.
 func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
-	closed, known := e.mesh.restrictsClientsByWorkload[w]
+	closed, known := e.mesh.workloadRestrictsClientsCache[w]
 	if known {
 		return closed
 	}
@@ -264,6 +264,6 @@ func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
 			})
 		}
 	}
-	e.mesh.restrictsClientsByWorkload[w] = guarded && !open
+	e.mesh.workloadRestrictsClientsCache[w] = guarded && !open
 	return guarded && !open
 }

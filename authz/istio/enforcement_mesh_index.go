@@ -21,10 +21,10 @@ type meshIndex struct {
 	servicesByWorkload       map[*Workload][]*Service
 	positionByService        map[*Service]int
 
-	restrictsClientsByWorkload   map[*Workload]bool
-	bypassableServicesByWaypoint map[*Gateway][]*Service
-	tcpServicesByWaypoint        map[*Gateway][]*Service
-	gatewayAllowedAsSourceCache  map[gatewayAndNamespaceKey]bool
+	workloadRestrictsClientsCache map[*Workload]bool
+	bypassableServicesByWaypoint  map[*Gateway][]*Service
+	tcpServicesByWaypoint         map[*Gateway][]*Service
+	namespaceAllowsGatewayCache   map[gatewayAndNamespaceKey]bool
 }
 
 // A gatewayAndNamespaceKey is the key of meshIndex.gatewayAllowedAsSourceCache.
@@ -58,9 +58,9 @@ func (m *Mesh) buildIndex() *meshIndex {
 		servicesByWaypoint: map[*Gateway][]*Service{}, waypointsUsedByWorkloads: map[string]bool{},
 		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
 		servicesByWorkload: map[*Workload][]*Service{}, positionByService: map[*Service]int{},
-		restrictsClientsByWorkload: map[*Workload]bool{}, bypassableServicesByWaypoint: map[*Gateway][]*Service{},
+		workloadRestrictsClientsCache: map[*Workload]bool{}, bypassableServicesByWaypoint: map[*Gateway][]*Service{},
 		tcpServicesByWaypoint:       map[*Gateway][]*Service{},
-		gatewayAllowedAsSourceCache: map[gatewayAndNamespaceKey]bool{},
+		namespaceAllowsGatewayCache: map[gatewayAndNamespaceKey]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
 		g := &m.Gateways[i]

@@ -98,7 +98,7 @@ func (v Version) orNewest() Version {
 // appeared in the given releases. For a backported fix, pass the first fixed
 // release of each minor version, oldest first. All minor versions after the
 // last one listed include the change.
-func (v Version) includesChangeFromReleases(releases ...Version) bool {
+func (v Version) includesChangeIntroducedIn(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
 		if v>>8 == r>>8 {
@@ -113,12 +113,12 @@ func newVersion(minor, patch Version) Version { return minor<<8 | patch }
 // supportsServiceAccounts reports whether policies may match on service
 // accounts in release v.
 func (v Version) supportsServiceAccounts() bool {
-	return v.includesChangeFromReleases(newVersion(25, 0))
+	return v.includesChangeIntroducedIn(newVersion(25, 0))
 }
 
 // supportsTrustDomains reports whether policies may match on trust domains in
 // release v.
-func (v Version) supportsTrustDomains() bool { return v.includesChangeFromReleases(newVersion(30, 2)) }
+func (v Version) supportsTrustDomains() bool { return v.includesChangeIntroducedIn(newVersion(30, 2)) }
 
 // hasNamespacedGatewayRefs reports whether, in release v, a policy that targets
 // a Gateway must be in the Gateway's namespace, and a policy in the root
@@ -126,14 +126,14 @@ func (v Version) supportsTrustDomains() bool { return v.includesChangeFromReleas
 // filter chains used only the policies in the service's namespace, and a
 // Gateway was matched by name regardless of its namespace.
 func (v Version) hasNamespacedGatewayRefs() bool {
-	return v.includesChangeFromReleases(newVersion(25, 0))
+	return v.includesChangeIntroducedIn(newVersion(25, 0))
 }
 
 // hasStrictPathTemplates reports whether release v requires that {**} is the
 // last wildcard in a path template, and that literal segments consist of valid
 // path characters.
 func (v Version) hasStrictPathTemplates() bool {
-	return v.includesChangeFromReleases(newVersion(25, 0))
+	return v.includesChangeIntroducedIn(newVersion(25, 0))
 }
 
 // escapesServiceAccountsInRegex reports whether release v escapes service
@@ -141,7 +141,7 @@ func (v Version) hasStrictPathTemplates() bool {
 // (CVE-2026-39350). Namespaces and principals were fixed later; see
 // escapesAllNamesInRegex.
 func (v Version) escapesServiceAccountsInRegex() bool {
-	return v.includesChangeFromReleases(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
+	return v.includesChangeIntroducedIn(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
 
 // These constants list the first releases that escape names in regular
@@ -152,59 +152,59 @@ const (
 )
 
 func (v Version) escapesAllNamesInRegex() bool {
-	return v.includesChangeFromReleases(newVersion(28, 7), newVersion(29, 3))
+	return v.includesChangeIntroducedIn(newVersion(28, 7), newVersion(29, 3))
 }
 
 // groupsCustomPoliciesByProvider reports whether release v groups CUSTOM
 // policies by extension provider and includes the provider's name in their
 // keys.
 func (v Version) groupsCustomPoliciesByProvider() bool {
-	return v.includesChangeFromReleases(newVersion(30, 0))
+	return v.includesChangeIntroducedIn(newVersion(30, 0))
 }
 
 // supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
 // declare space-delimited claims in release v.
 func (v Version) supportsSpaceDelimitedClaims() bool {
-	return v.includesChangeFromReleases(newVersion(28, 0))
+	return v.includesChangeIntroducedIn(newVersion(28, 0))
 }
 
 // supportsRequiredTokens reports whether a RequestAuthentication may require a
 // token in release v.
 func (v Version) supportsRequiredTokens() bool {
-	return v.includesChangeFromReleases(newVersion(32, 0))
+	return v.includesChangeIntroducedIn(newVersion(32, 0))
 }
 
 // hasSafePlaceholderJWKS reports whether release v replaces a JWKS that it
 // could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
 func (v Version) hasSafePlaceholderJWKS() bool {
-	return v.includesChangeFromReleases(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
+	return v.includesChangeIntroducedIn(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }
 
 // ignoresMethodCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) ignoresMethodCase() bool {
-	return v.includesChangeFromReleases(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
+	return v.includesChangeIntroducedIn(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
 }
 
 // ignoresHostCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
 func (v Version) ignoresHostCase() bool {
-	return v.includesChangeFromReleases(newVersion(30, 8), newVersion(31, 4))
+	return v.includesChangeIntroducedIn(newVersion(30, 8), newVersion(31, 4))
 }
 
 // matchesIPBlocksOnTunnelPeer reports whether release v matches ipBlocks and
 // source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
 // releases, an Envoy waypoint compared them with one of its internal addresses.
 func (v Version) matchesIPBlocksOnTunnelPeer() bool {
-	return v.includesChangeFromReleases(newVersion(30, 8), newVersion(31, 4))
+	return v.includesChangeIntroducedIn(newVersion(30, 8), newVersion(31, 4))
 }
 
 // checksDryRunForZtunnel reports whether release v checks the dry-run
 // annotation before it sends a policy to ztunnel. Earlier releases send dry-run
 // policies, and ztunnel enforces them.
 func (v Version) checksDryRunForZtunnel() bool {
-	return v.includesChangeFromReleases(newVersion(25, 2))
+	return v.includesChangeIntroducedIn(newVersion(25, 2))
 }

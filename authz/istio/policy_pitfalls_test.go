@@ -58,7 +58,7 @@ func formatPitfalls(e Enforcement) string {
 	return strings.Join(all, " ")
 }
 
-func TestEnforcerKinds(t *testing.T) {
+func TestEnforcingProxyKindsAreReported(t *testing.T) {
 	m := newShopMesh("cart", "db")
 	m.Services[1].Ports = []Port{{3306, false}}
 	m.Gateways = append(m.Gateways, Gateway{Namespace: "shop", Name: "ingress", Class: "istio"})
@@ -94,7 +94,7 @@ func TestEnforcerKinds(t *testing.T) {
 	}
 }
 
-func TestTargetRefsPolicyTraps(t *testing.T) {
+func TestTargetRefsPitfallsAreReported(t *testing.T) {
 	const custom = `, action: CUSTOM, provider: {name: opa}`
 	for _, c := range []struct {
 		version Version
@@ -143,7 +143,7 @@ func TestTargetRefsPolicyTraps(t *testing.T) {
 // TestIngressGatewayTrap covers a namespace-wide ALLOW policy with rules on the
 // client. Such a policy also applies to the namespace's ingress gateway and
 // locks out its clients. The test verifies that this is reported exactly once.
-func TestIngressGatewayTrap(t *testing.T) {
+func TestIngressGatewayLockoutIsReportedOnce(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
 		`rules: [{}, {when: [{key: source.namespace, values: [a]}]}, {from: [{source: {namespaces: [b]}}]}]`: "gateways-too@rules[1].when[0]",
@@ -159,7 +159,7 @@ func TestIngressGatewayTrap(t *testing.T) {
 // TestWorkloadWaypointTraps verifies that traffic addressed to a workload is
 // considered to pass through the workload's waypoint only if that waypoint
 // handles workload traffic.
-func TestWorkloadWaypointTraps(t *testing.T) {
+func TestWorkloadTrafficNeedsWorkloadWaypoint(t *testing.T) {
 	const unused, behind = "waypoint-unused", "selector-behind-waypoint"
 	for _, c := range []struct {
 		class, takes, named  string
@@ -189,7 +189,7 @@ func TestWorkloadWaypointTraps(t *testing.T) {
 // TestWaypointBypassTrap verifies that a waypoint is reported as bypassable
 // unless ALLOW policies are enforced at the pods and none of their rules allows
 // every client.
-func TestWaypointBypassTrap(t *testing.T) {
+func TestBypassableWaypointIsReported(t *testing.T) {
 	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
 	closes := in("shop", cartSelector+", "+waypointSourceRulesYAML)
 	for name, c := range map[string]struct {
@@ -315,7 +315,7 @@ func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 // TestTrapTextAbbreviatesServiceList verifies that the description of a policy
 // misconfiguration names at most four services, in the order of Mesh.Services,
 // and gives the number of the remaining ones.
-func TestTrapTextAbbreviatesServiceList(t *testing.T) {
+func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 	const four = "Traffic to Service shop/a, Service shop/b, Service shop/c, Service shop/d "
 	backwards := newShopMesh("a", "b", "c", "d")
 	slices.Reverse(backwards.Workloads)
@@ -340,7 +340,7 @@ func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 // TestTrapsLimitedToFourServices verifies that each kind of policy
 // misconfiguration is reported only for the first four affected services behind
 // a waypoint.
-func TestTrapsLimitedToFourServices(t *testing.T) {
+func TestPitfallsLimitedToFourServices(t *testing.T) {
 	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
 	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+waypointSourceRulesYAML)}
 	for i := 1; i < len(m.Services); i++ {

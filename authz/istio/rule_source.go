@@ -82,9 +82,9 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	case key == "request.auth.principal":
 		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
 	case key == "request.auth.audiences":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedClaimPath("aud"))
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(constantClaimPathFunc("aud"))
 	case key == "request.auth.presenter":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedClaimPath("azp"))
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(constantClaimPathFunc("azp"))
 	case strings.HasPrefix(key, "request.headers"):
 		f.httpOnly, f.buildValueMatcher = true, t.headerPrincipalBuilder(strings.TrimPrefix(key, "request.headers"))
 	case strings.HasPrefix(key, "request.auth.claims"):
@@ -133,7 +133,7 @@ func claimPrincipalBuilder(path func() ([]string, error)) func([]string) (*rbacv
 	}
 }
 
-func fixedClaimPath(names ...string) func() ([]string, error) {
+func constantClaimPathFunc(names ...string) func() ([]string, error) {
 	return func() ([]string, error) { return names, nil }
 }
 

@@ -17,11 +17,11 @@ import (
 // Conditions ("when") are appended to every permission or to every principal,
 // depending on their attribute.
 type ruleTranslator struct {
-	target                *Target
-	policyNamespace       string
-	isAllowPolicy         bool
-	droppedPartReasons    []string // one for each part that istiod drops
-	overlyBroadValueNotes []string // values that match more than intended
+	target                    *Target
+	policyNamespace           string
+	isAllowPolicy             bool
+	droppedValueOrRuleReasons []string // one for each part that istiod drops
+	overlyBroadValueNotes     []string // values that match more than intended
 }
 
 // A ruleField is one attribute of a rule, with the values that it must and must
@@ -132,7 +132,7 @@ func (t *ruleTranslator) translateWhenConditions(
 }
 
 func (t *ruleTranslator) dropRule(reason string) error {
-	t.droppedPartReasons = append(t.droppedPartReasons, reason+": the rule is ignored")
+	t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons, reason+": the rule is ignored")
 	return errRuleDropped
 }
 
@@ -147,11 +147,11 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
 			if t.isAllowPolicy {
-				t.droppedPartReasons = append(t.droppedPartReasons,
+				t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons,
 					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errRuleDropped
 			}
-			t.droppedPartReasons = append(t.droppedPartReasons,
+			t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons,
 				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
@@ -219,7 +219,7 @@ func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if t.isAllowPolicy {
 		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.droppedPartReasons = append(t.droppedPartReasons,
+	t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons,
 		fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }

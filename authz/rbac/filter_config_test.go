@@ -55,7 +55,7 @@ func TestFromHTTP(t *testing.T) {
 
 // TestShadowRules verifies the filter for a CUSTOM policy, which is a shadow
 // set whose result enables ext_authz.
-func TestShadowRules(t *testing.T) {
+func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
 		"shadow_rules": {"action": "DENY", "policies": {"istio-ext-authz-opa-ns[a]-policy[b]-rule[1]": {
 			"permissions": [{"url_path": {"path": {"prefix": "/checked"}}}], "principals": [{"any": true}]}}},
@@ -111,7 +111,7 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	}
 	newer := &httpv3.RBACPerRoute{}
 	newer.ProtoReflect().SetUnknown(unknownFieldBytes)
-	if err := errorIfNoFilter(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
+	if err := errorOnlyIfFilterIsNil(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
 		t.Errorf("an override with a field that is not known: %v", err)
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
@@ -148,9 +148,9 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 	const anyone = `"principals": [{"any": true}]`
 	const header = `{"policies": {"p": {"permissions": [{"not_rule": {"header": {"name": "a"}}}], ` + anyone + `}}}`
 	for name, err := range map[string]error{
-		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errorIfNoFilter(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
-		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errorIfNoFilter(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
-		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorIfNoFilter(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
+		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
+		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
+		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
 	} {
 		if err == nil || err.Error() != name {
 			t.Errorf("%v, want %s", err, name)
@@ -161,7 +161,7 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 	}
 }
 
-func errorIfNoFilter(f *Filter, err error) error {
+func errorOnlyIfFilterIsNil(f *Filter, err error) error {
 	if f != nil {
 		// An error must not be accompanied by a filter that could be used by
 		// mistake.
@@ -218,7 +218,7 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	}
 }
 
-func TestAbsentRules(t *testing.T) {
+func TestAbsentRulesAllowRequests(t *testing.T) {
 	set, err := Compile(nil)
 	if set != nil || err != nil || !set.Decide(&authz.Request{}).Allowed {
 		t.Errorf("nil rules: %v, %v", set, err)
@@ -270,7 +270,7 @@ func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
 	nameless := allowOnPredicateMatcherYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`,
 		`value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := errorIfNoFilter(compileConfigBlock(t, fixtureBlock{"http filter:\n",
+		if err := errorOnlyIfFilterIsNil(compileConfigSection(t, fixtureSection{"http filter:\n",
 			field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
 			t.Errorf("%s: %v", field, err)
 		}

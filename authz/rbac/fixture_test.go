@@ -42,12 +42,12 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
 	var f *Filter
-	for _, b := range splitFixtureBlocks(text) {
+	for _, b := range splitFixtureSections(text) {
 		out.WriteString(b.heading + indentLines(b.body, "  "))
 		switch {
 		case b.isConfig():
 			var err error
-			if f, err = compileConfigBlock(t, b); err != nil {
+			if f, err = compileConfigSection(t, b); err != nil {
 				fmt.Fprintf(&out, "=> error: %v\n", normalizeSpaces(err.Error()))
 				continue
 			}
@@ -64,18 +64,18 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 
 // A fixtureBlock is a line of a fixture together with the indented lines that
 // follow it. A line of prose has no body.
-type fixtureBlock struct{ heading, body string }
+type fixtureSection struct{ heading, body string }
 
-func (b fixtureBlock) isConfig() bool {
+func (b fixtureSection) isConfig() bool {
 	return b.heading == "rules:\n" || b.heading == "http filter:\n" || b.heading == "network filter:\n"
 }
 
 // splitFixtureBlocks splits a fixture into blocks, omitting the "=>" blocks.
-func splitFixtureBlocks(text string) []fixtureBlock {
-	var all []fixtureBlock
+func splitFixtureSections(text string) []fixtureSection {
+	var all []fixtureSection
 	lines := strings.SplitAfter(text, "\n")
 	for i := 0; i < len(lines); {
-		b := fixtureBlock{heading: lines[i]}
+		b := fixtureSection{heading: lines[i]}
 		i++
 		prose := !b.isConfig() && !strings.HasPrefix(b.heading, "request:") && !strings.HasPrefix(b.heading, "=>")
 		for ; !prose && i < len(lines) && strings.HasPrefix(lines[i], "  "); i++ {
@@ -93,7 +93,7 @@ func splitFixtureBlocks(text string) []fixtureBlock {
 var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
 // parseConfigBlock returns the protobuf message in the configuration block b.
-func parseConfigBlock(t testing.TB, b fixtureBlock) proto.Message {
+func parseConfigSection(t testing.TB, b fixtureSection) proto.Message {
 	t.Helper()
 	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,
 		`"@type": type.googleapis.com/$1.`)))
@@ -118,9 +118,9 @@ func parseConfigBlock(t testing.TB, b fixtureBlock) proto.Message {
 	return m
 }
 
-func compileConfigBlock(t testing.TB, b fixtureBlock) (*Filter, error) {
+func compileConfigSection(t testing.TB, b fixtureSection) (*Filter, error) {
 	t.Helper()
-	return compileRBACMessage(parseConfigBlock(t, b))
+	return compileRBACMessage(parseConfigSection(t, b))
 }
 
 func compileRBACMessage(m proto.Message) (*Filter, error) {

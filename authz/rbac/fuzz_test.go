@@ -28,11 +28,11 @@ func FuzzCompile(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		for _, b := range splitFixtureBlocks(string(text)) {
+		for _, b := range splitFixtureSections(string(text)) {
 			if !b.isConfig() {
 				continue
 			}
-			m := parseConfigBlock(f, b)
+			m := parseConfigSection(f, b)
 			wire, err := proto.Marshal(m)
 			if err != nil {
 				f.Fatal(err)

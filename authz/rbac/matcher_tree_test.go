@@ -36,13 +36,13 @@ func ipMatcherYAML(branch string) string {
 		range_matchers: [{ranges: [{address_prefix: 10.0.0.0, prefix_len: 8}], on_match: ` + branch + `}]}}`
 }
 
-func matcherTreeFixtureBlock(matcher string) fixtureBlock {
-	return fixtureBlock{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
+func matcherTreeFixtureSection(matcher string) fixtureSection {
+	return fixtureSection{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
 }
 
 func compileMatcherTreeFilter(t *testing.T, matcher string) (*Filter, error) {
 	t.Helper()
-	return compileConfigBlock(t, matcherTreeFixtureBlock(matcher))
+	return compileConfigSection(t, matcherTreeFixtureSection(matcher))
 }
 
 func TestMatcherDepthLimit(t *testing.T) {

@@ -68,12 +68,12 @@ var conditionallyIgnoredProtoFields = map[string]string{
 func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
-		was, wasErr := comparableTranslation(m)
-		for _, v := range variantsWithOneFieldCleared(m.ProtoReflect()) {
+		was, wasErr := translateForComparison(m)
+		for _, v := range copiesWithOneFieldCleared(m.ProtoReflect()) {
 			for _, value := range v.clearedEnumValues {
 				enums[value] = true
 			}
-			is, err := comparableTranslation(v.message)
+			is, err := translateForComparison(v.message)
 			switch {
 			case wasErr == nil && err == nil && reflect.DeepEqual(was, is):
 				if ignoredRBACProtoFields[v.clearedField] == "" &&
@@ -143,9 +143,9 @@ func fixtureMessages(t *testing.T) []proto.Message {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, b := range splitFixtureBlocks(string(text)) {
+		for _, b := range splitFixtureSections(string(text)) {
 			if b.isConfig() {
-				all = append(all, parseConfigBlock(t, b))
+				all = append(all, parseConfigSection(t, b))
 			}
 		}
 	}
@@ -154,7 +154,7 @@ func fixtureMessages(t *testing.T) []proto.Message {
 
 // comparableTranslation returns the complete translation of m in a comparable
 // form, before package authz compiles it into policy sets.
-func comparableTranslation(m proto.Message) (any, error) {
+func translateForComparison(m proto.Message) (any, error) {
 	f, err := compileRBACMessage(m)
 	if err != nil {
 		return nil, err
@@ -191,14 +191,14 @@ type messageWithClearedField struct {
 
 // variantsWithOneFieldCleared returns one variant of m for every field that is
 // set in it, at any depth.
-func variantsWithOneFieldCleared(m protoreflect.Message) []messageWithClearedField {
+func copiesWithOneFieldCleared(m protoreflect.Message) []messageWithClearedField {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()
 		if err != nil {
 			panic(err)
 		}
 		var all []messageWithClearedField
-		for _, v := range variantsWithOneFieldCleared(inner.ProtoReflect()) {
+		for _, v := range copiesWithOneFieldCleared(inner.ProtoReflect()) {
 			repacked, err := anypb.New(v.message)
 			if err != nil {
 				panic(err)
@@ -230,7 +230,7 @@ func variantsWithOneFieldCleared(m protoreflect.Message) []messageWithClearedFie
 		switch {
 		case field.IsMap() && field.MapValue().Message() != nil:
 			value.Map().Range(func(key protoreflect.MapKey, part protoreflect.Value) bool {
-				for _, v := range variantsWithOneFieldCleared(part.Message()) {
+				for _, v := range copiesWithOneFieldCleared(part.Message()) {
 					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
 						of.Mutable(field).Map().Set(key, part)
 					}))
@@ -240,14 +240,14 @@ func variantsWithOneFieldCleared(m protoreflect.Message) []messageWithClearedFie
 		case field.IsMap() || field.Message() == nil:
 		case field.IsList():
 			for i := range value.List().Len() {
-				for _, v := range variantsWithOneFieldCleared(value.List().Get(i).Message()) {
+				for _, v := range copiesWithOneFieldCleared(value.List().Get(i).Message()) {
 					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
 						of.Mutable(field).List().Set(i, part)
 					}))
 				}
 			}
 		default:
-			for _, v := range variantsWithOneFieldCleared(value.Message()) {
+			for _, v := range copiesWithOneFieldCleared(value.Message()) {
 				all = append(all,
 					with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Set(field, part) }))
 			}

@@ -47,7 +47,7 @@ func TestPortRangeValidation(t *testing.T) {
 // TestTranslationWithoutValidation verifies that the translation itself rejects
 // malformed RBAC messages that would otherwise allow all requests. It must not
 // rely on protobuf validation having rejected them earlier.
-func TestTranslationWithoutValidation(t *testing.T) {
+func TestTranslationRejectsMalformedRBAC(t *testing.T) {
 	for rules, want := range map[string]string{
 		`{"action": 77}`: "action: unknown value 77",
 		`{"policies": {"p": {"permissions": [{"any": false}]}}}`: `policy "p": permissions[0].any: must be true`,

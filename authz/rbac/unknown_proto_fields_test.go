@@ -25,32 +25,32 @@ func isUnknownFieldError(err error) bool {
 // messages inside extensions. It also verifies that a truncated extension is
 // rejected.
 func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
-	rules := func(permission, principal string) fixtureBlock {
-		return fixtureBlock{
+	rules := func(permission, principal string) fixtureSection {
+		return fixtureSection{
 			"rules:\n", `policies: {p: {permissions: [{` + permission + `}], principals: [{` + principal + `}]}}`,
 		}
 	}
 	const anything, inputMatchers = `any: true`, `"@type": envoy.extensions.matching.input_matchers.`
-	for _, b := range []fixtureBlock{
+	for _, b := range []fixtureSection{
 		rules(`destination_ip: {address_prefix: 10.0.0.1}`, anything),
 		rules(`header: {name: x, range_match: {start: 1, end: 2}}`, anything),
 		rules(anything, `remote_ip: {address_prefix: 10.0.0.1}`),
 		{"network filter:\n", `rules: {}`},
 		{"rules:\n", `audit_logging_options: {logger_configs: [{audit_logger: {name: l,
           typed_config: {"@type": envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog}}}]}`},
-		matcherTreeFixtureBlock(matcherTreeYAML(headerMatchInputYAML, ipMatcherYAML(allowActionYAML))),
-		matcherTreeFixtureBlock(matcherTreeYAML(networkInputTypePrefixYAML+`FilterStateInput, key: k`,
+		matcherTreeFixtureSection(matcherTreeYAML(headerMatchInputYAML, ipMatcherYAML(allowActionYAML))),
+		matcherTreeFixtureSection(matcherTreeYAML(networkInputTypePrefixYAML+`FilterStateInput, key: k`,
 			`custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
 			domain_matchers: [{domains: [a], on_match: `+allowActionYAML+`}]}}`)),
-		matcherTreeFixtureBlock(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+`SourceIPInput`,
+		matcherTreeFixtureSection(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+`SourceIPInput`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
-		matcherTreeFixtureBlock(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+
+		matcherTreeFixtureSection(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+
 			`DynamicMetadataInput, filter: f, path: [{key: k}]`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`metadata.v3.Metadata, value: {bool_match: true}}}`)),
 	} {
-		config := parseConfigBlock(t, b)
+		config := parseConfigSection(t, b)
 		if _, err := compileRBACMessage(config); err != nil {
 			t.Fatalf("%s: %v", b.body, err)
 		}
@@ -81,7 +81,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 
 // TestUnknownFieldInOneOfManyPolicies verifies that an unknown field in one of
 // many policies is found regardless of map iteration order.
-func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
+func TestUnknownFieldFoundAmongManyPolicies(t *testing.T) {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 100 {
 		rules.Policies[fmt.Sprint("p", i)] = parseJSON(t, &rbacv3.Policy{},
@@ -96,7 +96,7 @@ func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
 // TestUnknownFieldsInUnsupportedMessages verifies that the search for unknown
 // fields continues past a map of scalars, and into the extension of a string
 // matcher.
-func TestUnknownFieldsInUnsupportedMessages(t *testing.T) {
+func TestUnknownFieldsFoundInUnsupportedMessages(t *testing.T) {
 	cel := parseJSON(t, &rbacv3.Policy{},
 		`{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)
 	cel.GetCheckedCondition().GetSourceInfo().GetMacroCalls()[1].ProtoReflect().SetUnknown(unknownFieldBytes)

@@ -337,7 +337,7 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 
 // TestLinkBeforeTargetIsRejected verifies that writeTar returns an error if a
 // hard link would precede its target in the tar archive.
-func TestLinkBeforeTargetIsRejected(t *testing.T) {
+func TestHardLinkBeforeTargetIsRejected(t *testing.T) {
 	err := writeTar(io.Discard, []tarEntry{{path: "a", linkTarget: "b"}, {path: "b"}}, time.Unix(0, 0))
 	if err == nil {
 		t.Error("accepted")

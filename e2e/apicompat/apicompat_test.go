@@ -21,7 +21,7 @@ const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
 // TestStableAPI compares the stable packages with those of each release. A
 // release has a file in testdata that is named after its commit and lists the
 // incompatible changes that can no longer be undone.
-func TestStableAPI(t *testing.T) {
+func TestStableAPIIsBackwardCompatible(t *testing.T) {
 	releases, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(releases) == 0 {
 		t.Fatalf("no releases in testdata: %v", err)

@@ -22,7 +22,7 @@ type fieldCoverageRow struct {
 // every field of the Istio and Gateway APIs. It also fails for a row that names
 // no existing field, and for a row that cites a test which does not set the
 // field.
-func TestEveryFieldIsClassified(t *testing.T) {
+func TestCoverageTableListsEveryAPIField(t *testing.T) {
 	a, kinds := loadAPI()
 	table := readFieldCoverageTable(t)
 	seen := map[string]bool{}

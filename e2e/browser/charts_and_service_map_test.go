@@ -33,7 +33,7 @@ func click(ctx context.Context, t *testing.T, selector string) {
 
 // hasSVGPathExpr returns an expression that is true if the SVG path at selector
 // is not empty.
-func hasSVGPathExpr(selector string) string {
+func svgPathIsDrawnScript(selector string) string {
 	return fmt.Sprintf(`document.querySelector(%q)?.getAttribute("d")`, selector)
 }
 
@@ -79,7 +79,7 @@ func sendRequestsUntilTestEnds(t *testing.T, d demoURLs, services ...string) {
 // TestChartsAndMap verifies the traffic charts and the service map of the admin
 // UI. It uses a real waypoint with three Services: one works, one denies every
 // request, and one starts to fail after a configuration push.
-func TestChartsAndMap(t *testing.T) {
+func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	manifests, err := os.ReadFile("testdata/shop.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -97,13 +97,13 @@ func TestChartsAndMap(t *testing.T) {
 	const orders = "orders.shop.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
 	waitUntil(ctx, t,
-		hasSVGPathExpr(".chart svg.rate .line")+" && "+hasSVGPathExpr(".chart svg.p99 .line")+" && "+
-			hasSVGPathExpr(".sparkline.rate .line"))
+		svgPathIsDrawnScript(".chart svg.rate .line")+" && "+svgPathIsDrawnScript(".chart svg.p99 .line")+" && "+
+			svgPathIsDrawnScript(".sparkline.rate .line"))
 	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
 	waitForText(ctx, t, "#services tr.open", "has not changed")
 
 	write(strings.Replace(string(manifests), "replicas: 2", "replicas: 0", 1))
-	waitUntil(ctx, t, hasSVGPathExpr(".chart svg.errors .change"))
+	waitUntil(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
 	waitForText(ctx, t, `#services tr[data-key^="orders."]`, "failing")
 	waitUntil(ctx, t, `document.querySelector(".sparkline.errors[aria-label$='100%']")`)
 	for _, result := range []string{"allowed", "denied", "failing"} {
@@ -181,7 +181,7 @@ func largeMeshResponses(t *testing.T) map[string]string {
 	return responses
 }
 
-func TestChartsAndMapWithManyServices(t *testing.T) {
+func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
 	address := stubAdminResponses(t, startDemo(t), largeMeshResponses(t))
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(address))
@@ -189,7 +189,7 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 	waitForText(ctx, t, "#map-services", "api-1050") // the failing one is not left out
 	waitUntil(ctx, t,
 		`document.querySelectorAll("#map .node").length <= 24 && document.querySelectorAll("#services tr").length == 50`)
-	waitUntil(ctx, t, hasSVGPathExpr(".sparkline.rate .line"))
+	waitUntil(ctx, t, svgPathIsDrawnScript(".sparkline.rate .line"))
 	checkPageLayouts(ctx, t, "many")
 
 	// A Service far down the list can be opened by its URL, and the map
@@ -197,7 +197,7 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 	const host = "api-1050.team0.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate("about:blank"),
 		chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
-	waitUntil(ctx, t, hasSVGPathExpr(".chart svg.errors .change"))
+	waitUntil(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
 	waitUntil(ctx, t,
 		`document.querySelectorAll("#map-edges g.failing").length == 3 && document.querySelectorAll("#map .node").length == 4`)
 	checkPageLayouts(ctx, t, "many-selected")
@@ -216,7 +216,7 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 // TestRatesAfterRestart verifies that the admin UI computes correct request
 // rates after the proxy restarts. It must not take the difference between the
 // counters of the new process and those of the previous one.
-func TestRatesAfterRestart(t *testing.T) {
+func TestRequestRatesAreCorrectAfterRestart(t *testing.T) {
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(startDemo(t).adminURL))
 	evaluateScript[bool](ctx, t, `import("./model.js").then(model => {

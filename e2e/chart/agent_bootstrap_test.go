@@ -164,7 +164,7 @@ func checkProxyConfig(t *testing.T, d *appsv1.Deployment) {
 
 // TestValuesReachAgent verifies that the chart's mesh, drain and logging values
 // appear in the agent's configuration.
-func TestValuesReachAgent(t *testing.T) {
+func TestHelmValuesAppearInAgentConfig(t *testing.T) {
 	_, objects := mustRender(t, `
 istio: {revision: canary, namespace: mesh, trustDomain: example.org, meshID: m, clusterName: east, network: n1, caAddress: "ca.example:443"}
 waypoints:

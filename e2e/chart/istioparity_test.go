@@ -149,7 +149,7 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 // decides whether istiod creates a Deployment for a Gateway. The chart's
 // Gateways rely on that logic to stop istiod from doing so, and may need to
 // change with it.
-func TestIstiodIsManagedRuleUnchanged(t *testing.T) {
+func TestIstiodGatewayDeploymentLogicUnchanged(t *testing.T) {
 	raw, err := os.ReadFile(filepath.Join(istioSourceDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
 	if err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func (f spanCounts) sub(earlier spanCounts) spanCounts {
 
 // TestCollectorFaults verifies that requests are served however a collector
 // misbehaves, and that the waypoint's metrics account for every span.
-func TestCollectorFaults(t *testing.T) {
+func TestRequestsSurviveCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}
 	images, telemetry := map[string]fake.Image{

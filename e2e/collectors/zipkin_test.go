@@ -31,7 +31,7 @@ type zipkinAPISpan struct {
 // reaches over HBONE, shows the spans of an instrumented client, the waypoint
 // and an instrumented backend as one trace. It queries by trace ID, by service
 // and by tag, and checks the dependency links between the three.
-func TestZipkinServer(t *testing.T) {
+func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 	t.Parallel()
 	server, err := zipkin.Start(t.Context())
 	testutil.NoError(t, err)

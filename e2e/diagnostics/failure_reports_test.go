@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 // testdata. It verifies that the client's status, the log, the /top admin
 // endpoint and the metrics report the same cause and the same troubleshooting
 // hint.
-func TestFailureReportsAgree(t *testing.T) {
+func TestFailureCauseIsReportedConsistently(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)
 	if len(files) == 0 {
@@ -178,7 +178,7 @@ func (w *meshWithDiagnostics) httpGet(addr, path string) []byte {
 func startAdmin(t *testing.T, s *waypoint.Server) *admin.Server {
 	t.Helper()
 	const any = "127.0.0.1:0"
-	a := admin.New(admin.Sources{Proxy: s, Version: "0.0.0", LogLevel: new(slog.LevelVar)},
+	a := admin.New(admin.DataSources{Proxy: s, Version: "0.0.0", LogLevel: new(slog.LevelVar)},
 		admin.Options{
 			AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any,
 			Logger: slog.New(slog.DiscardHandler),

@@ -26,7 +26,7 @@ const (
 
 // TestConfigAcceptance compares which configurations Envoy and authz accept. It
 // verifies that authz rejects everything that Envoy rejects.
-func TestConfigAcceptance(t *testing.T) {
+func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 	header := func(match string) string { return `{"header": {"name": "x-a", ` + match + `}}` }
 	regex := func(expr string) string { return header(`"string_match": {"safe_regex": {"regex": "` + expr + `"}}`) }
 	template := func(text string) string {

@@ -10,15 +10,15 @@ import (
 )
 
 var (
-	pairsFlag = flag.Int("pairs", 20_000, "how many pairs to compare")
-	seedFlag  = flag.Uint64("seed", 1, "what the pairs are made from")
+	comparisonCountFlag = flag.Int("pairs", 20_000, "how many pairs to compare")
+	seedFlag            = flag.Uint64("seed", 1, "what the pairs are made from")
 )
 
 func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Hour)
 	defer cancel()
 	e := sharedEnvoy(t)
-	r, err := CompareHTTP(ctx, e, *seedFlag, *pairsFlag)
+	r, err := CompareHTTP(ctx, e, *seedFlag, *comparisonCountFlag)
 	if err != nil {
 		t.Errorf("%v\n%s", err, e.Log())
 	}
@@ -44,7 +44,7 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
-	r, err := CompareTCP(ctx, *seedFlag, *pairsFlag/20)
+	r, err := CompareTCP(ctx, *seedFlag, *comparisonCountFlag/20)
 	if err != nil {
 		t.Error(err)
 	}

@@ -18,7 +18,7 @@ import (
 
 // TestDeliberateDifferences verifies, for every deliberate difference, both
 // Envoy's decision and the different decision of authz.
-func TestDeliberateDifferences(t *testing.T) {
+func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 	twice := func(name, first, second string) []pair.HeaderLine {
 		return []pair.HeaderLine{{Name: name, Value: first}, {Name: name, Value: second}}
 	}

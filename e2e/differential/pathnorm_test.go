@@ -23,7 +23,7 @@ var normalizationModes = map[string]string{
 
 // TestPathNormalization verifies that authz/pathnorm produces the same path
 // that Envoy's filters see, in each of Istio's normalization modes.
-func TestPathNormalization(t *testing.T) {
+func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 	ctx := context.Background()
 	e := sharedEnvoy(t)
 	nothing := &pair.PolicySet{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}

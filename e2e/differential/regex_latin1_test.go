@@ -15,7 +15,7 @@ import (
 // TestRegexInLatin1 verifies that authz agrees with Envoy where Go's regexp and
 // Envoy's RE2 would differ: on non-ASCII characters and their case folding with
 // (?i).
-func TestRegexInLatin1(t *testing.T) {
+func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 	exprs := []string{
 		`(?i)\xe9`, `(?i)é`, `(?i)日`, `(?i)[\xe9]`, `(?i)[^\xe9]`, `(?i)[\xe0-\xfe]`, `(?i)[\xc0-\xd6]`,
 		`(?i)(\xe9|a)+`, `(?i)a|\xe9?`, `\xe9|\xc9`,

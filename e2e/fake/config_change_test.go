@@ -196,7 +196,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 // TestIstiodRestart verifies that the waypoint stays ready and keeps its
 // configuration while istiod is down, and that it receives the missed changes
 // when istiod returns.
-func TestIstiodRestart(t *testing.T) {
+func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: allowPathPolicy("/a")})
 	c := m.newKeepAliveClient("sleep", "10.96.0.10:80", false)

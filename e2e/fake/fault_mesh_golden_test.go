@@ -25,12 +25,12 @@ var update = flag.Bool("update", false, "rewrite ../faults/testdata/mesh.json")
 // the configuration that a real istiod generates from mesh.yaml in that
 // directory. Those tests read the saved file so that their test binary does not
 // need istiod, which takes minutes to link.
-func TestMeshOfFaults(t *testing.T) {
+func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 	// Run in a separate process, because istiod permanently caches the first
 	// file logger of its process, which may belong to another test.
 	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
 	if os.Getenv(childEnvVar) == "" {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMeshOfFaults$",
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFaultTestXDSConfigIsUpToDate$",
 			fmt.Sprint("-update=", *update)) // re-executes this test binary
 		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {

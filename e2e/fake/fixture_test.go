@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	if isTestingRealEnvoy() {
-		if err := addLocalRoutes(); err != nil {
+		if err := routeMeshIPsToLocalhost(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

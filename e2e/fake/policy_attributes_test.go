@@ -23,7 +23,7 @@ type policyAttribute struct {
 	// forwardedRemoteAddrKind specifies which address matchingValue covers when
 	// a gateway forwards a client's request: "peer" for the pod's address, or
 	// "client" for the address in x-forwarded-for.
-	forwardedRemoteAddrKind string
+	addrMatchedBehindGateway string
 }
 
 const (
@@ -41,10 +41,10 @@ var policyAttributes = []policyAttribute{
 	{name: "namespaces", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{name: "serviceAccounts", matchingValue: "[default/sleep]", nonMatchingValue: "[default/curl]"},
 	{name: "ipBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, forwardedRemoteAddrKind: "peer"},
+	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addrMatchedBehindGateway: "peer"},
 	{
 		name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		forwardedRemoteAddrKind: "client",
+		addrMatchedBehindGateway: "client",
 	},
 	{name: "hosts", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", httpOnly: true},
 	{name: "ports", matchingValue: servicePorts, nonMatchingValue: `["70"]`},
@@ -60,10 +60,10 @@ var policyAttributes = []policyAttribute{
 		nonMatchingValue: "[OTHER.example]", httpOnly: true,
 	},
 	{name: "source.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, forwardedRemoteAddrKind: "peer"},
+	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addrMatchedBehindGateway: "peer"},
 	{
 		name: "remote.ip", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		forwardedRemoteAddrKind: "client",
+		addrMatchedBehindGateway: "client",
 	},
 	{name: "source.namespace", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{
@@ -134,9 +134,9 @@ func (g *serviceWithPolicy) wantAllowed(kind string) bool {
 		return false
 	}
 	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
-	if behind := kind == "gateway"; g.forwardedRemoteAddrKind == "client" ||
-		behind && g.forwardedRemoteAddrKind == "peer" {
-		matches = matches && behind == (g.forwardedRemoteAddrKind == "client")
+	if behind := kind == "gateway"; g.addrMatchedBehindGateway == "client" ||
+		behind && g.addrMatchedBehindGateway == "peer" {
+		matches = matches && behind == (g.addrMatchedBehindGateway == "client")
 		if g.isDenyPolicy && !g.usesNegatedField && g.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses
 		}
@@ -146,7 +146,7 @@ func (g *serviceWithPolicy) wantAllowed(kind string) bool {
 
 // TestAuthorizationAttributes verifies the decision for every policy attribute
 // with every kind of traffic. Each service has one policy on one attribute.
-func TestAuthorizationAttributes(t *testing.T) {
+func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
 	var services []*serviceWithPolicy
 	var manifests []string
 	for _, a := range policyAttributes {

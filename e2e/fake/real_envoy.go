@@ -49,7 +49,7 @@ func (m *Mesh) startEnvoy(dns string) {
 	id, err := m.ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
 	e := &realEnvoy{mesh: m, identity: id, dnsAddr: dns}
-	all, err := e.stockEnvoyResources()
+	all, err := e.resourcesForPlainEnvoy()
 	testutil.NoError(t, err)
 	e.controlPlane, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
 	testutil.NoError(t, err)
@@ -108,7 +108,7 @@ func (m *Mesh) syncEnvoy() {
 // syncResources sends gowaypoint's current resources to Envoy and waits until
 // Envoy has acknowledged them.
 func (e *realEnvoy) syncResources() {
-	all, err := e.stockEnvoyResources()
+	all, err := e.resourcesForPlainEnvoy()
 	testutil.NoError(e.mesh.T, err)
 	testutil.NoError(e.mesh.T, e.controlPlane.ReplaceResources(all))
 	e.waitForACKs()
@@ -131,7 +131,7 @@ func (e *realEnvoy) waitForACKs() {
 
 // stockEnvoyResources returns gowaypoint's xDS resources in a form that a stock
 // Envoy accepts.
-func (e *realEnvoy) stockEnvoyResources() ([]*discoveryv3.Resource, error) {
+func (e *realEnvoy) resourcesForPlainEnvoy() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
 	var err error
 	for url, list := range map[string]*[]map[string]any{
@@ -147,7 +147,7 @@ func (e *realEnvoy) stockEnvoyResources() ([]*discoveryv3.Resource, error) {
 			delete(l, "additional_addresses")
 		}
 	}
-	r.AdaptToStockEnvoy()
+	r.AdaptToPlainEnvoy()
 	names := map[string]bool{}
 	r.ForEachJSONObject(func(o map[string]any) {
 		delete(o, "typed_dns_resolver_config") // use the bootstrap's test resolver
@@ -273,7 +273,7 @@ const envoyRunEnvVar = "GOWAYPOINT_FIXTURES_ON_ENVOY"
 
 // addLocalRoutes makes all of 10.0.0.0/8 local in the network namespace of this
 // process.
-func addLocalRoutes() error {
+func routeMeshIPsToLocalhost() error {
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"route", "add", "local", "10.0.0.0/8", "dev", "lo"}} {
 		if out, err := exec.Command("ip",
 			args...).CombinedOutput(); err != nil { // short-lived, with fixed arguments

@@ -136,7 +136,7 @@ status: {podIP: 10.244.0.51}
 // TestLargeBodies verifies that 20 MB, five times the largest flow-control
 // window, arrives intact in both directions over HTTP/1.1, HTTP/2 and plain
 // TCP.
-func TestLargeBodies(t *testing.T) {
+func TestLargeBodiesArriveIntact(t *testing.T) {
 	t.Parallel()
 	const size = 20 << 20
 	sum := sha256.New()
@@ -199,7 +199,7 @@ func (p *patternReader) Read(b []byte) (int, error) {
 // TestConsistentHash verifies that requests with the same value of a
 // DestinationRule's hash header always reach the same pod, and that both pods
 // are used.
-func TestConsistentHash(t *testing.T) {
+func TestConsistentHashPicksSamePod(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: `
 apiVersion: networking.istio.io/v1
@@ -237,7 +237,7 @@ spec:
 
 // TestWebSockets verifies that one HBONE connection carries many concurrent
 // WebSockets, and that each receives the echo of its own messages.
-func TestWebSockets(t *testing.T) {
+func TestConcurrentWebSocketsShareConnection(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
 	p := m.ClientPod("sleep")

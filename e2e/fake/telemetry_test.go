@@ -60,7 +60,7 @@ func sendWithRequestID(t *testing.T, c *http.Client, method, url, id string) {
 
 // TestAccessLog verifies the fields of the default access log format for an
 // allowed request, a denied request and a denied TCP connection.
-func TestAccessLog(t *testing.T) {
+func TestDefaultAccessLogFields(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
 	c := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false)
@@ -153,7 +153,7 @@ func (m *Mesh) metricSamples(name string) []map[string]string {
 // TestMetrics verifies the labels of istio_requests_total for an allowed and a
 // denied request, and the labels of the TCP metrics. Dashboards and Kiali
 // depend on them.
-func TestMetrics(t *testing.T) {
+func TestStandardMetricLabels(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
 	Eventually(t, "peers are known", func() error {
@@ -242,7 +242,7 @@ func TestMetrics(t *testing.T) {
 // TestMetricsOverrides verifies that a Telemetry resource can add constant and
 // computed labels, remove a label and disable a metric, and that it affects
 // only its target service.
-func TestMetricsOverrides(t *testing.T) {
+func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: `
 apiVersion: telemetry.istio.io/v1

@@ -14,7 +14,7 @@ import (
 )
 
 func init() {
-	faultyPeers["client"] = faultyPeer{scenariosByStage: map[string]faultScenario{
+	faultyPeers["client"] = faultyPeer{scenariosByFaultPhase: map[string]faultScenario{
 		"TLS handshake": clientConnScenario(faultOnConnect),
 		"connection":    clientConnScenario(faultOnNextData),
 		"request headers": partialRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n",
@@ -42,7 +42,7 @@ func clientConnScenario(timing faultTiming) faultScenario {
 		testutil.NoError(t, r.startFault(fault, timing))
 		o := sendRequest(clients, "neighbour", "/", 4*clientTimeout)
 		testutil.NoError(t, r.endFault())
-		clients.RetireConns()
+		clients.StopReusingConns()
 		testutil.NoError(t, waitForService(clients, "neighbour"))
 		return o
 	}

@@ -17,17 +17,17 @@ import (
 
 func init() {
 	maps.Copy(faultyPeers, map[string]faultyPeer{
-		"istiod": {scenariosByStage: map[string]faultScenario{
+		"istiod": {scenariosByFaultPhase: map[string]faultScenario{
 			"configuration": runConfigPushScenario,
 			"first configuration": startupFaultScenario(meshOptions{},
 				func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
 		}},
-		"CA": {meshOptions: shortLivedCertOptions, scenariosByStage: map[string]faultScenario{
+		"CA": {meshOptions: shortLivedCertOptions, scenariosByFaultPhase: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
 			"first certificate": startupFaultScenario(shortLivedCertOptions,
 				func(s *faultTestMesh) *faultRelay { return s.caRelay }),
 		}},
-		"JWKS": {scenariosByStage: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
+		"JWKS": {scenariosByFaultPhase: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
 	})
 }
 

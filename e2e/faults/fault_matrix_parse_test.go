@@ -16,13 +16,13 @@ import (
 // waypoint, the stage at which a fault occurs and the kind of fault, together
 // with the result that a client must see and how soon.
 type faultCase struct {
-	faultyPeerName, scenarioStage, faultKind string
-	wantClientResult                         string // the result that the client must see
-	minElapsed, maxElapsed                   time.Duration
+	faultyPeerName, phaseAtFault, faultKind string
+	wantClientResult                        string // the result that the client must see
+	minElapsed, maxElapsed                  time.Duration
 }
 
 func (c faultCase) String() string {
-	return c.faultyPeerName + ", " + c.scenarioStage + ", " + c.faultKind
+	return c.faultyPeerName + ", " + c.phaseAtFault + ", " + c.faultKind
 }
 
 // maxDelayCountedAsImmediate is the longest delay that counts as immediate. It
@@ -49,22 +49,22 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 				rowCounts[row[0]+": "+row[1]+": "+f]++
 			}
 		case len(row) == 5:
-			c := faultCase{faultyPeerName: row[0], scenarioStage: row[1], faultKind: row[2], wantClientResult: row[3]}
+			c := faultCase{faultyPeerName: row[0], phaseAtFault: row[1], faultKind: row[2], wantClientResult: row[3]}
 			c.minElapsed, c.maxElapsed, err = parseElapsedRange(row[4])
 			if err != nil {
 				t.Errorf("cells.md: %s: %v", c, err)
 			}
-			if faultyPeers[c.faultyPeerName].scenariosByStage[c.scenarioStage] == nil {
+			if faultyPeers[c.faultyPeerName].scenariosByFaultPhase[c.phaseAtFault] == nil {
 				t.Errorf("cells.md: %s: nobody tries that", c)
 			}
 			cells = append(cells, c)
-			rowCounts[c.faultyPeerName+": "+c.scenarioStage+": "+c.faultKind]++
+			rowCounts[c.faultyPeerName+": "+c.phaseAtFault+": "+c.faultKind]++
 		default:
 			t.Errorf("cells.md: %d columns in %s", len(row), line)
 		}
 	}
 	for partyName, all := range faultyPeers {
-		for place := range all.scenariosByStage {
+		for place := range all.scenariosByFaultPhase {
 			for _, fault := range allFaults {
 				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
 					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",

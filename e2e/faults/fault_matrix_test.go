@@ -31,13 +31,13 @@ func TestFaultMatrix(t *testing.T) {
 				stop(t)
 				s.checkNoLeaks(t, before)
 			})
-			for place, f := range p.scenariosByStage {
+			for place, f := range p.scenariosByFaultPhase {
 				t.Run(place, func(t *testing.T) {
 					if !p.runScenariosSequentially {
 						t.Parallel()
 					}
 					for _, c := range cells {
-						if c.faultyPeerName == partyName && c.scenarioStage == place {
+						if c.faultyPeerName == partyName && c.phaseAtFault == place {
 							t.Run(c.faultKind, func(t *testing.T) { c.run(t, s, f) })
 						}
 					}

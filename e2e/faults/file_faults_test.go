@@ -14,8 +14,8 @@ import (
 )
 
 func init() {
-	faultyPeers["log"] = faultyPeer{scenariosByStage: map[string]faultScenario{"standard output": runStdoutScenario}}
-	faultyPeers["disk"] = faultyPeer{runScenariosSequentially: true, scenariosByStage: map[string]faultScenario{
+	faultyPeers["log"] = faultyPeer{scenariosByFaultPhase: map[string]faultScenario{"standard output": runStdoutScenario}}
+	faultyPeers["disk"] = faultyPeer{runScenariosSequentially: true, scenariosByFaultPhase: map[string]faultScenario{
 		"log file":                runLogFileScenario,
 		"file of the certificate": runCertFileScenario,
 	}}

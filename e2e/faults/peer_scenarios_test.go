@@ -19,7 +19,7 @@ type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutc
 // scenario for each stage at which a fault can occur.
 type faultyPeer struct {
 	meshOptions
-	scenariosByStage map[string]faultScenario
+	scenariosByFaultPhase map[string]faultScenario
 	// runScenariosSequentially is true if the scenarios cannot run in parallel,
 	// because a fault in one would disturb the others.
 	runScenariosSequentially bool
@@ -29,28 +29,28 @@ type faultyPeer struct {
 // endpoint, to the test scenarios that inject faults into it.
 var faultyPeers = map[string]faultyPeer{
 	"endpoint": {meshOptions: meshOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
-		scenariosByStage: map[string]faultScenario{
+		scenariosByFaultPhase: map[string]faultScenario{
 			"connection":    podFaultScenario("pod", "pod", "/", faultOnConnect),
 			"response":      runResponseScenario,
 			"response body": podFaultScenario("long", "long", "/long", faultMidBody),
 			"TCP session":   runTCPSessionScenario,
 		}},
 	"endpoint outside of the mesh": {meshOptions: meshOptions{pods: []string{"bare", "asked-bare", "long-bare"}},
-		scenariosByStage: map[string]faultScenario{
+		scenariosByFaultPhase: map[string]faultScenario{
 			"connection":    podFaultScenario("bare", "bare", "/", faultOnConnect),
 			"response":      podFaultScenario("asked-bare", "asked-bare", "/", faultOnNextData),
 			"response body": podFaultScenario("long-bare", "long-bare", "/long", faultMidBody),
 		}},
 	"authorization service": {
 		meshOptions: meshOptions{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}},
-		scenariosByStage: map[string]faultScenario{
+		scenariosByFaultPhase: map[string]faultScenario{
 			"check over gRPC": podFaultScenario("authz-grpc", "asks-grpc", "/", faultOnNextData),
 			"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", faultOnNextData),
 		},
 	},
 	"collector": {meshOptions: meshOptions{
 		pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"},
-	}, scenariosByStage: map[string]faultScenario{
+	}, scenariosByFaultPhase: map[string]faultScenario{
 		"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
 		"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
 		"access logs":      collectorScenario("log-service", "logged"),

@@ -44,12 +44,12 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	withEnvoy := *proxyName == "envoy"
 	if os.Geteuid() == 0 { // otherwise the lab reports that it needs root
-		if err := images.Download(context.Background(), withEnvoy); err != nil {
+		if err := images.DownloadDependencies(context.Background(), withEnvoy); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 	}
-	os.Exit(lab.Main(m, images.Programs(withEnvoy)...))
+	os.Exit(lab.Main(m, images.RequiredPrograms(withEnvoy)...))
 }
 
 // waypointName is the name that Istio gives the waypoint when it runs the
@@ -84,7 +84,7 @@ func TestConformance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests, outcomes := selectAndRecordTests()
+	tests, outcomes := testsWithOutcomeRecording()
 	s.Setup(t, tests)
 	installWaypoint(ctx, t, l, image)
 	if err := s.Run(t, tests); err != nil {
@@ -117,7 +117,7 @@ func TestConformance(t *testing.T) {
 // supported features. It also returns a map in which each test records its
 // outcome when it runs. The map is needed because the suite's report omits
 // tests that need a feature of another conformance profile.
-func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]string) {
+func testsWithOutcomeRecording() (tests []suite.ConformanceTest, outcomes map[string]string) {
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
 		if !sets.New(supportedFeatures()...).HasAll(test.Features...) ||

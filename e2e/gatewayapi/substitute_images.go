@@ -20,11 +20,11 @@ var suiteImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-ap
 // manifests of the Gateway API conformance suite. The map is keyed by the full
 // image reference.
 func substituteImages(ctx context.Context) (map[string]runner.Image, error) {
-	advanced, err := images.Echo(ctx)
+	advanced, err := images.IstioEchoServer(ctx)
 	if err != nil {
 		return nil, err
 	}
-	basic, err := images.EchoBasic()
+	basic, err := images.GatewayAPIEchoServer()
 	if err != nil {
 		return nil, err
 	}

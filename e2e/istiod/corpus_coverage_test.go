@@ -14,7 +14,7 @@ import (
 // use every field and enum value of AuthorizationPolicy and
 // RequestAuthentication. Only objects that istiod accepts are considered. A
 // field added by a later API version fails this test until a sample uses it.
-func TestCorpusCoversFields(t *testing.T) {
+func TestSamplePoliciesUseEveryField(t *testing.T) {
 	set := map[string]bool{}
 	for _, e := range loadPolicyCorpus(t) {
 		if e.Spec != nil && !isRejectedByAllReleases(e) {
@@ -110,7 +110,7 @@ func wildcardKind(v string) string {
 
 // restrictedWildcardKinds maps the fields and condition keys that do not
 // support every kind of wildcard to the kinds that istiod accepts for them.
-var restrictedWildcardKinds = map[string][]string{
+var allowedWildcardKindsByField = map[string][]string{
 	"ports": {"exact"}, "ip_blocks": {"exact"}, "remote_ip_blocks": {"exact"}, "service_accounts": {"exact"},
 	"trust_domains": {"exact", "prefix", "suffix", "any"}, "source.trustDomain": {"exact", "prefix", "suffix", "any"},
 	"source.ip": {"exact"}, "remote.ip": {"exact"}, "destination.ip": {"exact"}, "destination.port": {"exact"},
@@ -129,7 +129,7 @@ var conditionKeys = []string{
 // TestCorpusCoversWildcards verifies that the corpus uses every field and
 // condition key with each kind of wildcard that it supports and with multiple
 // values, in both the positive and the negated form.
-func TestCorpusCoversWildcards(t *testing.T) {
+func TestSamplePoliciesUseEveryWildcardKind(t *testing.T) {
 	seen := map[string]bool{}
 	values := func(name string, list []string) {
 		for _, v := range list {
@@ -189,7 +189,7 @@ func TestCorpusCoversWildcards(t *testing.T) {
 	}
 	for _, name := range names {
 		want := wildcardKinds
-		if fewer, ok := restrictedWildcardKinds[strings.TrimPrefix(name, "not_")]; ok {
+		if fewer, ok := allowedWildcardKindsByField[strings.TrimPrefix(name, "not_")]; ok {
 			want = fewer
 		}
 		for _, w := range append(slices.Clone(want), "several") {

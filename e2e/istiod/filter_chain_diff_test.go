@@ -31,7 +31,7 @@ func rbacFilter(t *testing.T, name, key string, port uint32) builder.Filter {
 
 // TestDiffChains verifies that diffFilterChains reports nothing for equal
 // chains and detects every kind of difference.
-func TestDiffChains(t *testing.T) {
+func TestDiffFilterChains(t *testing.T) {
 	a, b := rbacFilter(t, "one", "key", 80), rbacFilter(t, "two", "key", 81)
 	for _, c := range []struct {
 		name         string

@@ -14,17 +14,17 @@ var update = flag.Bool("update", false, "rewrite the generated part of the corpu
 
 // A fieldValueVariant is one way to write the values of a field. Its name
 // becomes part of the generated policy's name.
-type fieldValueVariant struct {
+type namedFieldValues struct {
 	name   string
 	values []string
 }
 
 // singleValueVariants returns one field value variant for each name and value
 // in pairs, which holds alternating names and values.
-func singleValueVariants(pairs ...string) []fieldValueVariant {
-	var out []fieldValueVariant
+func namedSingleValues(pairs ...string) []namedFieldValues {
+	var out []namedFieldValues
 	for i := 0; i < len(pairs); i += 2 {
-		out = append(out, fieldValueVariant{pairs[i], []string{pairs[i+1]}})
+		out = append(out, namedFieldValues{pairs[i], []string{pairs[i+1]}})
 	}
 	return out
 }
@@ -32,9 +32,9 @@ func singleValueVariants(pairs ...string) []fieldValueVariant {
 // stringValueVariants returns test values for a policy field that istiod treats
 // as a string with an optional wildcard at either end. The values are derived
 // from the two sample strings that are passed in.
-func stringValueVariants(word, other string) []fieldValueVariant {
+func stringFieldTestValues(word, other string) []namedFieldValues {
 	mid := len(word) / 2
-	return append(singleValueVariants(
+	return append(namedSingleValues(
 		"exact", word,
 		"prefix", word[:mid]+"*",
 		"suffix", "*"+word[mid:],
@@ -47,13 +47,13 @@ func stringValueVariants(word, other string) []fieldValueVariant {
 		"suffix-regex-characters", "*"+word+".+(a|b)[c]$",
 		"prefix-regex-characters", word+".+(a|b)[c]*",
 	),
-		fieldValueVariant{"several", []string{word, other}},
-		fieldValueVariant{"several-kinds", []string{word[:mid] + "*", "*" + other[mid:], other, "*"}},
-		fieldValueVariant{"repeated", []string{word, word}},
+		namedFieldValues{"several", []string{word, other}},
+		namedFieldValues{"several-kinds", []string{word[:mid] + "*", "*" + other[mid:], other, "*"}},
+		namedFieldValues{"repeated", []string{word, word}},
 	)
 }
 
-var addressValueVariants = append(singleValueVariants(
+var addressTestValues = append(namedSingleValues(
 	"v4", "10.1.2.3",
 	"v4-range", "10.0.0.0/8",
 	"v4-range-host-bits", "10.1.2.3/8",
@@ -67,17 +67,17 @@ var addressValueVariants = append(singleValueVariants(
 	"v6-long-spelling", "2001:0DB8:0:0:0:0:0:0001",
 	"v4-in-v6", "::ffff:10.1.2.3",
 ),
-	fieldValueVariant{"several", []string{"10.0.0.0/8", "192.168.1.1", "2001:db8::/32"}},
-	fieldValueVariant{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
+	namedFieldValues{"several", []string{"10.0.0.0/8", "192.168.1.1", "2001:db8::/32"}},
+	namedFieldValues{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
 )
 
-var portValueVariants = append(singleValueVariants("one", "80", "highest", "65535", "zero", "0",
+var portTestValues = append(namedSingleValues("one", "80", "highest", "65535", "zero", "0",
 	"leading-zero", "0080"),
-	fieldValueVariant{"several", []string{"80", "8080", "9090"}},
-	fieldValueVariant{"repeated", []string{"80", "80"}},
+	namedFieldValues{"several", []string{"80", "8080", "9090"}},
+	namedFieldValues{"repeated", []string{"80", "80"}},
 )
 
-var principalValueVariants = append(singleValueVariants(
+var principalTestValues = append(namedSingleValues(
 	"exact", "cluster.local/ns/default/sa/sleep",
 	"prefix", "cluster.local/ns/default/*",
 	"prefix-of-account", "cluster.local/ns/default/sa/sl*",
@@ -105,15 +105,15 @@ var principalValueVariants = append(singleValueVariants(
 	"suffix-regex-characters", "*/sa/c.d+(e|f)[g]$\\d",
 	"empty-parts", "cluster.local//ns//sleep",
 ),
-	fieldValueVariant{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
-	fieldValueVariant{
+	namedFieldValues{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
+	namedFieldValues{
 		"several-kinds", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/*", "*/sa/curl", "*"},
 	},
-	fieldValueVariant{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
-	fieldValueVariant{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
+	namedFieldValues{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
+	namedFieldValues{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
 )
 
-var requestPrincipalVariants = append(singleValueVariants(
+var requestPrincipalTestValues = append(namedSingleValues(
 	"exact", "issuer.example.com/subject",
 	"issuer-is-url", "https://accounts.example.com/subject",
 	"issuer-is-url-with-path", "https://accounts.example.com/realm/subject",
@@ -135,12 +135,12 @@ var requestPrincipalVariants = append(singleValueVariants(
 	"upper-case", "Issuer.Example.COM/Subject",
 	"regex-characters", "https://a.b/c+(d|e)[f]$",
 ),
-	fieldValueVariant{"several", []string{"issuer.example.com/a", "issuer.example.com/b"}},
-	fieldValueVariant{"several-kinds", []string{"issuer.example.com/*", "*/b", "*", "issuer.example.com/c"}},
-	fieldValueVariant{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
+	namedFieldValues{"several", []string{"issuer.example.com/a", "issuer.example.com/b"}},
+	namedFieldValues{"several-kinds", []string{"issuer.example.com/*", "*/b", "*", "issuer.example.com/c"}},
+	namedFieldValues{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
 )
 
-var namespaceValueVariants = append(singleValueVariants(
+var namespaceTestValues = append(namedSingleValues(
 	"exact", "default",
 	"prefix", "team-*",
 	"suffix", "*-prod",
@@ -153,23 +153,23 @@ var namespaceValueVariants = append(singleValueVariants(
 	"regex-characters", "a|b+(c)[d]$",
 	"with-slash", "default/sa/sleep",
 ),
-	fieldValueVariant{"several", []string{"default", "istio-system"}},
-	fieldValueVariant{"several-kinds", []string{"default", "team-*", "*-prod"}},
-	fieldValueVariant{"repeated", []string{"default", "default"}},
+	namedFieldValues{"several", []string{"default", "istio-system"}},
+	namedFieldValues{"several-kinds", []string{"default", "team-*", "*-prod"}},
+	namedFieldValues{"repeated", []string{"default", "default"}},
 )
 
-var serviceAccountVariants = append(singleValueVariants(
+var serviceAccountTestValues = append(namedSingleValues(
 	"own-namespace", "sleep",
 	"with-namespace", "other/sleep",
 	"with-dots", "other.ns/sleep.v1",
 	"regex-characters", "other/a+b(c|d)[e]$",
 	"upper-case", "Other/Sleep",
 ),
-	fieldValueVariant{"several", []string{"sleep", "other/sleep", "other/curl"}},
-	fieldValueVariant{"repeated", []string{"sleep", "sleep"}},
+	namedFieldValues{"several", []string{"sleep", "other/sleep", "other/curl"}},
+	namedFieldValues{"repeated", []string{"sleep", "sleep"}},
 )
 
-var trustDomainVariants = append(singleValueVariants(
+var trustDomainTestValues = append(namedSingleValues(
 	"exact", "cluster.local",
 	"alias", "old-td",
 	"wild-alias", "*-td",
@@ -181,12 +181,12 @@ var trustDomainVariants = append(singleValueVariants(
 	"regex-characters", "a.b+(c|d)[e]$",
 	"suffix-regex-characters", "*.b+(c|d)[e]$",
 ),
-	fieldValueVariant{"several", []string{"cluster.local", "elsewhere.example.com"}},
-	fieldValueVariant{"several-kinds", []string{"cluster.local", "old-td", "east-*", "*-west"}},
-	fieldValueVariant{"repeated", []string{"cluster.local", "cluster.local"}},
+	namedFieldValues{"several", []string{"cluster.local", "elsewhere.example.com"}},
+	namedFieldValues{"several-kinds", []string{"cluster.local", "old-td", "east-*", "*-west"}},
+	namedFieldValues{"repeated", []string{"cluster.local", "cluster.local"}},
 )
 
-var hostValueVariants = append(stringValueVariants("reviews.example.com", "ratings.example.com"), singleValueVariants(
+var hostTestValues = append(stringFieldTestValues("reviews.example.com", "ratings.example.com"), namedSingleValues(
 	"with-port", "reviews.example.com:8080",
 	"any-port", "reviews.example.com:*",
 	"any-subdomain", "*.example.com",
@@ -194,9 +194,9 @@ var hostValueVariants = append(stringValueVariants("reviews.example.com", "ratin
 	"v6", "[2001:db8::1]:80",
 )...)
 
-var methodValueVariants = append(stringValueVariants("DELETE", "CUSTOM"), singleValueVariants("lower-case", "get")...)
+var methodTestValues = append(stringFieldTestValues("DELETE", "CUSTOM"), namedSingleValues("lower-case", "get")...)
 
-var pathValueVariants = slices.Concat(stringValueVariants("/reviews/1", "/ratings/22"), singleValueVariants(
+var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings/22"), namedSingleValues(
 	"root", "/",
 	"everything-below", "/reviews/*",
 	"extension", "*.html",
@@ -218,7 +218,7 @@ var pathValueVariants = slices.Concat(stringValueVariants("/reviews/1", "/rating
 	"template-trailing-slash", "/reviews/{*}/",
 	"template-no-slash", "{*}",
 	"template-literal-characters", "/a-b._~%20!$&'()+,;:@=/{*}",
-), []fieldValueVariant{
+), []namedFieldValues{
 	{"several-templates", []string{"/reviews/{*}", "/ratings/{**}"}},
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
@@ -227,35 +227,35 @@ var pathValueVariants = slices.Concat(stringValueVariants("/reviews/1", "/rating
 // separate corpus file.
 var policyRuleFields = []struct {
 	file, about, side, field string
-	forms                    []fieldValueVariant
+	forms                    []namedFieldValues
 }{
 	{
 		"source-principals",
 		"Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of " +
-			"its aliases.", "from", "principals", principalValueVariants,
+			"its aliases.", "from", "principals", principalTestValues,
 	},
 	{
 		"source-request-principals",
 		"Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from",
-		"requestPrincipals", requestPrincipalVariants,
+		"requestPrincipals", requestPrincipalTestValues,
 	},
-	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceValueVariants},
+	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceTestValues},
 	{
 		"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.",
-		"from", "serviceAccounts", serviceAccountVariants,
+		"from", "serviceAccounts", serviceAccountTestValues,
 	},
-	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomainVariants},
-	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressValueVariants},
+	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomainTestValues},
+	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressTestValues},
 	{
 		"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from",
-		"remoteIpBlocks", addressValueVariants,
+		"remoteIpBlocks", addressTestValues,
 	},
-	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostValueVariants},
-	{"operation-ports", "To which port.", "to", "ports", portValueVariants},
-	{"operation-methods", "With which method.", "to", "methods", methodValueVariants},
+	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostTestValues},
+	{"operation-ports", "To which port.", "to", "ports", portTestValues},
+	{"operation-methods", "With which method.", "to", "methods", methodTestValues},
 	{
 		"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths",
-		pathValueVariants,
+		pathTestValues,
 	},
 }
 
@@ -265,74 +265,74 @@ var policyRuleFields = []struct {
 var policyRuleConditions = []struct {
 	file, about string
 	keys        []string
-	forms       []fieldValueVariant
+	forms       []namedFieldValues
 }{
 	{
 		"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"},
-		stringValueVariants("alice-smith", "bobby-jones"),
+		stringFieldTestValues("alice-smith", "bobby-jones"),
 	},
 	{
 		"when-header-names", "Names of header fields in all spellings, pseudo-headers included.",
 		[]string{
 			"request.headers[User-Agent]", "request.headers[:path]", "request.headers[:authority]",
 			"request.headers[a.b_c~d]", "request.headers[Cookie]",
-		}, singleValueVariants("exact", "one", "any", "*", "prefix", "o*"),
+		}, namedSingleValues("exact", "one", "any", "*", "prefix", "o*"),
 	},
 	{
 		"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.",
-		[]string{"source.ip", "remote.ip", "destination.ip"}, addressValueVariants,
+		[]string{"source.ip", "remote.ip", "destination.ip"}, addressTestValues,
 	},
-	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaceValueVariants},
+	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaceTestValues},
 	{
 		"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"},
-		serviceAccountVariants,
+		serviceAccountTestValues,
 	},
 	{
 		"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"},
-		trustDomainVariants,
+		trustDomainTestValues,
 	},
-	{"when-principal", "The source's identity.", []string{"source.principal"}, principalValueVariants},
+	{"when-principal", "The source's identity.", []string{"source.principal"}, principalTestValues},
 	{
 		"when-request-principal", "The identity in a token.", []string{"request.auth.principal"},
-		requestPrincipalVariants,
+		requestPrincipalTestValues,
 	},
 	{
 		"when-token", "Audience and presenter of a token: a string or a list of them.",
-		[]string{"request.auth.audiences", "request.auth.presenter"}, stringValueVariants("bookinfo", "shopping"),
+		[]string{"request.auth.audiences", "request.auth.presenter"}, stringFieldTestValues("bookinfo", "shopping"),
 	},
 	{
 		"when-claims", "Claims of a token: a string or a list of them, at any depth.",
-		[]string{"request.auth.claims[groups]"}, stringValueVariants("editors", "readers"),
+		[]string{"request.auth.claims[groups]"}, stringFieldTestValues("editors", "readers"),
 	},
 	{
 		"when-claim-names", "Names of claims.", []string{
 			"request.auth.claims[a][b]", "request.auth.claims[a][b][c]", "request.auth.claims[a.b/c-d:e]",
 			"request.auth.claims[https://example.com/claim]",
-		}, append(singleValueVariants("exact", "one", "any", "*"), fieldValueVariant{"several", []string{"one", "t*"}}),
+		}, append(namedSingleValues("exact", "one", "any", "*"), namedFieldValues{"several", []string{"one", "t*"}}),
 	},
-	{"when-port", "The destination's port.", []string{"destination.port"}, portValueVariants},
+	{"when-port", "The destination's port.", []string{"destination.port"}, portTestValues},
 	{
 		"when-sni", "The server name that the client asked for in TLS.", []string{"connection.sni"},
-		stringValueVariants("www.example.com", "web.example.org"),
+		stringFieldTestValues("www.example.com", "web.example.org"),
 	},
 	{"when-metadata", "What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.", []string{
 		"experimental.envoy.filters.network.mysql_proxy[db.table]", "experimental.envoy.filters.http.lua[key]",
-	}, append(singleValueVariants(
+	}, append(namedSingleValues(
 		"exact", "update", "prefix", "up*", "suffix", "*date", "any", "*", "star-inside", "up*date",
 		"list", "[update]", "list-prefix", "[up*]", "list-suffix", "[*date]", "list-any", "[*]", "list-empty", "[]",
 		"open-bracket", "[update", "list-of-list", "[[update]]",
-	), fieldValueVariant{"several", []string{"update", "select"}},
-		fieldValueVariant{"several-lists", []string{"[update]", "[select]"}},
-		fieldValueVariant{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
+	), namedFieldValues{"several", []string{"update", "select"}},
+		namedFieldValues{"several-lists", []string{"[update]", "[select]"}},
+		namedFieldValues{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
 }
 
-const reviewsTargetRefs = `targetRefs: [{group: "", kind: Service, name: reviews}]`
+const reviewsServiceTargetRefsYAML = `targetRefs: [{group: "", kind: Service, name: reviews}]`
 
 // policyActions lists the actions that the generated policies cycle through.
 // The API versions alternate too.
 var policyActions = []string{"ALLOW", "DENY", "AUDIT"}
 
-func (f fieldValueVariant) toYAML() string {
+func (f namedFieldValues) toYAML() string {
 	var quoted []string
 	for _, v := range f.values {
 		// YAML's double-quoted strings support JSON's escapes and those that Go
@@ -358,7 +358,7 @@ func generatePolicyCorpus() map[string]string {
 		fmt.Fprintf(b,
 			"---\napiVersion: security.istio.io/%s\nkind: AuthorizationPolicy\nmetadata: {namespace: default, "+
 				"name: %s}\nspec:\n  %s\n  action: %s\n  rules: [%s]\n",
-			api, name, reviewsTargetRefs, policyActions[n%len(policyActions)], rule)
+			api, name, reviewsServiceTargetRefsYAML, policyActions[n%len(policyActions)], rule)
 		n++
 	}
 	begin := func(about string) *strings.Builder {

@@ -117,26 +117,26 @@ func loadPolicyCorpus(t testing.TB) []*CorpusEntry {
 // validationDifferences collects the objects that only one of istiod and
 // authz/istio accepts, with the reason, grouped under titles.
 type validationDifferences struct {
-	goldenFile     string
-	reasonsByTitle map[string]map[string]string
+	goldenFile             string
+	reasonsByReportSection map[string]map[string]string
 }
 
 func newValidationDifferences(release Release) *validationDifferences {
 	return &validationDifferences{
-		goldenFile:     filepath.Join("testdata", "differences", release.Name+".txt"),
-		reasonsByTitle: map[string]map[string]string{},
+		goldenFile:             filepath.Join("testdata", "differences", release.Name+".txt"),
+		reasonsByReportSection: map[string]map[string]string{},
 	}
 }
 
 func (d *validationDifferences) add(title, object, reason string) {
-	if d.reasonsByTitle[title] == nil {
-		d.reasonsByTitle[title] = map[string]string{}
+	if d.reasonsByReportSection[title] == nil {
+		d.reasonsByReportSection[title] = map[string]string{}
 	}
 	reason = strings.Join(strings.Fields(reason), " ")
 	if len(reason) > 200 {
 		reason = strings.ToValidUTF8(reason[:200], "") + "…"
 	}
-	d.reasonsByTitle[title][object] = reason
+	d.reasonsByReportSection[title][object] = reason
 }
 
 // checkGolden compares the collected differences with the golden file. With
@@ -144,10 +144,10 @@ func (d *validationDifferences) add(title, object, reason string) {
 func (d *validationDifferences) checkGolden(t *testing.T) {
 	t.Helper()
 	var b strings.Builder
-	for _, title := range slices.Sorted(maps.Keys(d.reasonsByTitle)) {
+	for _, title := range slices.Sorted(maps.Keys(d.reasonsByReportSection)) {
 		b.WriteString("-- " + title + " --\n")
-		for _, object := range slices.Sorted(maps.Keys(d.reasonsByTitle[title])) {
-			b.WriteString(object + ": " + d.reasonsByTitle[title][object] + "\n")
+		for _, object := range slices.Sorted(maps.Keys(d.reasonsByReportSection[title])) {
+			b.WriteString(object + ": " + d.reasonsByReportSection[title][object] + "\n")
 		}
 	}
 	if *update {

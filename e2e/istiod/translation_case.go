@@ -116,7 +116,7 @@ func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 			t.TrustDomains[0] = "cluster.local"
 		}
 	}
-	for _, s := range builder.Providers {
+	for _, s := range builder.ExtensionProviderServices {
 		t.Hosts[s.Hostname] = append(t.Hosts[s.Hostname], s.Namespace)
 	}
 	if s := q.Chain.Service; s != nil {

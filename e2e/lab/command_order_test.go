@@ -65,7 +65,7 @@ spec:
 // traffic between waypoints, in orders that make no sense. Meanwhile, a client
 // continuously sends requests that an authorization policy denies. A command
 // may fail, but none of these requests may be allowed.
-func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
+func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
 	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		s.waitForHTTPStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
 	}
 
-	prober := &denialProber{client: meshClient, vip: vip, resultCounts: map[string]int{}}
+	prober := &deniedRequestSender{client: meshClient, vip: vip, resultCounts: map[string]int{}}
 	end := prober.start()
 	defer end()
 	const commonFlags = " --service-account default -n orders --yes"
@@ -149,7 +149,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 
 // A denialProber continuously sends requests that must be denied, each on a new
 // connection.
-type denialProber struct {
+type deniedRequestSender struct {
 	client MeshClient
 	vip    string
 
@@ -159,7 +159,7 @@ type denialProber struct {
 	policyViolations []string
 }
 
-func (d *denialProber) setCurrentCommand(command string) {
+func (d *deniedRequestSender) setCurrentCommand(command string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.currentCommand = command
@@ -167,7 +167,7 @@ func (d *denialProber) setCurrentCommand(command string) {
 
 // start starts sending requests that must be denied, and returns a function
 // that stops sending. That function may be called more than once.
-func (d *denialProber) start() (end func()) {
+func (d *deniedRequestSender) start() (end func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	var workers sync.WaitGroup
 	// One method for each policy.
@@ -187,7 +187,7 @@ func (d *denialProber) start() (end func()) {
 	return func() { stop(); workers.Wait() }
 }
 
-func (d *denialProber) recordResponse(method string, a helloResponse) {
+func (d *deniedRequestSender) recordResponse(method string, a helloResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	kind := "no answer"

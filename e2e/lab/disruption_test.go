@@ -165,7 +165,7 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	defer stop()
 	go func() {
 		for watching.Err() == nil {
-			if gone, _ := observer.GoAwayAndTotalConnCounts(); gone > 0 {
+			if gone, _ := observer.ConnCounts(); gone > 0 {
 				goneAway <- time.Now()
 				return
 			}
@@ -238,7 +238,7 @@ spec:
 	seen := map[string]bool{}
 	began := time.Now()
 	for time.Since(began) < 2*ttl {
-		observer.RetireConns() // force a new handshake
+		observer.StopReusingConns() // force a new handshake
 		if a := mustSendHello(t, observer.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
 			t.Fatalf("GET: %s", a)
 		}

@@ -85,7 +85,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 		// This command switches back to Envoy, which the lab does not have, so
 		// run the other pages first.
 		if strings.HasSuffix(line, "proxyImage-") {
-			ran += s.runRemainingDocsCommands(ctx, t, dir, extractDocCommands(string(page)))
+			ran += s.runCommandsFromOtherDocs(ctx, t, dir, extractDocCommands(string(page)))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
 		ran += s.checkDocCommand(ctx, t, dir, command, want)
@@ -99,7 +99,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 // against the waypoint from docs/getting-started/kubernetes.md. It skips the
 // commands in guideCommands, which that guide already runs, and returns the
 // number of commands run.
-func (s *meshTest) runRemainingDocsCommands(
+func (s *meshTest) runCommandsFromOtherDocs(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")

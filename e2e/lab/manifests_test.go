@@ -28,7 +28,7 @@ metadata: {name: b, namespace: a}
 	}
 }
 
-func TestPoll(t *testing.T) {
+func TestPollUntilSuccess(t *testing.T) {
 	calls := 0
 	if err := pollUntilSuccess(context.Background(), time.Minute, func() error {
 		if calls++; calls < 3 {

@@ -70,7 +70,7 @@ func TestWaypoint(t *testing.T) {
 		{"certificates rotate while requests flow", s.testCertificateRotation},
 		{"the access logs tell of no error", s.testAccessLogsHaveNoErrors},
 		{"a service account gets a waypoint of its own", s.testServiceAccountWaypoint},
-		{"no order of commands lets a forbidden request through", s.testNoCommandOrderBypassesPolicy},
+		{"no order of commands lets a forbidden request through", s.testCommandsKeepPolicyEnforced},
 		{"the commands operate a waypoint whose pods start slowly or fail", s.testOperatorCommands},
 		{"the API server takes what the chart makes", s.testChartIsAccepted},
 		{"docs/getting-started/kubernetes.md does what it says", s.testGettingStartedGuide},

@@ -34,7 +34,7 @@ spec: {serviceAccountName: echo}
 func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 	t.Helper()
 	m := fake.Start(t, fake.Options{})
-	a := admin.New(admin.Sources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
+	a := admin.New(admin.DataSources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})
@@ -61,7 +61,7 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 // TestFromNoPolicyToEnforcement takes a namespace from no policy to enforcement
 // while Prometheus scrapes its waypoint. It uses periods of seconds instead of
 // days.
-func TestFromNoPolicyToEnforcement(t *testing.T) {
+func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	t.Parallel()
 	w := newWorkspace(t)
 	w.writeFile("mesh/mesh.yaml", namespaceYAML("default")+echoServiceYAML)

@@ -76,7 +76,7 @@ spec: {schedule: %[2]q, jobTemplate: {spec: {template: {spec: {serviceAccountNam
 
 // TestTwoWeeksOfHistory verifies that the commands in the least-privilege guide
 // work as written against two weeks of generated Prometheus metrics.
-func TestTwoWeeksOfHistory(t *testing.T) {
+func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 	t.Parallel()
 	const web, svc, start = "spiffe://cluster.local/ns/web/sa/", ".shop.svc.cluster.local", 15 * day
 	h := &metricHistory{now: time.Now()}

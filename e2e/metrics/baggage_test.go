@@ -57,7 +57,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 // setting applies when the connection inside a tunnel uses TLS. It makes the
 // proxy trust the baggage header from the endpoint's ztunnel, so that metrics
 // can name an endpoint that is missing from workload discovery.
-func TestBaggageBehindTLS(t *testing.T) {
+func TestTLSBaggageFilterDoesNotFailClosed(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	test.SetForTest(t, &features.EnableAmbientMultiNetwork, true)
 	test.SetForTest(t, &features.EnableAmbientTLSProxyHTTPMetrics, true)

@@ -37,7 +37,7 @@ var requiredDashboardMetrics = []string{
 
 // TestChartDashboard verifies that every query and variable of the chart's
 // dashboard uses only metrics and labels that exist, and returns data.
-func TestChartDashboard(t *testing.T) {
+func TestChartDashboardQueriesReturnData(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
 	p := startPrometheus(t, startAdmin(t, m), istioScrapeJob)

@@ -156,7 +156,7 @@ func selectorNoDataReason(v *parser.VectorSelector) string {
 // applies to waypoints returns data, and that Kiali's queries do too.
 // Prometheus scrapes the waypoint by its pod annotations, as Istio's addon
 // configures it.
-func TestIstioDashboards(t *testing.T) {
+func TestIstioDashboardQueriesReturnData(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
 	a := startAdmin(t, m)

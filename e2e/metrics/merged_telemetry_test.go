@@ -79,7 +79,7 @@ spec:
 // Telemetry resources apply. It covers each form of expression shown in Istio's
 // documentation and in users' articles, and verifies that invalid Prometheus
 // label names are sanitized.
-func TestMergedTelemetry(t *testing.T) {
+func TestMergedTelemetryResourcesSetLabels(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: layeredTelemetryYAML})
 	resp, err := m.ClientPod("sleep").HTTPClient("10.96.0.12:80", false).Get("http://echo-v2/")
 	testutil.NoError(t, err)

@@ -109,7 +109,7 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 // OpenTelemetry collector uses that scraper and looks up a metric's type by its
 // name, and then by the name without _total. It turns a metric with a missing
 // or unknown type into a gauge.
-func TestCounterMetadataIsFound(t *testing.T) {
+func TestPrometheusRecognizesCounterTypes(t *testing.T) {
 	m := startMeshAndSendTraffic(t)
 	a := startAdmin(t, m)
 	p := startPrometheus(t, a, istioScrapeJob)
@@ -156,7 +156,7 @@ spec:
 
 // TestExemplars verifies that a bucket of the latency histogram has an exemplar
 // with the trace ID of a request in that bucket.
-func TestExemplars(t *testing.T) {
+func TestLatencyBucketHasTraceExemplar(t *testing.T) {
 	m := fake.Start(t, fake.Options{
 		Manifests: tracedServiceYAML,
 		MeshConfig: "extensionProviders: [{name: zipkin, zipkin: {service: zipkin.default.svc.cluster.local, " +

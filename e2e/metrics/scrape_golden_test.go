@@ -71,7 +71,7 @@ func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 
 // TestScrape checks the metrics on ports 15020 and 15090 after the test
 // traffic.
-func TestScrape(t *testing.T) {
+func TestScrapeMatchesGoldenFile(t *testing.T) {
 	a := startAdmin(t, startMeshAndSendTraffic(t))
 	all := scrapeMergedMetrics(t, a)
 	families := parseMetrics(t, all)

@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 // startAdmin starts the admin servers of the mesh's waypoint on free ports.
 func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 	t.Helper()
-	a := admin.New(admin.Sources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
+	a := admin.New(admin.DataSources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})

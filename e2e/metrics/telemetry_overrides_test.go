@@ -145,7 +145,7 @@ func checkLabels(t *testing.T, description string, labels, want map[string]strin
 // CEL expressions, replace and remove labels, and disable metrics. Client-side
 // overrides must not affect a waypoint, other services must be unaffected, and
 // deleting the resource must undo its effects.
-func TestTelemetryOverrides(t *testing.T) {
+func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: metricsDisabledServiceYAML + telemetryOverridesYAML})
 	c := m.ClientPod("sleep")
 	request := func(address, url string) {

@@ -67,7 +67,7 @@ var helperNameByOperator = map[token.Token]string{
 
 // A nodeWrapper is source code to insert around a syntax node. It contains no
 // line breaks, so that line numbers are preserved.
-type nodeWrapper struct {
+type codeInsertion struct {
 	node                  ast.Node
 	codeBefore, codeAfter string
 	// replacementOperator, if not empty, replaces the operator of a binary
@@ -78,40 +78,40 @@ type nodeWrapper struct {
 // runtimeToggleWrapper returns the code to insert around the mutated syntax
 // node so that the mutation takes effect only when mutation number n is enabled
 // at run time.
-func (f mutation) runtimeToggleWrapper(n int) nodeWrapper {
+func (f mutation) runtimeSwitchInsertion(n int) codeInsertion {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
 		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
 		changed := string(f.file.src[from:f.startOffset]) + f.replacement + string(f.file.src[f.endOffset:to])
-		return nodeWrapper{
+		return codeInsertion{
 			node: whole, codeBefore: fmt.Sprintf("mutantPick[%s](%d, %s, ",
 				f.file.typeString(f.file.pkg.typeInfo.TypeOf(whole)), n, changed), codeAfter: ")",
 		}
 	}
 	switch node := f.node.(type) {
 	case *ast.IfStmt:
-		return nodeWrapper{node: node.Cond, codeBefore: "(bool(", codeAfter: ") != " + on + ")"}
+		return codeInsertion{node: node.Cond, codeBefore: "(bool(", codeAfter: ") != " + on + ")"}
 	case *ast.BinaryExpr:
 		switch node.Op {
 		case token.EQL, token.NEQ:
-			return nodeWrapper{node: node, codeBefore: "((", codeAfter: ") != " + on + ")"}
+			return codeInsertion{node: node, codeBefore: "((", codeAfter: ") != " + on + ")"}
 		case token.LAND, token.LOR:
 			// Use De Morgan's law, so that each operand is written only once.
-			return nodeWrapper{
+			return codeInsertion{
 				node: node, codeBefore: "(((bool(",
 				replacementOperator: ") != " + on + ") " + node.Op.String() + " (bool(",
 				codeAfter:           ") != " + on + ")) != " + on + ")",
 			}
 		}
-		return nodeWrapper{
+		return codeInsertion{
 			node: node, codeBefore: fmt.Sprintf("mutant%s(%d, ", helperNameByOperator[node.Op], n),
 			replacementOperator: ",", codeAfter: ")",
 		}
 	}
 	if path := f.enclosingNodes(); len(path) > 1 && isInStmtHeader(path[len(path)-2]) {
-		return nodeWrapper{node: f.node, codeBefore: "func() { if !" + on + " { ", codeAfter: " } }()"}
+		return codeInsertion{node: f.node, codeBefore: "func() { if !" + on + " { ", codeAfter: " } }()"}
 	}
-	return nodeWrapper{node: f.node, codeBefore: "if !" + on + " { ", codeAfter: " }"}
+	return codeInsertion{node: f.node, codeBefore: "if !" + on + " { ", codeAfter: " }"}
 }
 
 // isInStmtHeader reports whether a statement with the given parent is part of
@@ -167,7 +167,7 @@ func (f *sourceFile) typeString(t types.Type) string {
 // sourceWithNodeWrappers returns the source of f with the code of each given
 // wrapper inserted around its syntax node. Outer wrappers must precede inner
 // ones in the slice.
-func (f *sourceFile) sourceWithNodeWrappers(wraps []nodeWrapper) []byte {
+func (f *sourceFile) sourceWithInsertions(wraps []codeInsertion) []byte {
 	type edit struct {
 		at, length int
 		order      int // among edits at the same offset
@@ -208,13 +208,13 @@ func (s *sourcePackage) filesWithMutationSwitches(
 				len(mutations)+1),
 		}
 		for _, file := range s.files {
-			var wraps []nodeWrapper
+			var wraps []codeInsertion
 			for _, f := range listMutations(file) { // lists outer nodes first
 				if n := numbers[f]; n > 0 {
-					wraps = append(wraps, f.runtimeToggleWrapper(n))
+					wraps = append(wraps, f.runtimeSwitchInsertion(n))
 				}
 			}
-			files[file.path] = file.sourceWithNodeWrappers(wraps)
+			files[file.path] = file.sourceWithInsertions(wraps)
 		}
 		var trees []*ast.File
 		for path, text := range files {

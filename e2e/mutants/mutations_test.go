@@ -38,7 +38,7 @@ func writeModule(t *testing.T, dir string, files map[string][]byte) {
 // mutation's switch turned on. testdata/faults.txt holds the program, followed
 // by every possible mutation with its kind, the mutated line and the expected
 // output.
-func TestMutationsBehindSwitches(t *testing.T) {
+func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 	text, err := os.ReadFile("testdata/faults.txt")
 	if err != nil {
 		t.Fatal(err)

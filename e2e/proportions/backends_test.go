@@ -38,11 +38,11 @@ const (
 )
 
 // fractionByOutcome maps each outcome of a request to its expected fraction.
-type fractionByOutcome map[string]float64
+type expectedOutcomeFractions map[string]float64
 
 // checkOutcomeFractions fails the test if the observed counts do not fit the
 // expected fractions.
-func checkOutcomeFractions(t *testing.T, proxy string, counts map[string]int, want fractionByOutcome) {
+func checkOutcomeFractions(t *testing.T, proxy string, counts map[string]int, want expectedOutcomeFractions) {
 	t.Helper()
 	n := 0
 	for outcome, count := range counts {

@@ -22,7 +22,7 @@ type distributionCase struct {
 	// classifyResponse returns the outcome of a response. The default is
 	// respondingBackendName.
 	classifyResponse func(*http.Response) string
-	want             fractionByOutcome
+	want             expectedOutcomeFractions
 }
 
 func lbPolicy(name string) jsonObject { return jsonObject{"lb_policy": name} }
@@ -54,24 +54,24 @@ func testCases() []distributionCase {
 	// A large ring keeps the error of the ring itself far below the tolerance.
 	ring := jsonObject{"lb_policy": "RING_HASH", "ring_hash_lb_config": jsonObject{"minimum_ring_size": 1 << 17}}
 	hashed := jsonObject{"hash_policy": []any{jsonObject{"header": jsonObject{"header_name": "x-request-id"}}}}
-	threeToOne, quarters, halves := []string{"a*3 b"}, fractionByOutcome{"a": 0.75, "b": 0.25},
-		fractionByOutcome{"a": 0.5, "b": 0.5}
+	threeToOne, quarters, halves := []string{"a*3 b"}, expectedOutcomeFractions{"a": 0.75, "b": 0.25},
+		expectedOutcomeFractions{"a": 0.5, "b": 0.5}
 	busy := map[string]int{"a": 5}
-	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, fractionByOutcome{"a": 0.25, "b": 0.5, "c": 0.25}
+	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, expectedOutcomeFractions{"a": 0.25, "b": 0.5, "c": 0.25}
 	return []distributionCase{
 		{name: "least-request", clusterSettings: least, endpoints: threeToOne, want: quarters},
 		{
 			name: "least-request-canary", clusterSettings: least, endpoints: []string{"a*95 b*5"},
-			want: fractionByOutcome{"a": 0.95, "b": 0.05},
+			want: expectedOutcomeFractions{"a": 0.95, "b": 0.05},
 		},
 		{
 			name: "least-request-three", clusterSettings: least, endpoints: []string{"a*5 b*3 c*2"},
-			want: fractionByOutcome{"a": 0.5, "b": 0.3, "c": 0.2},
+			want: expectedOutcomeFractions{"a": 0.5, "b": 0.3, "c": 0.2},
 		},
 		// The effective weights are 3/(5+1) and 1.
 		{
 			name: "least-request-busy", clusterSettings: least, endpoints: threeToOne, activeRequestsByBackend: busy,
-			want: fractionByOutcome{"a": 1.0 / 3, "b": 2.0 / 3},
+			want: expectedOutcomeFractions{"a": 1.0 / 3, "b": 2.0 / 3},
 		},
 		{
 			name: "least-request-all-busy", clusterSettings: least, endpoints: threeToOne,
@@ -81,7 +81,7 @@ func testCases() []distributionCase {
 		{
 			name: "least-request-equal-busy", clusterSettings: least, endpoints: []string{"a*2 b*2"},
 			activeRequestsByBackend: busy,
-			want:                    fractionByOutcome{"a": 0.25, "b": 0.75},
+			want:                    expectedOutcomeFractions{"a": 0.25, "b": 0.75},
 		},
 		{name: "round-robin", clusterSettings: robin, endpoints: threeToOne, want: quarters},
 		{
@@ -123,7 +123,7 @@ func testCases() []distributionCase {
 		},
 		{
 			name: "locality-random", clusterSettings: localityWeightedPolicy("RANDOM"), endpoints: zones,
-			want: fractionByOutcome{"a": 0.375, "b": 0.375, "c": 0.25},
+			want: expectedOutcomeFractions{"a": 0.375, "b": 0.375, "c": 0.25},
 		},
 		{
 			name: "locality-weights-unused", clusterSettings: least,
@@ -133,12 +133,12 @@ func testCases() []distributionCase {
 		{
 			name: "locality-unhealthy", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
-			want:      fractionByOutcome{"a": 0.35 / 1.35, "e": 1 / 1.35},
+			want:      expectedOutcomeFractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
 		},
 		{
 			name: "locality-draining", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
-			want:      fractionByOutcome{"a": 0.5, "e": 0.5},
+			want:      expectedOutcomeFractions{"a": 0.5, "e": 0.5},
 		},
 
 		{
@@ -148,54 +148,54 @@ func testCases() []distributionCase {
 		{
 			name: "priority-spills", clusterSettings: withPanicThreshold(0),
 			endpoints: []string{"a -b", "priority=1 c"},
-			want:      fractionByOutcome{"a": 0.7, "c": 0.3},
+			want:      expectedOutcomeFractions{"a": 0.7, "c": 0.3},
 		},
 		{
 			name: "priority-draining", clusterSettings: withPanicThreshold(0),
 			endpoints: []string{"a ~b", "priority=1 c"},
-			want:      fractionByOutcome{"a": 1},
+			want:      expectedOutcomeFractions{"a": 1},
 		},
 		{
 			name: "priority-all-short", clusterSettings: withPanicThreshold(0),
 			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
-			want:      fractionByOutcome{"a": 0.5, "d": 0.5},
+			want:      expectedOutcomeFractions{"a": 0.5, "d": 0.5},
 		},
 		// No priority panics while the next one can accept the remaining
 		// traffic.
 		{
 			name: "panic-avoided", clusterSettings: withPanicThreshold(50),
 			endpoints: []string{"a -b -c -d", "priority=1 e"},
-			want:      fractionByOutcome{"a": 0.35, "e": 0.65},
+			want:      expectedOutcomeFractions{"a": 0.35, "e": 0.65},
 		},
 		{
 			name: "panic-everywhere", clusterSettings: withPanicThreshold(50),
 			endpoints: []string{"a -b -c", "priority=1 -d"},
-			want:      fractionByOutcome{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
+			want:      expectedOutcomeFractions{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
 		},
 
 		{
-			name: "route-weights", want: fractionByOutcome{"a": 0.7, "b": 0.25, "c": 0.05},
+			name: "route-weights", want: expectedOutcomeFractions{"a": 0.7, "b": 0.25, "c": 0.05},
 			routeOverrides: jsonObject{"route": jsonObject{"weighted_clusters": jsonObject{"clusters": []any{
 				jsonObject{"name": "a", "weight": 14}, jsonObject{"name": "b", "weight": 5},
 				jsonObject{"name": "c", "weight": 1}, jsonObject{"name": "d", "weight": 0},
 			}}}},
 		},
 		{
-			name: "route-fraction", want: fractionByOutcome{"a": 0.3, "404": 0.7},
+			name: "route-fraction", want: expectedOutcomeFractions{"a": 0.3, "404": 0.7},
 			routeOverrides: jsonObject{"match": jsonObject{
 				"path":             "/route-fraction",
 				"runtime_fraction": jsonObject{"default_value": fractionalPercent(3000, "TEN_THOUSAND")},
 			}},
 		},
 		{
-			name: "fault-abort", want: fractionByOutcome{"a": 0.8, "418": 0.2},
+			name: "fault-abort", want: expectedOutcomeFractions{"a": 0.8, "418": 0.2},
 			routeOverrides: faultFilterConfig(jsonObject{
 				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(200_000, "MILLION")},
 			}),
 		},
 		{
 			// The access log test also counts these delays.
-			name: "fault-delay-and-abort", want: fractionByOutcome{"a": 0.6, "418": 0.4},
+			name: "fault-delay-and-abort", want: expectedOutcomeFractions{"a": 0.6, "418": 0.4},
 			routeOverrides: faultFilterConfig(jsonObject{
 				"delay": jsonObject{
 					"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedRequestPercent, "HUNDRED"),
@@ -204,7 +204,7 @@ func testCases() []distributionCase {
 			}),
 		},
 		{
-			name: "mirror", want: fractionByOutcome{"a": 1},
+			name: "mirror", want: expectedOutcomeFractions{"a": 1},
 			routeActionOverrides: jsonObject{"request_mirror_policies": []any{jsonObject{
 				"cluster": "b", "runtime_fraction": jsonObject{
 					"default_value": fractionalPercent(mirroredPercent*10_000, "MILLION"),
@@ -217,7 +217,7 @@ func testCases() []distributionCase {
 				parent := r.Header.Get("Saw-Traceparent")
 				return "flags" + parent[max(len(parent)-3, 0):]
 			},
-			want: fractionByOutcome{"flags-01": tracedPercent / 100.0, "flags-00": 1 - tracedPercent/100.0},
+			want: expectedOutcomeFractions{"flags-01": tracedPercent / 100.0, "flags-00": 1 - tracedPercent/100.0},
 		},
 	}
 }

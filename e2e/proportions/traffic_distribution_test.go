@@ -34,14 +34,14 @@ const (
 var slowStartCases = []struct {
 	name, policy  string
 	before, after string
-	want          fractionByOutcome
+	want          expectedOutcomeFractions
 }{
-	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", fractionByOutcome{"a": 1 / 1.2, "b": 0.2 / 1.2}},
-	{"slow-least-request", "LEAST_REQUEST", "a", "a b", fractionByOutcome{"a": 1 / 1.2, "b": 0.2 / 1.2}},
-	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", fractionByOutcome{"a": 0.5, "b": 0.5}},
+	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", expectedOutcomeFractions{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request", "LEAST_REQUEST", "a", "a b", expectedOutcomeFractions{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", expectedOutcomeFractions{"a": 0.5, "b": 0.5}},
 }
 
-func TestHTTPProportions(t *testing.T) {
+func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	t.Parallel()
 	servers := map[string]*backendSet{}
 	var editing sync.Mutex // The proxies are configured concurrently.
@@ -215,7 +215,7 @@ func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
 func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage float64, n int) {
 	t.Helper()
 	checkOutcomeFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
-		fractionByOutcome{"yes": percentage / 100, "no": 1 - percentage/100})
+		expectedOutcomeFractions{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // checkPercentageEventually is like checkRequestPercentage but waits for events
@@ -231,7 +231,7 @@ func checkPercentageEventually(t *testing.T, s *sidebyside.ProxySide, percentage
 
 // TestTCPProportions verifies the weights of a TCPRoute and of the endpoints
 // behind it.
-func TestTCPProportions(t *testing.T) {
+func TestTCPConnectionsFollowWeights(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{
 		PortProtocol: testmesh.TCP,
@@ -263,6 +263,6 @@ func TestTCPProportions(t *testing.T) {
 				""))]++
 			client.CloseIdleConnections()
 		}
-		checkOutcomeFractions(t, s.Name, counts, fractionByOutcome{"a": 0.6, "b": 0.2, "c": 0.2})
+		checkOutcomeFractions(t, s.Name, counts, expectedOutcomeFractions{"a": 0.6, "b": 0.2, "c": 0.2})
 	})
 }

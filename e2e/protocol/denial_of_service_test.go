@@ -28,8 +28,8 @@ type floodAttack struct {
 	name string
 	// setup, if non-nil, is called once. Then step is called repeatedly, with i
 	// counting from 0.
-	setup         func(f *floodConn) error
-	sendIteration func(f *floodConn, i uint32) error
+	setup            func(f *floodConn) error
+	sendAttackFrames func(f *floodConn, i uint32) error
 	// maxStreamsBeforeClose is the number of streams that the proxy may have
 	// seen when it closes the connection, according to its GOAWAY. maxRequests
 	// is the number of those streams that may have reached the pod.
@@ -62,63 +62,63 @@ const maxFloodIterations = 5_000_000
 
 var floodAttacks = []floodAttack{
 	{name: "rapid reset (CVE-2023-44487)", maxStreamsBeforeClose: 3000, maxRequests: 700,
-		sendIteration: func(f *floodConn, i uint32) error {
+		sendAttackFrames: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 		}},
 	{name: "making the proxy reset (CVE-2025-8671)", maxStreamsBeforeClose: 3000, maxRequests: 700,
-		sendIteration: func(f *floodConn, i uint32) error {
+		sendAttackFrames: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
 		}},
 	{name: "CONTINUATION (CVE-2024-27316)", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
-	}, sendIteration: func(f *floodConn, _ uint32) error {
+	}, sendAttackFrames: func(f *floodConn, _ uint32) error {
 		return f.WriteContinuation(1, false, encodeHeaders("x", "y"))
 	}},
 	{name: "empty CONTINUATION", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
-	}, sendIteration: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
+	}, sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
 	{name: "RST_STREAM of a stream that has ended", maxStreamsBeforeClose: 1, maxRequests: 1,
 		setup: func(f *floodConn) error {
 			return f.writeRequest(1, "/wait")
 		},
-		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
 	{name: "HEADERS on a stream that was reset", maxStreamsBeforeClose: 1, maxRequests: 1,
 		setup: func(f *floodConn) error {
 			return errors.Join(f.writeRequest(1, "/wait"), f.WriteWindowUpdate(1, 0))
-		}, sendIteration: func(f *floodConn, _ uint32) error {
+		}, sendAttackFrames: func(f *floodConn, _ uint32) error {
 			return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
 		}},
 	{
-		name:          "PING acknowledgements",
-		sendIteration: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) },
+		name:             "PING acknowledgements",
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) },
 	},
 	{
-		name:          "SETTINGS acknowledgements",
-		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteSettingsAck() },
+		name:             "SETTINGS acknowledgements",
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteSettingsAck() },
 	},
 	{
-		name:          "PING (CVE-2019-9512)",
-		sendIteration: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) },
+		name:             "PING (CVE-2019-9512)",
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) },
 	},
-	{name: "SETTINGS (CVE-2019-9515)", sendIteration: func(f *floodConn, i uint32) error {
+	{name: "SETTINGS (CVE-2019-9515)", sendAttackFrames: func(f *floodConn, i uint32) error {
 		return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
 	}},
-	{name: "PRIORITY (CVE-2019-9513)", sendIteration: func(f *floodConn, i uint32) error {
+	{name: "PRIORITY (CVE-2019-9513)", sendAttackFrames: func(f *floodConn, i uint32) error {
 		return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
 	}},
-	{name: "WINDOW_UPDATE", sendIteration: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
+	{name: "WINDOW_UPDATE", sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
 	{name: "empty DATA (CVE-2019-9518)", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.writeRequest(1, "/wait")
 	},
-		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
 	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreamsBeforeClose: 1, maxRequests: 1,
 		setup: func(f *floodConn) error {
 			return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}),
 				f.writeRequest(1, "/endless"))
-		}, sendIteration: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
+		}, sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
 	{
-		name:          "frames of unknown type",
-		sendIteration: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) },
+		name:             "frames of unknown type",
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) },
 	},
 }
 
@@ -249,7 +249,7 @@ func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, rece
 	}
 	testutil.NoError(t, err)
 	for ; sent < maxFloodIterations; sent++ {
-		if err := a.sendIteration(f, uint32(sent)); err != nil {
+		if err := a.sendAttackFrames(f, uint32(sent)); err != nil {
 			break // the connection is closed
 		}
 		if len(goAways) > 0 {

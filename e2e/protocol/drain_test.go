@@ -75,7 +75,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	awaitRequests()
 	stop()
 	workers.Wait()
-	drained, all := before.GoAwayAndTotalConnCounts()
+	drained, all := before.ConnCounts()
 	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(),
 		sent.Load(), drained, all)
 	if drained == 0 {

@@ -34,7 +34,7 @@ const (
 	maxAnonymousMemoryBytes = 80 << 20
 
 	idleConnCount, idleTunnelsPerConn = 100, 99 // 9,900 idle tunnels in total
-	largeBodiesPerTransferType        = 8       // for download, upload and echo
+	largeTransfersOfEachKind          = 8       // for download, upload and echo
 	largeBodySize                     = 150_000_000
 	slowTransfersPerType              = 4 // for each kind of slow reader and writer
 	partialRequestCount               = 1000
@@ -59,7 +59,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	began := time.Now()
 	before := slow.bytesTransferredSnapshot()
 	var g errgroup.Group
-	for range largeBodiesPerTransferType {
+	for range largeTransfersOfEachKind {
 		for _, path := range []string{"/download", "/upload", "/echo"} {
 			h := n.dialHBONE()
 			g.Go(func() error {
@@ -80,7 +80,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	if err := g.Wait(); err != nil {
 		t.Error(err)
 	}
-	t.Logf("%d bodies of 150 MB in %.1f s", 3*largeBodiesPerTransferType, time.Since(began).Seconds())
+	t.Logf("%d bodies of 150 MB in %.1f s", 3*largeTransfersOfEachKind, time.Since(began).Seconds())
 	slow.checkProgress(t, before)
 	requests, worst := stop()
 	t.Logf("beside them %d small requests, the slowest in %v", requests, worst)

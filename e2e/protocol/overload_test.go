@@ -44,11 +44,11 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 		},
 		{
 			"pods that read slowly", testmesh.HTTP,
-			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, sendUnreadUpload) },
+			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, uploadToStalledPod) },
 		},
 		{
 			"requests that nobody reads", testmesh.HTTP,
-			func(n *proxyTestEnv) error { return n.openManyTunnels(9000, false, sendUnansweredRequest) },
+			func(n *proxyTestEnv) error { return n.openManyTunnels(9000, false, sendRequestThatHangs) },
 		},
 		{
 			"handshakes that do not end", testmesh.HTTP,
@@ -226,7 +226,7 @@ func slowDownloader(path string) func(message.Conn) {
 }
 
 // sendUnreadUpload sends a large request body that the pod does not read.
-func sendUnreadUpload(c message.Conn) {
+func uploadToStalledPod(c message.Conn) {
 	if beginLargeTransfer(c, "/deaf") == nil {
 		_ = writeLargePatternBody(c) // blocks until the test ends
 	}
@@ -234,7 +234,7 @@ func sendUnreadUpload(c message.Conn) {
 
 // sendUnansweredRequest sends a request to which the pod never responds and
 // whose body the pod does not read.
-func sendUnansweredRequest(c message.Conn) {
+func sendRequestThatHangs(c message.Conn) {
 	// The proxy may reject the request.
 	_, _ = io.WriteString(c, "POST /deaf HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 1000\r\n\r\n0123456789")
 	_ = c.(interface{ Await() error }).Await()

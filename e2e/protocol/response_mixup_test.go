@@ -26,7 +26,7 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
 		// Runs until the process exits.
-		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveErratically)}).Serve(l)
+		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveRandomResponse)}).Serve(l)
 	})
 	stopBystander := startWellBehavedClient(t, n)
 	addr := n.startTunnelForwarder().String()
@@ -49,7 +49,7 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 			all.Go(func() {
 				for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
 					id := strconv.FormatInt(requests.Add(1), 10)
-					ok, err := sendErraticRequest(t.Context(), rt, id)
+					ok, err := sendRandomRequest(t.Context(), rt, id)
 					if err != nil {
 						t.Error(err)
 						return
@@ -72,7 +72,7 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 // sendErraticRequest sends a random request and may cancel it at any time. It
 // reports whether the response was complete, and returns an error if the
 // response belongs to another request.
-func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (ok bool, err error) {
+func sendRandomRequest(ctx context.Context, rt http.RoundTripper, id string) (ok bool, err error) {
 	if rand.IntN(3) > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(rand.IntN(8000))*time.Microsecond)
@@ -120,7 +120,7 @@ func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (o
 
 // serveErratically responds in a randomly chosen manner, for example early,
 // late, without a body or by aborting.
-func serveErratically(w http.ResponseWriter, r *http.Request) {
+func serveRandomResponse(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/bystander" {
 		_, _ = io.WriteString(w, "hello\n") // the client may have disconnected
 		return

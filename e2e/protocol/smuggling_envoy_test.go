@@ -17,7 +17,7 @@ import (
 // than Envoy does.
 func TestSmugglingComparedWithEnvoy(t *testing.T) { smugglingCases.runAgainstEnvoy(t, "127.11.24") }
 
-func TestTranslationComparedWithEnvoy(t *testing.T) {
+func TestHTTP2ToHTTP1ComparedWithEnvoy(t *testing.T) {
 	http2ToHTTP1Cases.runAgainstEnvoy(t, "127.11.49")
 }
 

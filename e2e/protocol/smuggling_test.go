@@ -117,7 +117,7 @@ func (x *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) 
 
 // TestSmuggling verifies that each request smuggling attempt is either rejected
 // or forwarded to the pod in an unambiguous form.
-func TestSmuggling(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
+func TestRequestSmugglingIsPrevented(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
 
 func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	t.Helper()
@@ -181,7 +181,7 @@ func sendCases(
 	for i := range cases {
 		out[i] = append(r.requestSummariesForPath(requestPathForCase(i)), responses[i]...)
 	}
-	for _, stray := range r.requestsMatchingNoCase() {
+	for _, stray := range r.unexpectedRequests() {
 		t.Errorf("the pod got a request of no case: %s", stray)
 	}
 	return out
@@ -316,7 +316,7 @@ func (r *recordingBackend) requestSummariesForPath(path string) (lines []string)
 	return lines
 }
 
-func (r *recordingBackend) requestsMatchingNoCase() (lines []string) {
+func (r *recordingBackend) unexpectedRequests() (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {

@@ -21,7 +21,7 @@ import (
 
 // hugeStreamCount is the number of large streams per test. Four are enough to
 // fill ztunnel's connection window.
-const hugeStreamCount = 10
+const largeTransferCount = 10
 
 // TestDownloadsDoNotBlockOtherTunnels verifies that large downloads do not
 // block other tunnels on the same HBONE connection, whether they are unread or
@@ -44,7 +44,7 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 			defer c.Close()
 			neighbor, err := c.OpenTunnel()
 			testutil.NoError(t, err)
-			for range hugeStreamCount {
+			for range largeTransferCount {
 				huge, err := c.OpenTunnel()
 				testutil.NoError(t, err)
 				if read {
@@ -90,7 +90,7 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	c, err := load.Dial(t.Context(), target)
 	testutil.NoError(t, err)
 	defer c.Close()
-	for range hugeStreamCount {
+	for range largeTransferCount {
 		huge, err := c.OpenTunnel()
 		testutil.NoError(t, err)
 		testutil.NoError(t, runWithTimeout(huge.Reset, func() error {
@@ -141,7 +141,7 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 // connection to that pod. The pod grants flow-control credit only for data that
 // its application has read.
 func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
-	stalled := make(chan struct{}, hugeStreamCount)
+	stalled := make(chan struct{}, largeTransferCount)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/small", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "small") })
 	mux.HandleFunc("/stall", func(http.ResponseWriter, *http.Request) {
@@ -154,7 +154,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	}, removeRBACFilters)
 	uploads := n.dialHBONE()
 	var huge []message.Conn
-	for range hugeStreamCount {
+	for range largeTransferCount {
 		c, err := n.openTunnel(uploads)
 		testutil.NoError(t, err)
 		testutil.NoError(t, beginLargeTransfer(c, "/stall"))

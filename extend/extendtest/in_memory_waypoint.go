@@ -107,7 +107,7 @@ type testWaypoint struct {
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the test
 // waypoint's only filter chain.
-func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.filterChain }
+func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.filterChain }
 
 // Current implements [exchange.ChainResolver]. It returns the test waypoint's
 // only filter chain, which never changes.

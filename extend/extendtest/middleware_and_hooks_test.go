@@ -45,7 +45,7 @@ func (u uppercaseWriter) Write(p []byte) (int, error) {
 
 // TestMiddlewareBehaviors sends POST /a?b with the body "hello" through common
 // kinds of middleware and checks the response that the client receives.
-func TestMiddlewareBehaviors(t *testing.T) {
+func TestCommonMiddlewareWorksInWaypoint(t *testing.T) {
 	for name, c := range map[string]struct {
 		e      extend.Extension
 		status int
@@ -70,7 +70,7 @@ func TestMiddlewareBehaviors(t *testing.T) {
 		},
 		"refuses a body while it passes": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-				r.Body = errorRespondingBody{r.Body, w}
+				r.Body = bodyThatWritesErrorResponse{r.Body, w}
 				next.ServeHTTP(w, r)
 			}), 422, "not this one", "",
 		},
@@ -163,12 +163,12 @@ func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Wr
 
 // An errorRespondingBody is a request body that writes an error response when
 // it is read.
-type errorRespondingBody struct {
+type bodyThatWritesErrorResponse struct {
 	io.ReadCloser
 	w http.ResponseWriter
 }
 
-func (p errorRespondingBody) Read([]byte) (int, error) {
+func (p bodyThatWritesErrorResponse) Read([]byte) (int, error) {
 	http.Error(p.w, "not this one", http.StatusUnprocessableEntity)
 	return 0, errors.New("refused")
 }

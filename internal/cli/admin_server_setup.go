@@ -13,8 +13,8 @@ import (
 // admin endpoints inspect and control s.
 func adminEndpointSources(
 	s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
-) admin.Sources {
-	return admin.Sources{
+) admin.DataSources {
+	return admin.DataSources{
 		Proxy: s, IgnoredSettings: reports, Version: version, Revision: buildRevision(), LogLevel: level,
 		Quit: func() { quit(); os.Exit(0) }, // exit immediately, without draining
 	}

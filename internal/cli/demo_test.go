@@ -22,7 +22,7 @@ import (
 
 // TestDemoOnce runs the complete demo scenario in this process, over real
 // sockets.
-func TestDemoOnce(t *testing.T) {
+func TestDemoScenarioSucceeds(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -108,7 +108,7 @@ func (o *syncBuffer) waitFor(t *testing.T, text string) {
 
 // TestDemoReload verifies that the demo loads manifests from a directory,
 // reloads them when they change, and keeps running if they are invalid.
-func TestDemoReload(t *testing.T) {
+func TestDemoReloadsChangedManifests(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	dir := t.TempDir()
 	for _, name := range []string{"mesh.yaml", "policy.yaml"} {

@@ -24,7 +24,7 @@ const minHeapBytesBeforeGC = 32 << 20
 //
 // The runtime's memory limit still applies. Near that limit, the runtime
 // collects garbage earlier than the percentage requires.
-func enableMinHeapBeforeGC() {
+func delayGCUntilMinHeapSize() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}

@@ -2,7 +2,7 @@ package cli
 
 import "testing"
 
-func TestGCPercentForFloor(t *testing.T) {
+func TestGCPercentForMinHeap(t *testing.T) {
 	const mb = 1 << 20
 	for _, c := range []struct {
 		live, roots uint64

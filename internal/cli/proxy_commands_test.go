@@ -121,7 +121,7 @@ func TestModuleRevision(t *testing.T) {
 	}
 }
 
-func TestProxyHelp(t *testing.T) {
+func TestProxyCommandPrintsHelp(t *testing.T) {
 	var out bytes.Buffer
 	cmd := newRootCommand()
 	cmd.SetOut(&out)

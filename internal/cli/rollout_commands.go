@@ -17,11 +17,11 @@ import (
 // rolloutFlags holds the flags shared by the apply, canary, delete and status
 // commands.
 type rolloutFlags struct {
-	namespace  string
-	cluster    clusterFlags
-	hasYesFlag bool
-	force      bool
-	timeout    time.Duration
+	namespace   string
+	cluster     clusterFlags
+	runCommands bool
+	force       bool
+	timeout     time.Duration
 }
 
 func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
@@ -31,7 +31,7 @@ func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
 }
 
 func (f *rolloutFlags) registerWithYesFlag(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.hasYesFlag, "yes", false, "run the kubectl commands instead of printing them")
+	c.Flags().BoolVar(&f.runCommands, "yes", false, "run the kubectl commands instead of printing them")
 	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
 	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
 		"become ready")
@@ -65,7 +65,7 @@ func (f *rolloutFlags) runSteps(
 		fmt.Fprintln(out, "Nothing to change.")
 		return nil
 	}
-	if !f.hasYesFlag {
+	if !f.runCommands {
 		for i := range steps {
 			fmt.Fprintln(out, steps[i].ShellCommand(k))
 		}

@@ -38,7 +38,7 @@ func runCommand(t *testing.T, args ...string) (string, int) {
 	return out.String(), code
 }
 
-func TestFilenameFlag(t *testing.T) {
+func TestFilenameFlagIsConsistent(t *testing.T) {
 	var found []string
 	for _, c := range allCommands(newRootCommand()) {
 		f := c.Flags().ShorthandLookup("f")

@@ -90,8 +90,8 @@ func printTapStream(ctx context.Context, address string, raw bool, out io.Writer
 // tapPrinter returns a function that prints one message of the waypoint's live
 // request stream (/tap) to out. It prints JSON if raw is true, and
 // human-readable text otherwise. It omits heartbeat messages.
-func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
-	return func(l *admin.TapLine) (err error) {
+func tapPrinter(out io.Writer, raw bool) func(*admin.TapStreamMessage) error {
+	return func(l *admin.TapStreamMessage) (err error) {
 		switch {
 		case l.Request == nil && l.DroppedRequestCount == 0:
 		case raw:
@@ -106,7 +106,7 @@ func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 // formatTapLine formats one message of the waypoint's live request stream
 // (/tap) as human-readable text. If the stream skipped requests, the result
 // starts with a line that reports how many.
-func formatTapLine(l *admin.TapLine) string {
+func formatTapLine(l *admin.TapStreamMessage) string {
 	missed := ""
 	if l.DroppedRequestCount > 0 {
 		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.DroppedRequestCount)

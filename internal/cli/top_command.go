@@ -99,7 +99,7 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 		if err != nil {
 			return err
 		}
-		w := top.NewWindow(before, now)
+		w := top.NewIntervalStats(before, now)
 		before = now
 		if err := o.printIntervalStats(out, &w); err != nil || o.printOnce {
 			return err
@@ -111,7 +111,7 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 // top left and clears the screen.
 const clearScreenSequence = "\x1b[H\x1b[2J"
 
-func (o *topOptions) printIntervalStats(out io.Writer, w *top.Window) error {
+func (o *topOptions) printIntervalStats(out io.Writer, w *top.IntervalStats) error {
 	if o.outputJSON {
 		return json.NewEncoder(out).Encode(w)
 	}

@@ -76,7 +76,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	}})
 	defer front.Close()
 
-	var w top.Window
+	var w top.IntervalStats
 	if err := json.Unmarshal([]byte(runTop(ctx, t, &syncBuffer{}, "--admin", front.URL, "--once", "--json",
 		"--interval", "500ms")), &w); err != nil {
 		t.Fatal(err)

@@ -64,7 +64,7 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 // passes them to the callback use, and then disconnects. An interrupt or a
 // closed output pipe is not an error.
 func (f *waypointSelectionFlags) withConnectedReplicas(
-	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
+	c *cobra.Command, args []string, action func(context.Context, *replicas.Set) error,
 ) error {
 	// A closed terminal or pipe would otherwise kill this process before it has
 	// stopped its kubectl processes.
@@ -77,7 +77,7 @@ func (f *waypointSelectionFlags) withConnectedReplicas(
 	set, err := replicas.FollowGateway(ctx, f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
 	if err == nil {
 		defer set.Close()
-		err = use(ctx, set)
+		err = action(ctx, set)
 	}
 	if ctx.Err() != nil || errors.Is(err, syscall.EPIPE) {
 		return nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestInvalidClusterCommandLines(t *testing.T) {
+func TestClusterCommandsRejectInvalidFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"top -n shop --admin :15000":                      "--admin cannot be combined",
 		"tap cart-waypoint --admin :15000":                "--admin cannot be combined",

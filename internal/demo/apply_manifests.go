@@ -16,7 +16,7 @@ import (
 // applyManifests loads files and waits until the waypoint has applied the
 // resulting configuration. If that fails, it restores the previous
 // configuration.
-func (s *environment) applyManifests(ctx context.Context, files []manifests.File) error {
+func (s *runningDemo) applyManifests(ctx context.Context, files []manifests.File) error {
 	mesh, err := manifests.Load(files)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (s *environment) applyManifests(ctx context.Context, files []manifests.File
 
 // activateMesh publishes the configuration for mesh and waits until the
 // waypoint has applied it.
-func (s *environment) activateMesh(ctx context.Context, mesh *manifests.Mesh) error {
+func (s *runningDemo) activateMesh(ctx context.Context, mesh *manifests.Mesh) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	if err := s.publishMesh(mesh); err != nil {
@@ -48,7 +48,7 @@ const configActivationTimeout = 300 * time.Millisecond
 
 // waitUntilConfigActive waits until the waypoint has received all of the
 // control plane's resources, and then until it has compiled them.
-func (s *environment) waitUntilConfigActive(ctx context.Context) error {
+func (s *runningDemo) waitUntilConfigActive(ctx context.Context) error {
 	for {
 		missing, err := s.unackedXDSResource()
 		if err != nil {
@@ -78,7 +78,7 @@ func (s *environment) waitUntilConfigActive(ctx context.Context) error {
 // warnAboutPlugins prints a warning for each WasmPlugin with an invalid
 // pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
 // demo would otherwise run without the filter and without any message.
-func (s *environment) warnAboutPlugins() {
+func (s *runningDemo) warnAboutPlugins() {
 	report := s.waypointServer.SupportReport()
 	var texts []string
 	for _, note := range report.Notes {
@@ -101,7 +101,7 @@ func (s *environment) warnAboutPlugins() {
 // waypoint has not yet acknowledged. It returns "" if the waypoint is up to
 // date, and an error if the waypoint has rejected a resource since the last
 // update.
-func (s *environment) unackedXDSResource() (string, error) {
+func (s *runningDemo) unackedXDSResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.waypointServer.XDS().Snapshot(t)
 		if snap.LastError != "" && snap.LastErrorTime.After(s.xdsPublishTime) {

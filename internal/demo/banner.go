@@ -11,7 +11,7 @@ import (
 
 // printBanner writes the startup banner: the Services and policies, the demo's
 // addresses, and example requests.
-func (s *environment) printBanner(out io.Writer) {
+func (s *runningDemo) printBanner(out io.Writer) {
 	m := s.mesh.Load()
 	from := "the built-in manifests (use -f to load your own)"
 	if len(s.opts.ManifestPaths) > 0 {
@@ -44,7 +44,7 @@ func (s *environment) printBanner(out io.Writer) {
 // printExamples writes example curl commands for an allowed request, a denied
 // request, a request from another service account and a request to another
 // Service. It omits the examples that it cannot find.
-func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string) {
+func (s *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string) {
 	service, port, err := findDestination(m, "")
 	defaultPod, clientErr := findClientPod(m, "")
 	if err != nil || clientErr != nil {

@@ -93,7 +93,7 @@ spec:
 // testSourceIP is the source address of the test requests.
 var testSourceIP = netip.MustParseAddr("10.244.9.9")
 
-func startConformanceDemo(t *testing.T) *environment {
+func startConformanceDemo(t *testing.T) *runningDemo {
 	t.Helper()
 	s, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}),
 		[]manifests.File{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}})
@@ -119,7 +119,7 @@ func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 	return plan
 }
 
-func (s *environment) runConformance(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
+func (s *runningDemo) runConformance(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
 		WaypointAddr:     "10.245.0.1:15008",

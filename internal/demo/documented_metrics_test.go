@@ -68,7 +68,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 // TestMetricsPageIsComplete verifies that docs/reference/metrics.md lists every
 // metric defined in the source, including those that are exported only after a
 // failure.
-func TestMetricsPageIsComplete(t *testing.T) {
+func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 	source, err := os.ReadFile(repoRoot + "waypoint/proxy_metrics.go")
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 // why no ALLOW policy matched. It evaluates the request as the client sent it
 // against the manifests' policies, using package authz. The actual decision was
 // made by the waypoint.
-func explainDecision(x *requestRecord) string {
+func explainDecision(x *loggedRequest) string {
 	mesh := x.activeMesh
 	rules, err := istio.Compile(mesh.Policies, policyTarget(mesh, x.service))
 	if err != nil {
@@ -89,7 +89,7 @@ func shortRuleName(key string) string {
 }
 
 // authzRequest converts x to a request that package authz can evaluate.
-func (x *requestRecord) authzRequest() (*authz.Request, error) {
+func (x *loggedRequest) authzRequest() (*authz.Request, error) {
 	q := query.Query{
 		ClientIdentity: x.clientPod.ServiceAccount.Principal(), Method: x.method, Scheme: "http",
 		Host: x.host, Path: x.uri,

@@ -53,7 +53,7 @@ spec:
 
 // TestRateLimitGuide verifies that the example in the rate limiting guide works
 // as written.
-func TestRateLimitGuide(t *testing.T) {
+func TestRateLimitGuideExampleWorks(t *testing.T) {
 	page, err := os.ReadFile(repoRoot + "docs/guides/rate-limiting.md")
 	if err != nil {
 		t.Fatal(err)

@@ -150,7 +150,7 @@ spec:
 	}
 }
 
-func TestLuaTrafficExtension(t *testing.T) {
+func TestLuaTrafficExtensionRuns(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"lua.yaml": `
 apiVersion: extensions.istio.io/v1alpha1
 kind: TrafficExtension

@@ -61,7 +61,7 @@ func dropUnrelatedSubdirectories(userFiles, defaults []manifests.File) ([]manife
 	}
 	// An error can hide others, so dropping only the subdirectories that are
 	// known to be faulty may not be enough.
-	faulty := manifests.FaultySubdirectories(userFiles, loadErr)
+	faulty := manifests.SubdirectoriesWithErrors(userFiles, loadErr)
 	for _, all := range []bool{false, true} {
 		kept, dropped, err := manifests.DropSubdirectories(userFiles,
 			func(name string) bool { return all || faulty[name] })

@@ -16,7 +16,7 @@ import (
 // sendRequest sends an HTTP request to the demo's listener and returns the
 // response's status and body. It does not follow redirects.
 func sendRequest(
-	t *testing.T, s *environment, method, path string, header map[string]string,
+	t *testing.T, s *runningDemo, method, path string, header map[string]string,
 ) (status int, body string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.requestFrontend.addr()+path, http.NoBody)
@@ -39,7 +39,7 @@ func sendRequest(
 	return resp.StatusCode, string(b)
 }
 
-func startWithManifests(t *testing.T, o Options, files map[string]string) (s *environment, notes []string) {
+func startWithManifests(t *testing.T, o Options, files map[string]string) (s *runningDemo, notes []string) {
 	t.Helper()
 	dir := t.TempDir()
 	o.ManifestPaths = []string{dir}
@@ -125,7 +125,7 @@ spec:
 	}
 }
 
-func TestUserBackend(t *testing.T) {
+func TestRequestsReachUserProvidedBackend(t *testing.T) {
 	mine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "mine")
 	}))
@@ -178,7 +178,7 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 
 // TestVirtualService verifies that a VirtualService can route to the built-in
 // Services, and that its subsets select the right pods.
-func TestVirtualService(t *testing.T) {
+func TestVirtualServiceRoutesToSubsets(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"routes.yaml": `
 apiVersion: networking.istio.io/v1
 kind: DestinationRule

@@ -23,17 +23,17 @@ func testOptions(out *bytes.Buffer) Options {
 		UseFreePorts: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
 		AdminSources: func(
 			s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func(),
-		) admin.Sources {
-			return admin.Sources{Proxy: s, LogLevel: level}
+		) admin.DataSources {
+			return admin.DataSources{Proxy: s, LogLevel: level}
 		},
 	}
 }
 
 // TestOnceReportsUnexpectedResponses verifies that a scenario fails if the
 // status, the body or the response code details differ from the expectation.
-func TestOnceReportsUnexpectedResponses(t *testing.T) {
+func TestScenarioReportsUnexpectedResponses(t *testing.T) {
 	wrong := []scriptedRequest{
-		requestExpectingDenial("GET"), requestExpectingAllow("POST"), requestExpectingVersion("v9"),
+		requestExpectingDenial("GET"), requestExpectingAllow("POST"), requestExpectingBackendVersion("v9"),
 		requestExpectingDenial("POST"),
 	}
 	wrong[3].wantResponseCodeDetails = "rbac_access_denied_matched_policy[another]"
@@ -116,7 +116,7 @@ func TestTCPPolicyEnforcement(t *testing.T) {
 	}
 }
 
-func (s *environment) sendTCPLine(ctx context.Context, t *testing.T, account string, port uint16) (string, error) {
+func (s *runningDemo) sendTCPLine(ctx context.Context, t *testing.T, account string, port uint16) (string, error) {
 	t.Helper()
 	mesh := s.mesh.Load()
 	clientPod, err := findClientPod(mesh, account)

@@ -37,7 +37,7 @@ const defaultListenAddr = "127.0.0.1:8080"
 // A frontend is the demo's HTTP listener for test requests. It forwards each
 // request through the waypoint as if a pod in the mesh had sent it.
 type frontend struct {
-	env      *environment
+	env      *runningDemo
 	listener net.Listener
 	server   *http.Server
 
@@ -52,7 +52,7 @@ type transportKey struct {
 	http2          bool
 }
 
-func newFrontend(s *environment) (*frontend, error) {
+func newFrontend(s *runningDemo) (*frontend, error) {
 	l, err := s.listen(s.opts.ListenAddr, defaultListenAddr)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for requests: %w", err)
@@ -111,7 +111,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("X-Request-Id") == "" {
 		r.Header.Set("X-Request-Id", newRequestID())
 	}
-	x := &requestRecord{
+	x := &loggedRequest{
 		start: time.Now(), clientPod: clientPod, service: service, port: port, method: r.Method,
 		uri:       r.URL.RequestURI(),
 		header:    r.Header.Clone(),

@@ -15,7 +15,7 @@ import (
 
 // A requestRecord describes one request, both as the client saw it and as the
 // waypoint logged it.
-type requestRecord struct {
+type loggedRequest struct {
 	start         time.Time
 	clientPod     *manifests.Pod
 	service       *manifests.Service
@@ -54,9 +54,9 @@ type requestLog struct {
 	done          chan struct{}
 
 	mu                        sync.Mutex
-	requestsAwaitingLogEntry  map[string]*requestRecord    // seen by the client, not yet logged
+	requestsAwaitingLogEntry  map[string]*loggedRequest    // seen by the client, not yet logged
 	logEntriesAwaitingRequest map[string]accessLogEntry    // logged, not yet seen by the client
-	watchers                  map[chan *requestRecord]bool // receivers of completed records
+	watchers                  map[chan *loggedRequest]bool // receivers of completed records
 }
 
 // logPollInterval is how often the access log is checked for new entries. The
@@ -69,8 +69,8 @@ func newRequestLog(path string) (*requestLog, error) {
 		return nil, err
 	}
 	l := &requestLog{accessLogFile: f, quit: make(chan struct{}), done: make(chan struct{}),
-		requestsAwaitingLogEntry: map[string]*requestRecord{}, logEntriesAwaitingRequest: map[string]accessLogEntry{},
-		watchers: map[chan *requestRecord]bool{}}
+		requestsAwaitingLogEntry: map[string]*loggedRequest{}, logEntriesAwaitingRequest: map[string]accessLogEntry{},
+		watchers: map[chan *loggedRequest]bool{}}
 	go l.tailAccessLog()
 	return l, nil
 }
@@ -137,7 +137,7 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 // addRequest records a request as the client saw it. The record is sent to the
 // subscribed channels once its access log entry has arrived, or immediately if
 // the request failed.
-func (l *requestLog) addRequest(x *requestRecord) {
+func (l *requestLog) addRequest(x *loggedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := requestIDKey(x.requestID)
@@ -154,7 +154,7 @@ func (l *requestLog) addRequest(x *requestRecord) {
 	l.requestsAwaitingLogEntry[key] = x
 }
 
-func (l *requestLog) notifyWatchers(x *requestRecord) {
+func (l *requestLog) notifyWatchers(x *loggedRequest) {
 	for w := range l.watchers {
 		select {
 		case w <- x:
@@ -165,8 +165,8 @@ func (l *requestLog) notifyWatchers(x *requestRecord) {
 
 // watch returns a channel that receives a record for each demo request, once
 // the request has been matched with its access log entry or has failed.
-func (l *requestLog) watch() chan *requestRecord {
-	c := make(chan *requestRecord, 1000)
+func (l *requestLog) watch() chan *loggedRequest {
+	c := make(chan *loggedRequest, 1000)
 	l.mu.Lock()
 	l.watchers[c] = true
 	l.mu.Unlock()
@@ -176,7 +176,7 @@ func (l *requestLog) watch() chan *requestRecord {
 // format returns the output line for x, followed by the indented explanation.
 // If the waypoint logged a failure, the failure's reason and hint replace the
 // explanation.
-func (x *requestRecord) format(explanation string) string {
+func (x *loggedRequest) format(explanation string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.clientPod.ServiceAccount.Name, x.method,
 		x.service.Name, x.port, x.uri)

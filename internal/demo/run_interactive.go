@@ -52,7 +52,7 @@ func Run(ctx context.Context, o Options) error {
 
 // reload reads and applies the manifests again. If they are invalid, it prints
 // the error and keeps the previous configuration.
-func (s *environment) reload(ctx context.Context) {
+func (s *runningDemo) reload(ctx context.Context) {
 	files, notes, err := readManifests(s.opts)
 	if err == nil {
 		err = s.applyManifests(ctx, files)
@@ -70,7 +70,7 @@ func (s *environment) reload(ctx context.Context) {
 
 // printNotes prints notes, followed by the warnings about the current
 // manifests.
-func (s *environment) printNotes(notes []string) {
+func (s *runningDemo) printNotes(notes []string) {
 	for _, n := range notes {
 		fmt.Fprintln(s.opts.Out, "note:", n)
 	}

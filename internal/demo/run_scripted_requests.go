@@ -127,7 +127,7 @@ const scriptedRequestTimeout = 10 * time.Second
 // sendScriptedRequest sends the probe's request to the demo's listener, as curl
 // would, and stores the response in r. If the probe expects a particular
 // backend, it repeats the request until that backend responds.
-func (s *environment) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
+func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, scriptedRequestTimeout)
 	defer cancel()
 	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -169,7 +169,7 @@ func (s *environment) sendScriptedRequest(ctx context.Context, r *scriptedReques
 
 // collectResponseCodeDetails waits for the access log entry of each scripted
 // request, and stores its response code details in the matching result in byID.
-func collectResponseCodeDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*scriptedRequestResult) {
+func collectResponseCodeDetails(ctx context.Context, seen chan *loggedRequest, byID map[string]*scriptedRequestResult) {
 	timeout := time.After(3 * time.Second) // the log is flushed every second
 	missing := len(byID)
 	for missing > 0 {
@@ -240,7 +240,7 @@ func shortBody(s string) string {
 
 // waitForSpans waits until the demo's collector has received a span, and writes
 // the number of spans to out.
-func (s *environment) waitForSpans(out io.Writer) error {
+func (s *runningDemo) waitForSpans(out io.Writer) error {
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if n, name := s.traceCollector.receivedSpans(); n > 0 {
 			fmt.Fprintf(out, "\nthe collector received %d spans; the last one is from %s\n", n, name)

@@ -33,7 +33,7 @@ const (
 	viaUpstreamDetails  = "via_upstream"
 )
 
-func requestExpectingVersion(version string) scriptedRequest {
+func requestExpectingBackendVersion(version string) scriptedRequest {
 	return scriptedRequest{
 		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version,
 		bodyVariesByBackend:     true,
@@ -62,24 +62,24 @@ func withClient(account string, p scriptedRequest) scriptedRequest {
 
 var scenario = []scenarioStep{
 	{title: "allow GET from all clients (policy.yaml)", requests: []scriptedRequest{
-		requestExpectingVersion("v1"), requestExpectingVersion("v2"), requestExpectingDenial("POST"),
+		requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingDenial("POST"),
 		requestExpectingDenial("PUT"), requestExpectingDenial("DELETE"),
 		requestExpectingDenial("PATCH"), requestExpectingDenial("HEAD"),
 	}},
 	{title: "no policy", omittedManifestFile: "policy.yaml", requests: []scriptedRequest{
-		requestExpectingVersion("v1"), requestExpectingVersion("v2"), requestExpectingAllow("POST"),
+		requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingAllow("POST"),
 		requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
 		requestExpectingAllow("HEAD"),
 	}},
 	{title: "also allow POST from admin (admin-may-post.yaml)", extraManifestFiles: []string{"admin-may-post.yaml"},
 		requests: []scriptedRequest{
-			requestExpectingVersion("v1"), requestExpectingDenial("POST"),
+			requestExpectingBackendVersion("v1"), requestExpectingDenial("POST"),
 			withClient("admin", requestExpectingAllow("POST")),
 			withClient("admin", requestExpectingDenial("DELETE")), withClient("admin", requestExpectingAllow("GET")),
 		}},
 	{title: "deny /internal except for admin (deny-internal.yaml)", extraManifestFiles: []string{"deny-internal.yaml"},
 		requests: []scriptedRequest{
-			requestExpectingVersion("v1"),
+			requestExpectingBackendVersion("v1"),
 			{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: deniedBody,
 				wantResponseCodeDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 			{method: "GET", path: "/a/../internal/x", wantStatus: 403, wantBody: deniedBody,
@@ -125,7 +125,7 @@ var scenario = []scenarioStep{
 	{
 		title: "back to the first policy (policy.yaml)",
 		requests: []scriptedRequest{
-			requestExpectingVersion("v1"), requestExpectingVersion("v2"), requestExpectingDenial("POST"),
+			requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingDenial("POST"),
 		},
 	},
 }

@@ -65,12 +65,12 @@ type Options struct {
 	// "waypoint proxy".
 	AdminSources func(
 		s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
-	) admin.Sources
+	) admin.DataSources
 }
 
 // An environment holds the running components of the demo: the control plane,
 // the CA, the waypoint, and the simulated client and destination nodes.
-type environment struct {
+type runningDemo struct {
 	opts       Options
 	podRootDir string // temporary root of the pod's file system
 	log        *slog.Logger
@@ -100,8 +100,8 @@ type environment struct {
 
 // startEnvironment starts all components of the demo and waits until the
 // waypoint is ready. The caller must call Close to stop them.
-func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s *environment, err error) {
-	s = &environment{
+func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s *runningDemo, err error) {
+	s = &runningDemo{
 		opts: o, waypointPodIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{}),
 	}
 	defer func() {
@@ -164,7 +164,7 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 
 // Close stops the listener for test requests, and then all other components in
 // reverse start order.
-func (s *environment) Close() {
+func (s *runningDemo) Close() {
 	if s.requestFrontend != nil {
 		s.requestFrontend.close()
 	}
@@ -174,7 +174,7 @@ func (s *environment) Close() {
 	s.closers = nil
 }
 
-func (s *environment) openLog() error {
+func (s *runningDemo) openLog() error {
 	if s.log = s.opts.Log; s.log != nil {
 		return nil
 	}
@@ -190,20 +190,20 @@ func (s *environment) openLog() error {
 
 // removeLogFile deletes the waypoint's log file, which is not needed after a
 // successful run.
-func (s *environment) removeLogFile() {
+func (s *runningDemo) removeLogFile() {
 	if s.logFile != "" {
 		_ = os.Remove(s.logFile) // a leftover temporary file is harmless
 	}
 }
 
-func (s *environment) accessLogPath() string {
+func (s *runningDemo) accessLogPath() string {
 	if s.opts.AccessLogPath != "" {
 		return s.opts.AccessLogPath
 	}
 	return filepath.Join(s.podRootDir, "access.log")
 }
 
-func (s *environment) startControlPlane(ctx context.Context) error {
+func (s *runningDemo) startControlPlane(ctx context.Context) error {
 	control, l, err := controlplane.NewServer(context.WithoutCancel(ctx), s.ca)
 	if err != nil {
 		return err
@@ -221,7 +221,7 @@ func (s *environment) startControlPlane(ctx context.Context) error {
 // publishMesh sends the configuration of mesh to the demo's control plane and
 // updates the simulated pods. The waypoint applies the change asynchronously;
 // see waitUntilConfigActive.
-func (s *environment) publishMesh(mesh *manifests.Mesh) error {
+func (s *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
 			old.Waypoint.Namespace, old.Waypoint.Name)
@@ -246,7 +246,7 @@ func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 
 // startWaypoint runs the proxy as it would run in its pod, configured by
 // environment variables and mounted files.
-func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
+func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
 	account := manifests.Account(w)
 	for file, text := range map[string]string{
 		"var/run/secrets/istio/root-cert.pem": string(s.ca.RootPEM()),
@@ -317,7 +317,7 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 
 // startAdmin opens the admin ports on loopback, using the well-known ports
 // where they are free.
-func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
+func (s *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
 	s.admin = admin.New(s.opts.AdminSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit), admin.Options{
 		AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
@@ -338,7 +338,7 @@ func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *boo
 // listen listens on userAddr if it is set. Otherwise it listens on defaultAddr,
 // or on a free loopback port if defaultAddr is in use or Options.UseFreePorts
 // is set.
-func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error) {
+func (s *runningDemo) listen(userAddr, defaultAddr string) (net.Listener, error) {
 	if userAddr != "" {
 		return net.Listen("tcp", userAddr)
 	}
@@ -352,7 +352,7 @@ func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error)
 
 // pickPort returns address if its port is free and Options.UseFreePorts is not
 // set. Otherwise it returns the same host with port 0.
-func (s *environment) pickPort(address string) string {
+func (s *runningDemo) pickPort(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return address // listening on it will report the error
@@ -371,7 +371,7 @@ func (s *environment) pickPort(address string) string {
 // certificate takes a few milliseconds.
 const readyTimeout = 20 * time.Second
 
-func (s *environment) waitUntilReady(ctx context.Context) error {
+func (s *runningDemo) waitUntilReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {

@@ -56,7 +56,7 @@ func generatedRequestMix(m *manifests.Mesh) []generatedRequest {
 
 // startTraffic generates requests until ctx is done or stop is called. The
 // requests are not printed.
-func (s *environment) startTraffic(ctx context.Context) (stop func()) {
+func (s *runningDemo) startTraffic(ctx context.Context) (stop func()) {
 	fmt.Fprintf(s.opts.Out, "sending %d generated requests per second; open the UI to see them\n",
 		time.Second/trafficInterval)
 	ctx, cancel := context.WithCancel(ctx)
@@ -96,7 +96,7 @@ func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok b
 
 // sendGeneratedRequest sends one request and discards the result, which the
 // waypoint's telemetry shows.
-func (s *environment) sendGeneratedRequest(ctx context.Context, mesh *manifests.Mesh, call generatedRequest) {
+func (s *runningDemo) sendGeneratedRequest(ctx context.Context, mesh *manifests.Mesh, call generatedRequest) {
 	client, err := findClientPod(mesh, call.client)
 	if err != nil {
 		return

@@ -60,7 +60,7 @@ func directResponseYAML(id, host string, status int) string {
 // TestSkippingAllowsNoRequest verifies that the demo does not allow a request
 // merely because it skips a manifest that it cannot simulate. Status 400 means
 // that the Service cannot be called.
-func TestSkippingAllowsNoRequest(t *testing.T) {
+func TestUnsupportedManifestsFailClosed(t *testing.T) {
 	const (
 		hello     = "helloworld.default.svc.cluster.local"
 		usesOther = ", labels: {istio.io/use-waypoint: other}"
@@ -231,7 +231,7 @@ func TestOnlyFaultySubdirectoriesAreIgnored(t *testing.T) {
 	}
 }
 
-func TestGRPCRoute(t *testing.T) {
+func TestGRPCRouteMatchesMethods(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
 		"GRPCRoute", "default/r", `parentRefs: [{group: "", kind: Service, name: cart}], rules: [{
   matches: [{method: {service: a.B, method: Get}}, {method: {service: a.C}}, {method: {method: List}}],

@@ -107,7 +107,7 @@ type alsStream struct {
 	stream alsv3.AccessLogService_StreamAccessLogsClient
 	cancel context.CancelFunc
 	// closeStatus receives the gRPC status when the service closes the stream.
-	closeStatus <-chan *status.Status
+	serverCloseStatus <-chan *status.Status
 }
 
 func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
@@ -145,7 +145,7 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 	// goroutine is about to deliver the status.
 	if err != nil {
 		select {
-		case st := <-o.closeStatus:
+		case st := <-o.serverCloseStatus:
 			err = rejectionError(st)
 		case <-ctx.Done():
 			err = nil
@@ -170,7 +170,7 @@ func (o *alsStream) discardIfClosed() error {
 		return nil
 	}
 	select {
-	case st := <-o.closeStatus:
+	case st := <-o.serverCloseStatus:
 		o.abort()
 		return rejectionError(st)
 	default:
@@ -211,7 +211,7 @@ func (o *alsStream) open(ctx context.Context) error {
 	}
 	o.conn, o.stream, o.cancel = conn, stream, cancel
 	ended := make(chan *status.Status, 1)
-	o.closeStatus = ended
+	o.serverCloseStatus = ended
 	// The service sends no response until it closes the stream.
 	go func() {
 		ended <- status.Convert(stream.RecvMsg(&alsv3.StreamAccessLogsResponse{}))
@@ -235,7 +235,7 @@ func (o *alsStream) close() {
 		// stream after it has read them.
 		_ = o.stream.CloseSend()
 		select {
-		case <-o.closeStatus:
+		case <-o.serverCloseStatus:
 		case <-time.After(closeStreamTimeout):
 		}
 		o.abort()

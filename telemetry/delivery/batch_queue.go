@@ -75,9 +75,9 @@ type Queue[T any] struct {
 
 	mu                     sync.Mutex
 	pendingItems           []queuedItem[T]
-	reusableItemSlice      []queuedItem[T] // reusable storage for the next pending
-	pendingItemsAndBytes   Load            // the items in pending
-	pendingAndInFlightLoad Load            // the items pending or being sent
+	spareItemBuffer        []queuedItem[T] // reusable storage for the next pending
+	pendingSize            Load            // the items in pending
+	pendingAndInFlightSize Load            // the items pending or being sent
 	unreportedDrops        uint64          // drops not yet passed to LossLogger
 	senderRunning          bool
 	closed                 bool
@@ -107,21 +107,21 @@ func (q *Queue[T]) Put(item T) {
 	size := q.opts.Size(item)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || q.pendingAndInFlightLoad.Items >= q.opts.Buffer.Items ||
-		q.pendingAndInFlightLoad.Bytes+size > q.opts.Buffer.Bytes {
+	if q.closed || q.pendingAndInFlightSize.Items >= q.opts.Buffer.Items ||
+		q.pendingAndInFlightSize.Bytes+size > q.opts.Buffer.Bytes {
 		q.unreportedDrops++
 		q.opts.Counts.Dropped.Add(1)
 		return
 	}
 	q.pendingItems = append(q.pendingItems, queuedItem[T]{item, size, time.Now()})
-	q.pendingItemsAndBytes.add(1, size)
-	q.pendingAndInFlightLoad.add(1, size)
+	q.pendingSize.add(1, size)
+	q.pendingAndInFlightSize.add(1, size)
 	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
 		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
 		go q.sendLoop(ctx, q.done)
 	}
-	if q.pendingItemsAndBytes.reachesLimit(q.opts.Batch) {
+	if q.pendingSize.reachesLimit(q.opts.Batch) {
 		q.requestFlush()
 	}
 }
@@ -165,7 +165,7 @@ func (q *Queue[T]) takePendingItems() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	list = q.pendingItems
-	q.pendingItems, q.reusableItemSlice, q.pendingItemsAndBytes = q.reusableItemSlice[:0], nil, Load{}
+	q.pendingItems, q.spareItemBuffer, q.pendingSize = q.spareItemBuffer[:0], nil, Load{}
 	return list, q.closed
 }
 
@@ -174,7 +174,7 @@ func (q *Queue[T]) takePendingItems() (list []queuedItem[T], closed bool) {
 func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pendingAndInFlightLoad.add(-sent.Items, -sent.Bytes)
+	q.pendingAndInFlightSize.add(-sent.Items, -sent.Bytes)
 	dropped, q.unreportedDrops = q.unreportedDrops, 0
 	return dropped
 }
@@ -188,7 +188,7 @@ func (q *Queue[T]) stopIfEmpty() bool {
 	if len(q.pendingItems) > 0 {
 		return false
 	}
-	q.senderRunning, q.pendingItems, q.reusableItemSlice = false, nil, nil
+	q.senderRunning, q.pendingItems, q.spareItemBuffer = false, nil, nil
 	return true
 }
 
@@ -234,7 +234,7 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 		clear(batch)
 	}
 	q.mu.Lock()
-	q.reusableItemSlice = all
+	q.spareItemBuffer = all
 	q.mu.Unlock()
 }
 

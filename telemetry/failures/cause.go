@@ -151,43 +151,45 @@ var causeTitles = [NumCauses]string{
 
 // A failureStage is the phase of request processing in which a failure
 // occurred.
-type failureStage uint8
+type causeCategory uint8
 
 const (
-	stageClient failureStage = iota
-	stageFilter
-	stageRoute
-	stageService
-	stageConnect
-	stageResponse
-	stageUnknown
+	categoryClient causeCategory = iota
+	categoryFilter
+	categoryRouting
+	categoryEndpointSelection
+	categoryUpstreamConnect
+	categoryUpstreamResponse
+	categoryUnknown
 )
 
-func (c Cause) stage() failureStage {
+func (c Cause) category() causeCategory {
 	switch c {
 	case BadRequest, SlowClient, ServerFirst, UpgradeRefused, Overload:
-		return stageClient
+		return categoryClient
 	case TokenRefused, TokenKeysMissing, AuthorizationService, AuthorizationLimit, RateLimited, RateLimitService,
 		FaultInjected, FilterFailed:
-		return stageFilter
+		return categoryFilter
 	case NoService, RefusedConfig, NoRoute, NoMatch, ConfiguredAnswer:
-		return stageRoute
+		return categoryRouting
 	case NoDestination, NoEndpoints, EmptySubset, EndpointsEjected, Dropped, CircuitBreaker:
-		return stageService
+		return categoryEndpointSelection
 	case NameNotFound, PortClosed, EndpointDown, EndpointUnreachable, EndpointDenied, TLSName,
 		TLSCertificate, TLSHandshake:
-		return stageConnect
+		return categoryUpstreamConnect
 	case RouteTimeout, TryTimeout, IdleTimeout, DurationLimit, NoAnswer, EndpointReset, CutOff, BadAnswer,
 		WrongProtocol, EndpointError:
-		return stageResponse
+		return categoryUpstreamResponse
 	}
-	return stageUnknown
+	return categoryUnknown
 }
 
 // OfAskedService reports whether a failure with this cause is attributed to the
 // service that the client called, rather than to the route's destination. That
 // is the case for failures caused by the client or by a filter.
-func (c Cause) OfAskedService() bool { return c.stage() == stageClient || c.stage() == stageFilter }
+func (c Cause) OfAskedService() bool {
+	return c.category() == categoryClient || c.category() == categoryFilter
+}
 
 // Title returns a short description of the cause that does not refer to any
 // particular request or service.

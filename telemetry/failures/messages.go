@@ -27,18 +27,18 @@ func (f *Failure) reasonAndHint() (reason, hint string) {
 	if f.Phase != "" {
 		return f.explainTimeoutPhase()
 	}
-	switch f.Cause.stage() {
-	case stageClient:
+	switch f.Cause.category() {
+	case categoryClient:
 		return f.explainClientFailure()
-	case stageFilter:
+	case categoryFilter:
 		return f.explainFilterFailure()
-	case stageRoute:
+	case categoryRouting:
 		return f.explainRouteFailure()
-	case stageService:
+	case categoryEndpointSelection:
 		return f.explainServiceFailure()
-	case stageConnect:
+	case categoryUpstreamConnect:
 		return f.explainConnectFailure()
-	case stageResponse:
+	case categoryUpstreamResponse:
 		return f.explainResponseFailure()
 	}
 	return "the waypoint generated the response: " + f.errorDetailOrDefault("no details"),
@@ -316,7 +316,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.",
 				f.Service.nameWithoutPort(), logs)
 	}
-	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.applicationStatus())
+	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.formatUpstreamStatus())
 	if rule := f.defaultIfEmpty("the route", f.routeResourceName()); f.RewrittenPath != "" && f.Status == 404 {
 		return fmt.Sprintf("%s after %s rewrote the path to %s", reason, rule, f.RewrittenPath),
 			fmt.Sprintf("Check the rewrite in %s, and the paths that the application serves.", rule)
@@ -369,7 +369,7 @@ func (f *Failure) explainWrongProtocol() (reason, hint string) {
 
 // applicationStatus returns the status of the application's error response,
 // formatted for a message.
-func (f *Failure) applicationStatus() string {
+func (f *Failure) formatUpstreamStatus() string {
 	if f.Said != "" { // a gRPC status
 		return f.Said
 	}

@@ -67,7 +67,7 @@ func addressWithoutPortBuilder(
 	}
 }
 
-func noInternalAddress(*record) string { return "" }
+func emptyInternalAddress(*record) string { return "" }
 
 func upstreamRemoteInternalAddr(r *record) string {
 	if r.Link != nil && r.UpstreamInternal() {
@@ -183,7 +183,7 @@ func attemptedHostsOperator(formatHost func(string) string) operator {
 	}
 }
 
-func keepPort(s string) string { return s }
+func addressUnchanged(s string) string { return s }
 
 // stripIPPort removes the port from an "IP:port" string. It returns other
 // strings, such as Envoy internal addresses, unchanged.

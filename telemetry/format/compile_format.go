@@ -75,16 +75,16 @@ type Format struct {
 	// optimizedSteps is an optimized form of ops in which each operator is
 	// paired with the literal text before it. tail is the literal text after
 	// the last operator.
-	optimizedSteps []formatStep
-	trailingText   string
-	jsonOperator   operator // JSON form of a single-operator format
-	constantOutput string   // the output if there are no operators
-	isConst        bool
-	omitEmpty      bool
+	prefixedOperators []prefixedOperator
+	trailingText      string
+	jsonOperator      operator // JSON form of a single-operator format
+	constantOutput    string   // the output if there are no operators
+	isConst           bool
+	omitEmpty         bool
 }
 
 // A formatStep is an operator together with the literal text that precedes it.
-type formatStep struct {
+type prefixedOperator struct {
 	literalPrefix string
 	// getString, if non-nil, is used instead of op, which saves one call per
 	// step.
@@ -119,8 +119,8 @@ func Compile(s string, o Options) (*Format, error) {
 			op = compiledCommand{textOperator: appendAbsent, jsonOperator: appendAbsent}
 		}
 		f.operators, f.jsonOperator = append(f.operators, op.textOperator), op.jsonOperator
-		f.optimizedSteps, f.trailingText = append(f.optimizedSteps,
-			formatStep{f.trailingText, op.getString, op.textOperator}), ""
+		f.prefixedOperators, f.trailingText = append(f.prefixedOperators,
+			prefixedOperator{f.trailingText, op.getString, op.textOperator}), ""
 	}
 	switch {
 	case len(parts) == 0:
@@ -139,8 +139,8 @@ func (f *Format) Constant() (s string, ok bool) { return f.constantOutput, f.isC
 // resulting text to dst. Absent values are printed as "-", or omitted if
 // [Options.OmitEmpty] was set.
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
-	for i := range f.optimizedSteps {
-		s := &f.optimizedSteps[i]
+	for i := range f.prefixedOperators {
+		s := &f.prefixedOperators[i]
 		// The prefix is usually one space. Appending a single byte avoids a
 		// call.
 		if len(s.literalPrefix) == 1 {

@@ -42,7 +42,7 @@ func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 	return append(dst, s...), kindString
 }
 
-func (v stringGetter) toCommand(maxBytes int) compiledCommand {
+func (v stringGetter) toCompiledCommand(maxBytes int) compiledCommand {
 	b := compiledCommand{
 		textOperator: truncateOperator(v.appendTo, maxBytes, false),
 		jsonOperator: truncateOperator(v.appendTo, maxBytes, true),
@@ -104,13 +104,13 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		if err != nil {
 			return compiledCommand{}, err
 		}
-		return v.toCommand(p.maxOutputLength), nil
+		return v.toCompiledCommand(p.maxOutputLength), nil
 	}
 	if v := stringFieldGetterByCommand[p.command]; v != nil {
 		if p.hasArg {
 			return compiledCommand{}, errors.New("does not accept an argument")
 		}
-		return v.toCommand(p.maxOutputLength), nil
+		return v.toCompiledCommand(p.maxOutputLength), nil
 	}
 	if plain, ok := noArgOperators[p.command]; ok {
 		if p.hasArg {
@@ -188,7 +188,7 @@ func stringOperator(getValue func(*record) string) operator {
 // spaceToUnderscoreOperator returns an access log operator that prints the
 // string returned by getValue, with whitespace replaced by underscores. The
 // value thus remains a single field in a text log.
-func spaceToUnderscoreOperator(getValue func(*record) string) operator {
+func whitespaceReplacingOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := getValue(r)
 		if s == "" {
@@ -289,7 +289,7 @@ var noArgOperators = map[string]operator{
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
 	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod configures none
 
-	"UPSTREAM_TRANSPORT_FAILURE_REASON": spaceToUnderscoreOperator(func(r *record) string {
+	"UPSTREAM_TRANSPORT_FAILURE_REASON": whitespaceReplacingOperator(func(r *record) string {
 		return r.UpstreamTransportFailureReason
 	}),
 	"RESPONSE_FLAGS": func(dst []byte, r *record) ([]byte, valueKind) {
@@ -327,9 +327,9 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_DETECTED_CLOSE_TYPE":   connectionCloseTypeOperator(func(r *record) bool { return r.UpstreamHost != "" }),
 
 	"UPSTREAM_HOST_NAME_WITHOUT_PORT":            appendHostWithoutPort,
-	"UPSTREAM_HOSTS_ATTEMPTED":                   attemptedHostsOperator(keepPort),
+	"UPSTREAM_HOSTS_ATTEMPTED":                   attemptedHostsOperator(addressUnchanged),
 	"UPSTREAM_HOSTS_ATTEMPTED_WITHOUT_PORT":      attemptedHostsOperator(stripIPPort),
-	"UPSTREAM_HOST_NAMES_ATTEMPTED":              attemptedHostsOperator(keepPort),
+	"UPSTREAM_HOST_NAMES_ATTEMPTED":              attemptedHostsOperator(addressUnchanged),
 	"UPSTREAM_HOST_NAMES_ATTEMPTED_WITHOUT_PORT": attemptedHostsOperator(stripPort),
 	"UPSTREAM_REMOTE_ADDRESS_ENDPOINT_ID":        appendEndpointID,
 
@@ -421,8 +421,8 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"XFCC_VALUE":                          compileXFCCValue,
 	"START_TIME":                          timeOperatorBuilder(false, startTime),
 	"START_TIME_LOCAL":                    timeOperatorBuilder(true, startTime),
-	"EMIT_TIME":                           timeOperatorBuilder(false, emitTime),
-	"EMIT_TIME_LOCAL":                     timeOperatorBuilder(true, emitTime),
+	"EMIT_TIME":                           timeOperatorBuilder(false, logEmitTime),
+	"EMIT_TIME_LOCAL":                     timeOperatorBuilder(true, logEmitTime),
 	"COMMON_DURATION":                     compileCommonDuration,
 	"QUERY_PARAMS":                        compileQueryParams,
 	"REQUESTED_SERVER_NAME":               compileRequestedServerName,
@@ -433,11 +433,11 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamRemoteAddr,
 		upstreamRemoteInternalAddr),
-	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        addressWithoutPortBuilder(downstreamLocalAddr, noInternalAddress),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamLocalAddr, noInternalAddress),
-	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       addressWithoutPortBuilder(downstreamRemoteAddr, noInternalAddress),
+	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        addressWithoutPortBuilder(downstreamLocalAddr, emptyInternalAddress),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamLocalAddr, emptyInternalAddress),
+	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       addressWithoutPortBuilder(downstreamRemoteAddr, emptyInternalAddress),
 	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamDirectRemoteAddr,
-		noInternalAddress),
+		emptyInternalAddress),
 	"HOSTNAME": func(p formatToken, o Options) (operator, error) {
 		if p.hasArg {
 			return nil, errors.New("does not accept an argument")
@@ -561,7 +561,7 @@ func compileResponseCodeDetails(p formatToken, _ Options) (operator, error) {
 	if p.arg == "ALLOW_WHITESPACES" {
 		return stringOperator(getValue), nil
 	}
-	return spaceToUnderscoreOperator(getValue), nil
+	return whitespaceReplacingOperator(getValue), nil
 }
 
 // grpcStatusNames holds the CAMEL_STRING and SNAKE_STRING names that

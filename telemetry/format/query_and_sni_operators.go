@@ -58,7 +58,7 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 		case p.arg != "DECODED":
 			return append(dst, query...), kindString
 		}
-		return appendSafelyDecoded(dst, query), kindString
+		return appendPartlyPercentDecoded(dst, query), kindString
 	}, nil
 }
 
@@ -66,7 +66,7 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 // characters: letters, digits and most punctuation. A percent sign followed by
 // two characters that are not a valid hexadecimal number is dropped. This
 // matches Envoy.
-func appendSafelyDecoded(dst []byte, s string) []byte {
+func appendPartlyPercentDecoded(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {
 			dst = append(dst, s[i])

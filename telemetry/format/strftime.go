@@ -10,22 +10,22 @@ import (
 )
 
 // A timeFormatStep appends one part of a formatted time to a byte slice.
-type timeFormatStep func([]byte, time.Time) []byte
+type timePartFormatter func([]byte, time.Time) []byte
 
 // goTimeLayoutStep returns a step that formats the time with the Go layout l.
-func goTimeLayoutStep(l string) timeFormatStep {
+func goLayoutFormatter(l string) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
 // zeroPaddedStep returns a function that appends one numeric field of a time,
 // padded with zeros to at least n digits. getNumber extracts the field.
-func zeroPaddedStep(n int, getNumber func(time.Time) int) timeFormatStep {
+func zeroPaddedFormatter(n int, getNumber func(time.Time) int) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, getNumber(t), n) }
 }
 
 // spacePaddedStep returns a function that appends one numeric field of a time,
 // padded with a leading space to two characters. getNumber extracts the field.
-func spacePaddedStep(getNumber func(time.Time) int) timeFormatStep {
+func spacePaddedFormatter(getNumber func(time.Time) int) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte {
 		v := getNumber(t)
 		if v < 10 {
@@ -37,36 +37,36 @@ func spacePaddedStep(getNumber func(time.Time) int) timeFormatStep {
 
 // strftimeConversions maps each conversion character of the C library's
 // strftime to its implementation in the C locale.
-var strftimeConversions = map[byte]timeFormatStep{
-	'a': goTimeLayoutStep("Mon"), 'A': goTimeLayoutStep("Monday"), 'b': goTimeLayoutStep("Jan"),
-	'h': goTimeLayoutStep("Jan"),
-	'B': goTimeLayoutStep("January"),
-	'c': goTimeLayoutStep("Mon Jan _2 15:04:05 2006"), 'D': goTimeLayoutStep("01/02/06"),
-	'F': goTimeLayoutStep("2006-01-02"),
-	'T': goTimeLayoutStep("15:04:05"), 'R': goTimeLayoutStep("15:04"),
-	'r': goTimeLayoutStep("03:04:05 PM"), 'x': goTimeLayoutStep("01/02/06"), 'X': goTimeLayoutStep("15:04:05"),
-	'Y': goTimeLayoutStep("2006"), 'y': goTimeLayoutStep("06"), 'm': goTimeLayoutStep("01"),
-	'd': goTimeLayoutStep("02"), 'e': goTimeLayoutStep("_2"),
-	'j': goTimeLayoutStep("002"),
-	'H': goTimeLayoutStep("15"), 'I': goTimeLayoutStep("03"), 'M': goTimeLayoutStep("04"), 'S': goTimeLayoutStep("05"),
-	'p': goTimeLayoutStep("PM"),
-	'P': goTimeLayoutStep("pm"), 'Z': goTimeLayoutStep("MST"), 'z': goTimeLayoutStep("-0700"),
-	'C': zeroPaddedStep(2, func(t time.Time) int { return t.Year() / 100 }),
-	'G': zeroPaddedStep(1, isoYear), 'g': zeroPaddedStep(2, func(t time.Time) int { return isoYear(t) % 100 }),
-	'V': zeroPaddedStep(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),
-	'k': spacePaddedStep(time.Time.Hour), 'l': spacePaddedStep(func(t time.Time) int { return (t.Hour()+11)%12 + 1 }),
-	'u': zeroPaddedStep(1, func(t time.Time) int { return (int(t.Weekday())+6)%7 + 1 }),
-	'w': zeroPaddedStep(1, func(t time.Time) int { return int(t.Weekday()) }),
-	'U': zeroPaddedStep(2, func(t time.Time) int { return (t.YearDay() + 6 - int(t.Weekday())) / 7 }),
-	'W': zeroPaddedStep(2, func(t time.Time) int { return (t.YearDay() + 6 - (int(t.Weekday())+6)%7) / 7 }),
+var strftimeConversions = map[byte]timePartFormatter{
+	'a': goLayoutFormatter("Mon"), 'A': goLayoutFormatter("Monday"), 'b': goLayoutFormatter("Jan"),
+	'h': goLayoutFormatter("Jan"),
+	'B': goLayoutFormatter("January"),
+	'c': goLayoutFormatter("Mon Jan _2 15:04:05 2006"), 'D': goLayoutFormatter("01/02/06"),
+	'F': goLayoutFormatter("2006-01-02"),
+	'T': goLayoutFormatter("15:04:05"), 'R': goLayoutFormatter("15:04"),
+	'r': goLayoutFormatter("03:04:05 PM"), 'x': goLayoutFormatter("01/02/06"), 'X': goLayoutFormatter("15:04:05"),
+	'Y': goLayoutFormatter("2006"), 'y': goLayoutFormatter("06"), 'm': goLayoutFormatter("01"),
+	'd': goLayoutFormatter("02"), 'e': goLayoutFormatter("_2"),
+	'j': goLayoutFormatter("002"),
+	'H': goLayoutFormatter("15"), 'I': goLayoutFormatter("03"), 'M': goLayoutFormatter("04"), 'S': goLayoutFormatter("05"),
+	'p': goLayoutFormatter("PM"),
+	'P': goLayoutFormatter("pm"), 'Z': goLayoutFormatter("MST"), 'z': goLayoutFormatter("-0700"),
+	'C': zeroPaddedFormatter(2, func(t time.Time) int { return t.Year() / 100 }),
+	'G': zeroPaddedFormatter(1, isoYear), 'g': zeroPaddedFormatter(2, func(t time.Time) int { return isoYear(t) % 100 }),
+	'V': zeroPaddedFormatter(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),
+	'k': spacePaddedFormatter(time.Time.Hour), 'l': spacePaddedFormatter(func(t time.Time) int { return (t.Hour()+11)%12 + 1 }),
+	'u': zeroPaddedFormatter(1, func(t time.Time) int { return (int(t.Weekday())+6)%7 + 1 }),
+	'w': zeroPaddedFormatter(1, func(t time.Time) int { return int(t.Weekday()) }),
+	'U': zeroPaddedFormatter(2, func(t time.Time) int { return (t.YearDay() + 6 - int(t.Weekday())) / 7 }),
+	'W': zeroPaddedFormatter(2, func(t time.Time) int { return (t.YearDay() + 6 - (int(t.Weekday())+6)%7) / 7 }),
 	's': func(dst []byte, t time.Time) []byte { return strconv.AppendInt(dst, t.Unix(), 10) },
-	'f': fractionalSecondStep(9),
-	't': literalStep("\t"), '%': literalStep("%"),
+	'f': fractionalSecondFormatter(9),
+	't': literalTextFormatter("\t"), '%': literalTextFormatter("%"),
 }
 
 func isoYear(t time.Time) int { y, _ := t.ISOWeek(); return y }
 
-func literalStep(s string) timeFormatStep {
+func literalTextFormatter(s string) timePartFormatter {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }
 }
 
@@ -78,26 +78,26 @@ func literalStep(s string) timeFormatStep {
 //   - %E3S and %E*S: seconds with a fraction
 //   - %Ez and %:z: the zone offset, such as +00:00
 //   - %E4Y and %ET
-func compileTimeFormat(format string) ([]timeFormatStep, error) {
-	var steps []timeFormatStep
+func compileTimeFormat(format string) ([]timePartFormatter, error) {
+	var steps []timePartFormatter
 	for format != "" {
 		before, rest, found := strings.Cut(format, "%")
 		if before != "" {
-			steps = append(steps, literalStep(before))
+			steps = append(steps, literalTextFormatter(before))
 		}
 		if !found {
 			break
 		}
-		step, n := parseStrftimeConversion(rest)
+		formatter, n := parseStrftimeConversion(rest)
 		switch {
-		case step != nil:
+		case formatter != nil:
 		case strings.HasPrefix(strings.TrimLeft(rest, "-_0^#123456789EO"), "n"):
 			// Envoy rejects it too.
 			return nil, errors.New("time format: %n is not allowed because it inserts a line break")
 		default:
-			step = literalStep("%" + rest[:n])
+			formatter = literalTextFormatter("%" + rest[:n])
 		}
-		steps = append(steps, step)
+		steps = append(steps, formatter)
 		format = rest[n:]
 	}
 	return steps, nil
@@ -106,12 +106,12 @@ func compileTimeFormat(format string) ([]timeFormatStep, error) {
 // parseStrftimeConversion parses the strftime conversion at the start of s,
 // which begins just after the percent sign. It returns the step and the number
 // of bytes consumed. The step is nil if those bytes are not a valid conversion.
-func parseStrftimeConversion(s string) (timeFormatStep, int) {
+func parseStrftimeConversion(s string) (timePartFormatter, int) {
 	if s == "" {
 		return nil, 0
 	}
-	if step := strftimeConversions[s[0]]; step != nil {
-		return step, 1
+	if formatter := strftimeConversions[s[0]]; formatter != nil {
+		return formatter, 1
 	}
 	if len(s) == 1 {
 		return nil, 1
@@ -119,7 +119,7 @@ func parseStrftimeConversion(s string) (timeFormatStep, int) {
 	c, next := s[0], s[1]
 	switch {
 	case c >= '1' && c <= '9' && next == 'f':
-		return fractionalSecondStep(int(c - '0')), 2
+		return fractionalSecondFormatter(int(c - '0')), 2
 	case c == 'E':
 		return parseExtendedConversion(s)
 	case c == 'O' && strftimeConversions[next] != nil: // the C locale has no alternative digits
@@ -134,14 +134,14 @@ func parseStrftimeConversion(s string) (timeFormatStep, int) {
 // print the time zone offset with colons. The last form omits the minutes if
 // they are zero. It returns the formatting function, or nil if the conversion
 // is invalid, and the number of bytes consumed.
-func parseZoneOffset(s string) (timeFormatStep, int) {
+func parseZoneOffset(s string) (timePartFormatter, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
-		return goTimeLayoutStep("-07:00"), 2
+		return goLayoutFormatter("-07:00"), 2
 	case strings.HasPrefix(s, "::z"):
-		return goTimeLayoutStep("-07:00:00"), 3
+		return goLayoutFormatter("-07:00:00"), 3
 	case strings.HasPrefix(s, ":::z"):
-		hours, minutes := goTimeLayoutStep("-07"), goTimeLayoutStep("-07:00")
+		hours, minutes := goLayoutFormatter("-07"), goLayoutFormatter("-07:00")
 		return func(dst []byte, t time.Time) []byte {
 			if _, seconds := t.Zone(); seconds%3600 == 0 {
 				return hours(dst, t)
@@ -156,7 +156,7 @@ func parseZoneOffset(s string) (timeFormatStep, int) {
 // flag, a width or both, such as %-d, %_H, %^a or %5Y. It returns the
 // formatting function, or nil if the conversion is invalid, and the number of
 // bytes consumed.
-func parsePaddedConversion(s string) (timeFormatStep, int) {
+func parsePaddedConversion(s string) (timePartFormatter, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
 		n, flag = 1, s[0]
@@ -169,16 +169,16 @@ func parsePaddedConversion(s string) (timeFormatStep, int) {
 	if n == len(s) || strftimeConversions[s[n]] == nil || s[n] == 'f' {
 		return nil, 1
 	}
-	step := strftimeConversions[s[n]]
+	formatter := strftimeConversions[s[n]]
 	if flag != 0 {
-		step = applyStrftimeFlag(flag, s[n], step)
+		formatter = applyStrftimeFlag(flag, s[n], formatter)
 	}
 	if width == 0 {
-		return step, n + 1
+		return formatter, n + 1
 	}
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
-		dst = step(dst, t)
+		dst = formatter(dst, t)
 		missing := width - (len(dst) - start)
 		if missing <= 0 {
 			return dst
@@ -194,11 +194,11 @@ func parsePaddedConversion(s string) (timeFormatStep, int) {
 // parseExtendedConversion parses a strftime conversion that starts with the E
 // modifier, such as %E3S or %Ez. It returns the formatting function, or nil if
 // the conversion is invalid, and the number of bytes consumed.
-func parseExtendedConversion(s string) (timeFormatStep, int) {
+func parseExtendedConversion(s string) (timePartFormatter, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction
 		if s[1] != '*' {
-			part = fractionalSecondStep(int(s[1] - '0'))
+			part = fractionalSecondFormatter(int(s[1] - '0'))
 		}
 		if s[2] == 'f' {
 			return part, 3
@@ -215,11 +215,11 @@ func parseExtendedConversion(s string) (timeFormatStep, int) {
 	case strings.HasPrefix(s, "E4Y"):
 		return strftimeConversions['Y'], 3
 	case strings.HasPrefix(s, "E*z"):
-		return goTimeLayoutStep("-07:00:00"), 3
+		return goLayoutFormatter("-07:00:00"), 3
 	case s[1] == 'z':
-		return goTimeLayoutStep("-07:00"), 2
+		return goLayoutFormatter("-07:00"), 2
 	case s[1] == 'T':
-		return literalStep("T"), 2
+		return literalTextFormatter("T"), 2
 	}
 	return strftimeConversions[s[1]], 2
 }
@@ -228,10 +228,10 @@ func parseExtendedConversion(s string) (timeFormatStep, int) {
 // removes the padding, '_' pads with spaces, '0' pads with zeros, and '^'
 // converts to uppercase. '#' swaps the case, which means lowercase for %p and
 // %Z and uppercase for other conversions.
-func applyStrftimeFlag(flag, conversion byte, step timeFormatStep) timeFormatStep {
+func applyStrftimeFlag(flag, conversion byte, formatter timePartFormatter) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
-		dst = step(dst, t)
+		dst = formatter(dst, t)
 		v := dst[start:]
 		switch flag {
 		case '^', '#':
@@ -259,9 +259,9 @@ func applyStrftimeFlag(flag, conversion byte, step timeFormatStep) timeFormatSte
 
 // fractionalSecondStep returns a step that prints the first n digits of the
 // fractional second.
-func fractionalSecondStep(n int) timeFormatStep {
+func fractionalSecondFormatter(n int) timePartFormatter {
 	if n == 0 {
-		return literalStep("")
+		return literalTextFormatter("")
 	}
 	unit := pow10(9 - n)
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, t.Nanosecond()/unit, n) }

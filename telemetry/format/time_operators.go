@@ -45,7 +45,7 @@ func timeOperatorBuilder(
 
 func startTime(r *record) (time.Time, bool) { return r.Start, true }
 
-func emitTime(*record) (time.Time, bool) { return time.Now(), true }
+func logEmitTime(*record) (time.Time, bool) { return time.Now(), true }
 
 // A timestampCache formats times in the default format,
 // 2006-01-02T15:04:05.000Z. It caches the string for the most recent second,

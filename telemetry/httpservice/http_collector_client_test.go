@@ -135,7 +135,7 @@ func TestHostFromClusterName(t *testing.T) {
 	}
 }
 
-func TestSplitURI(t *testing.T) {
+func TestSplitHostAndPath(t *testing.T) {
 	for uri, want := range map[string]string{
 		"http://otel.obs:4318/v1/traces?x=1": "otel.obs:4318 /v1/traces?x=1", "https://otel.obs": "otel.obs /",
 		// As istiod sends it.

@@ -56,7 +56,7 @@ waypoint_authz_policies_overflow_total 0
 
 // TestDecisionsAreBounded verifies that policies beyond MaxDecisions are
 // counted together in one extra series.
-func TestDecisionsAreBounded(t *testing.T) {
+func TestDecisionSeriesCountIsLimited(t *testing.T) {
 	d := NewDecisions(time.Now)
 	for i := range MaxDecisions + 100 {
 		counters, _ := d.Use([]DecisionLabels{{Policy: fmt.Sprint("p", i), Action: "DENY"}})

@@ -102,7 +102,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 // TestManyPairsInFewLabelSets verifies that removing labels, as a Telemetry
 // resource can, merges many client-service pairs into a few label sets, so that
 // none overflows.
-func TestManyPairsInFewLabelSets(t *testing.T) {
+func TestRemovingLabelsAvoidsSeriesOverflow(t *testing.T) {
 	m := NewMesh(MeshOptions{MaxSeries: 200, Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{
 		TagsToRemove: []string{"source_workload", "source_canonical_service", "source_app", "source_principal"},

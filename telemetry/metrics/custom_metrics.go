@@ -176,7 +176,7 @@ func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration)
 // the Prometheus text format.
 func (c *customSeriesSet) writePrometheus(e *promWriter, now time.Time) {
 	c.mu.Lock()
-	c.removeIdleSeries(now, noIdleLimit)
+	c.removeIdleSeries(now, unlimitedIdleTime)
 	all := make([]customSeriesID, 0, len(c.series))
 	series := make(map[customSeriesID]*customSeries, len(c.series))
 	for id, s := range c.series {

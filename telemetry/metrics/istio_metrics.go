@@ -83,10 +83,10 @@ type Mesh struct {
 type seriesCacheShard struct {
 	// lastHit is the most recently found entry, which usually serves the next
 	// lookup too.
-	lastHit atomic.Pointer[seriesCacheEntry]
-	mu      sync.RWMutex
-	entries map[seriesKey]*seriesCacheEntry
-	_       [24]byte // keeps shards on separate cache lines
+	lastFoundEntry atomic.Pointer[seriesCacheEntry]
+	mu             sync.RWMutex
+	entries        map[seriesKey]*seriesCacheEntry
+	_              [24]byte // keeps shards on separate cache lines
 }
 
 // A seriesCacheEntry is an entry of the cache that maps a request's attributes
@@ -291,7 +291,7 @@ func (c *Chain) findSeries(
 	}
 	now := r.Start.Unix() + int64(d/time.Second)
 	sd := &c.meshMetrics.seriesCacheShards[k.shardIndex()]
-	if last := sd.lastHit.Load(); last != nil && last.key == k {
+	if last := sd.lastFoundEntry.Load(); last != nil && last.key == k {
 		// The order matters; see removeIdleSeriesLocked.
 		if last.markUsed(now); !last.deleted.Load() {
 			return last.series
@@ -309,7 +309,7 @@ func (c *Chain) findSeries(
 		return c.meshMetrics.findOrCreateSeries(k, r, now)
 	}
 	if !e.isOverflow {
-		sd.lastHit.Store(e)
+		sd.lastFoundEntry.Store(e)
 	}
 	return e.series
 }
@@ -349,7 +349,7 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	wall := m.opts.Now()
 	// No scrape has triggered a sweep.
 	if wall.Sub(m.lastIdleSweepTime) >= 10*idleSeriesSweepInterval {
-		m.removeIdleSeriesLocked(wall, noIdleLimit)
+		m.removeIdleSeriesLocked(wall, unlimitedIdleTime)
 	}
 	s = m.seriesByLabels[id]
 	if s == nil {
@@ -519,7 +519,7 @@ const highCardinalityIdleTimeout = 10 * time.Minute
 
 // noIdleLimit is passed to removeIdleSeriesLocked as maxIdle to remove only the
 // time series that have exceeded their configured idle timeout.
-const noIdleLimit time.Duration = math.MaxInt64
+const unlimitedIdleTime time.Duration = math.MaxInt64
 
 func (m *Mesh) sweepIdleSeries(now time.Time) {
 	m.mu.Lock()
@@ -529,7 +529,7 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 	case len(m.seriesByLabels) > m.opts.MaxSeries/2:
 		m.removeIdleSeriesLocked(now, highCardinalityIdleTimeout)
 	default:
-		m.removeIdleSeriesLocked(now, noIdleLimit)
+		m.removeIdleSeriesLocked(now, unlimitedIdleTime)
 	}
 }
 
@@ -554,9 +554,9 @@ func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
 	m.forEachCacheShard(func(sh *seriesCacheShard) {
-		if last := sh.lastHit.Load(); last != nil &&
+		if last := sh.lastFoundEntry.Load(); last != nil &&
 			(!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
-			sh.lastHit.Store(nil) // let the entry be garbage collected
+			sh.lastFoundEntry.Store(nil) // let the entry be garbage collected
 		}
 		for k, e := range sh.entries {
 			// A key that overflowed may fit within the limit now.

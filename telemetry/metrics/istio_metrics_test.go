@@ -389,22 +389,22 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 // TestStaleLastHitIsIgnored simulates a delayed request that puts an already
 // removed time series back into the cache's lastHit field. The next request
 // must be counted in a series that is exported.
-func TestStaleLastHitIsIgnored(t *testing.T) {
+func TestRemovedSeriesInCacheIsIgnored(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r) // creates the series
 	c.ObserveHTTP(&r) // finds it and sets lastHit
 	i := 0
-	for m.seriesCacheShards[i].lastHit.Load() == nil {
+	for m.seriesCacheShards[i].lastFoundEntry.Load() == nil {
 		i++
 	}
-	in, found := &m.seriesCacheShards[i], m.seriesCacheShards[i].lastHit.Load()
+	in, found := &m.seriesCacheShards[i], m.seriesCacheShards[i].lastFoundEntry.Load()
 	m.removeIdleSeriesLocked(testStartTime.Add(time.Hour), highCardinalityIdleTimeout)
-	if in.lastHit.Load() != nil || len(m.seriesByLabels) != 0 {
+	if in.lastFoundEntry.Load() != nil || len(m.seriesByLabels) != 0 {
 		t.Fatal("an idle series is kept")
 	}
-	in.lastHit.Store(found)
+	in.lastFoundEntry.Store(found)
 	c.ObserveHTTP(&r)
 	if got := renderMetrics(t, m); !strings.Contains(got, "} 1\n") || len(m.seriesByLabels) != 1 {
 		t.Errorf("%d series:\n%s", len(m.seriesByLabels), got)

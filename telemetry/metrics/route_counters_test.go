@@ -11,7 +11,7 @@ import (
 
 // TestDurationBuckets verifies that bucket bounds increase, and that each
 // duration falls into a bucket whose bound is at most one eighth above it.
-func TestDurationBuckets(t *testing.T) {
+func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 	last := -1
 	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {
 		i := durationBucketIndex(us)

@@ -74,7 +74,7 @@ func TestCountersNeverDecrease(t *testing.T) {
 // TestSeriesOfDailyClientIsKept verifies that the series of a client that sends
 // one request per day persists, so that increase() shows its requests. The
 // series expires after ten minutes only if there are many series.
-func TestSeriesOfDailyClientIsKept(t *testing.T) {
+func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, MaxSeries: 2})
 	c := mustCompileStatsFilter(t, m, statsConfigWith())

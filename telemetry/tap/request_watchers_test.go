@@ -101,7 +101,7 @@ func TestDenialIsShownWithReason(t *testing.T) {
 // TestWatcherLimits verifies that a watcher never blocks Observe, that missed
 // requests are counted, that client strings are truncated, and that the number
 // of watchers is limited.
-func TestWatcherLimits(t *testing.T) {
+func TestWatcherResourceUseIsBounded(t *testing.T) {
 	var all tap.Tap
 	w, err := all.Watch(tap.Filter{})
 	if err != nil {

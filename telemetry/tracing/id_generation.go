@@ -44,11 +44,11 @@ const idsPerBatch = 16
 // The other header formats use substrings of that value, and the numeric IDs
 // are parsed from it only for a span that is exported.
 const (
-	traceparentLength    = 55 // 00-<32 digits>-<16 digits>-00
-	traceIDOffset        = 3
-	traceIDLowHalfOffset = 19
-	spanIDOffset         = 36
-	spanIDEndOffset      = 52
+	traceparentLength           = 55 // 00-<32 digits>-<16 digits>-00
+	traceparentTraceIDOffset    = 3
+	traceparentTraceIDLowOffset = 19
+	traceparentSpanIDOffset     = 36
+	traceparentSpanIDEnd        = 52
 )
 
 // zipkinRootSpanIDPool and otelRootSpanIDPool provide the IDs of new root
@@ -68,22 +68,22 @@ func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
 	for i := range idsPerBatch {
 		s := text[i*traceparentLength:][:traceparentLength]
 		copy(s, "00-")
-		putHex64(s[traceIDOffset:], randomNonZero(g))
-		putHex64(s[traceIDLowHalfOffset:], randomNonZero(g))
-		s[spanIDOffset-1] = '-'
+		putHex64(s[traceparentTraceIDOffset:], randomNonZeroUint64(g))
+		putHex64(s[traceparentTraceIDLowOffset:], randomNonZeroUint64(g))
+		s[traceparentSpanIDOffset-1] = '-'
 		if separateSpanID {
-			putHex64(s[spanIDOffset:], randomNonZero(g))
+			putHex64(s[traceparentSpanIDOffset:], randomNonZeroUint64(g))
 		} else {
-			copy(s[spanIDOffset:], s[traceIDLowHalfOffset:spanIDOffset-1])
+			copy(s[traceparentSpanIDOffset:], s[traceparentTraceIDLowOffset:traceparentSpanIDOffset-1])
 		}
-		copy(s[spanIDEndOffset:], "-00")
+		copy(s[traceparentSpanIDEnd:], "-00")
 	}
 	return string(text[:])
 }
 
 // randomNonZero returns a random number from g that is not zero, because zero
 // means "no ID" in every trace context format.
-func randomNonZero(g *rand.ChaCha8) uint64 {
+func randomNonZeroUint64(g *rand.ChaCha8) uint64 {
 	for {
 		if v := g.Uint64(); v != 0 {
 			return v
@@ -94,29 +94,29 @@ func randomNonZero(g *rand.ChaCha8) uint64 {
 func randomNonZeroID() uint64 {
 	g := rngPool.Get().(*rand.ChaCha8)
 	defer rngPool.Put(g)
-	return randomNonZero(g)
+	return randomNonZeroUint64(g)
 }
 
 // parseIDsFromRootTraceparent sets the numeric trace ID and span ID of a root
 // span. It parses them from c.rootTraceparent, the traceparent header value
 // that was generated for the span.
-func (c *spanContext) parseIDsFromRootTraceparent() {
-	c.traceIDHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowHalfOffset])
-	c.traceIDLow, _ = parseHex64(c.rootTraceparent[traceIDLowHalfOffset : spanIDOffset-1])
-	c.id, _ = parseHex64(c.rootTraceparent[spanIDOffset:spanIDEndOffset])
+func (c *spanContext) parseIDsFromTraceparent() {
+	c.traceIDHigh, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDOffset:traceparentTraceIDLowOffset])
+	c.traceIDLow, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDLowOffset : traceparentSpanIDOffset-1])
+	c.id, _ = parseHex64(c.pregeneratedTraceparent[traceparentSpanIDOffset:traceparentSpanIDEnd])
 }
 
 // putHex64 writes v to the first 16 bytes of dst as hexadecimal digits.
 func putHex64(dst []byte, v uint64) {
-	binary.BigEndian.PutUint64(dst, packHexDigits(uint32(v>>32)))
-	binary.BigEndian.PutUint64(dst[8:16], packHexDigits(uint32(v))) // the lower 32 bits
+	binary.BigEndian.PutUint64(dst, encodeHexAsUint64(uint32(v>>32)))
+	binary.BigEndian.PutUint64(dst[8:16], encodeHexAsUint64(uint32(v))) // the lower 32 bits
 }
 
 // packHexDigits returns the eight ASCII hexadecimal digits of v packed into a
 // uint64, with the most significant digit in the highest byte. It computes all
 // digits in parallel, because each request needs dozens of digits for its
 // request ID and trace ID.
-func packHexDigits(v uint32) uint64 {
+func encodeHexAsUint64(v uint32) uint64 {
 	x := uint64(v)
 	x = (x | x<<16) & 0x0000ffff0000ffff
 	x = (x | x<<8) & 0x00ff00ff00ff00ff

@@ -22,10 +22,10 @@ import (
 // with the same name.
 func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.Resource, error) {
 	attributes := map[string]string{}
-	if boolDefaultTrue(c.GetSetTelemetrySdkResourceAttributes()) {
+	if isTrueOrUnset(c.GetSetTelemetrySdkResourceAttributes()) {
 		attributes["telemetry.sdk.name"], attributes["telemetry.sdk.language"], attributes["telemetry.sdk.version"] = "opentelemetry", "go", otel.Version()
 	}
-	if boolDefaultTrue(c.GetSetServiceNameResourceAttribute()) {
+	if isTrueOrUnset(c.GetSetServiceNameResourceAttribute()) {
 		// Envoy's default.
 		attributes["service.name"] = firstNonEmpty(c.GetServiceName(), "unknown_service:envoy")
 	}

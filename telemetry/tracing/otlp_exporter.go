@@ -47,7 +47,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 		return nil, err
 	}
 	var scope *commonpb.InstrumentationScope
-	if boolDefaultTrue(c.GetSetInstrumentationScope()) {
+	if isTrueOrUnset(c.GetSetInstrumentationScope()) {
 		scope = &commonpb.InstrumentationScope{Name: "gowaypoint"}
 	}
 	return &spanExporter{exportTimeout: to.Timeout, close: to.Close,
@@ -65,7 +65,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 }
 
 // boolDefaultTrue returns the value of v, or true if v is nil.
-func boolDefaultTrue(v *wrapperspb.BoolValue) bool { return v == nil || v.GetValue() }
+func isTrueOrUnset(v *wrapperspb.BoolValue) bool { return v == nil || v.GetValue() }
 
 func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	s := &tracepb.Span{

@@ -148,7 +148,7 @@ var hexDigitValues = func() (t [256]int8) {
 // samplingValueFromID derives a number from 0 to 9999 from a request ID, for
 // comparison with the sampling rates. ok is false if id does not start with
 // eight hexadecimal digits.
-func samplingValueFromID(id string) (n uint64, ok bool) {
+func samplingBucketForRequestID(id string) (n uint64, ok bool) {
 	if len(id) < 8 {
 		return 0, false
 	}

@@ -91,7 +91,7 @@ func TestZipkinExport(t *testing.T) {
 // TestZipkinCollectorService covers collector_service, which istiod has sent
 // since 1.29, with a full URI, headers and a custom path. It also checks that
 // the default Host header is a host name instead of the cluster's name.
-func TestZipkinCollectorService(t *testing.T) {
+func TestZipkinExportUsesCollectorServiceConfig(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	tr := newTracer(t, p, zipkinTracingJSON(
@@ -169,7 +169,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	}
 }
 
-func traceChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
+func emitChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 	t.Helper()
 	span := tr.Start(headerMap{
 		"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "tracestate": "a=1",
@@ -231,7 +231,7 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	tr := newTracer(t, p,
 		otelTracingJSON(
 			`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
-	out := traceChildAndRootSpans(t, tr)
+	out := emitChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Fatalf("counts %+v", c)
@@ -264,7 +264,7 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 	tr := newTracer(t, p,
 		otelTracingJSON(
 			`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))
-	out := traceChildAndRootSpans(t, tr)
+	out := emitChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Fatalf("counts %+v", c)

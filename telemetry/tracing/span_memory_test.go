@@ -14,16 +14,16 @@ import (
 // TestQueuedSpansDoNotRetainHeaderBlock verifies that a queued span does not
 // keep a large request or response header block in memory for the few values
 // that it uses. All headers of a message are substrings of one string.
-func TestQueuedSpansDoNotRetainHeaderBlock(t *testing.T) {
+func TestQueuedSpansDoNotRetainHeaderMemory(t *testing.T) {
 	t.Run("request", func(t *testing.T) {
-		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {
+		checkHeadersAreGarbageCollected(t, func(r *telemetry.Record, head string) {
 			r.Method, r.Authority, r.Path, r.RequestID, r.HeaderBytesReceived = head[:3], head[3:10], head[10:30],
 				head[30:66], uint64(len(head))
 			r.RequestHeaders = headerMap{"user-agent": head[70:80], "x-user": head[80:85]}
 		})
 	})
 	t.Run("answer", func(t *testing.T) {
-		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {
+		checkHeadersAreGarbageCollected(t, func(r *telemetry.Record, head string) {
 			r.ResponseHeaders, r.UpstreamHeaderBytesReceived = headerMap{
 				"grpc-status": head[:1], "grpc-message": head[1:20],
 			}, uint64(len(head))
@@ -31,7 +31,7 @@ func TestQueuedSpansDoNotRetainHeaderBlock(t *testing.T) {
 	})
 }
 
-func checkHeaderBlockIsReleased(t *testing.T, fill func(r *telemetry.Record, head string)) {
+func checkHeadersAreGarbageCollected(t *testing.T, fill func(r *telemetry.Record, head string)) {
 	t.Helper()
 	p := NewProvider(testOptions(func(string) (Dialer, error) {
 		return func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }, nil

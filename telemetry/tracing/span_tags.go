@@ -95,7 +95,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	for i := range t.customTags {
 		if v, ok := t.customTags[i].Value(r); ok {
 			custom := spanTag{t.customTags[i].Name, v, t.customTags[i].Type}
-			tags, failed = setTag(tags, custom), custom.spanFailedAfterTag(failed)
+			tags, failed = setTag(tags, custom), custom.updateSpanErrorStatus(failed)
 		}
 	}
 	statusBlock := r.ResponseTrailers
@@ -105,7 +105,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	// This applies to any response with a grpc-status, including gRPC-Web.
 	if status := header(statusBlock, "grpc-status"); status != "" {
 		code := spanTag{name: "grpc.status_code", value: status}
-		tags, failed = setTag(tags, code), code.spanFailedAfterTag(failed)
+		tags, failed = setTag(tags, code), code.updateSpanErrorStatus(failed)
 		if message := header(statusBlock, "grpc-message"); message != "" {
 			tags = setTag(tags, spanTag{name: "grpc.message", value: message})
 		}
@@ -123,7 +123,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 // Envoy derives the status from the HTTP and gRPC status code tags, even custom
 // ones, and not from the "error" tag. That tag is also set if the client
 // disconnected before the response, which is not a server failure.
-func (t *spanTag) spanFailedAfterTag(wasFailed bool) bool {
+func (t *spanTag) updateSpanErrorStatus(wasFailed bool) bool {
 	switch t.name {
 	case "http.status_code":
 		code, err := strconv.Atoi(t.value)

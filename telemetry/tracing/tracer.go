@@ -108,7 +108,7 @@ func (p *Provider) Tracer(
 		t.customTags = append(t.customTags, one...)
 	}
 	if provider := c.GetProvider(); provider != nil {
-		if err = t.setProvider(provider, report); err != nil {
+		if err = t.applyProviderConfig(provider, report); err != nil {
 			p.warnUnsupported(provider, "tracing is disabled because its configuration is not supported", err.Error())
 			return t, unsupported, fmt.Errorf("tracing.provider %s: %w", provider.GetName(), err)
 		}
@@ -121,7 +121,7 @@ func (p *Provider) Tracer(
 	return t, unsupported, nil
 }
 
-func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any)) error {
+func (t *Tracer) applyProviderConfig(c *tracev3.Tracing_Http, report func(string, ...any)) error {
 	config := c.GetTypedConfig()
 	switch {
 	case config.MessageIs((*tracev3.ZipkinConfig)(nil)):
@@ -183,7 +183,7 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 		// tracers have no sampler.
 		return id, Sampled
 	}
-	n, ok := samplingValueFromID(id)
+	n, ok := samplingBucketForRequestID(id)
 	if !ok {
 		// As in Envoy, a request is not sampled if no number can be derived
 		// from its ID.
@@ -265,12 +265,12 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	case in.sampled != nil:
 		s.spanContext.sampled = *in.sampled
 	case s.spanContext.sampled && t.rootSpansPerMinute > 0:
-		s.spanContext.parseIDsFromRootTraceparent()
+		s.spanContext.parseIDsFromTraceparent()
 		s.spanContext.sampled = t.exporter.rootSpanLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
 			s.spanContext.traceIDLow)
 	}
-	if s.spanContext.sampled && s.spanContext.rootTraceparent != "" {
-		s.spanContext.parseIDsFromRootTraceparent()
+	if s.spanContext.sampled && s.spanContext.pregeneratedTraceparent != "" {
+		s.spanContext.parseIDsFromTraceparent()
 	}
 	return s
 }
@@ -297,9 +297,9 @@ func (t *Tracer) extractContext(h telemetry.Headers) incomingTraceContext {
 func (t *Tracer) newRootContext() spanContext {
 	if t.traceID128Bit && !t.traceIDsStartWithTimestamp {
 		if t.propagation == propagateW3C {
-			return spanContext{rootTraceparent: otelRootSpanIDPool.nextID()}
+			return spanContext{pregeneratedTraceparent: otelRootSpanIDPool.nextID()}
 		}
-		return spanContext{rootTraceparent: zipkinRootSpanIDPool.nextID()}
+		return spanContext{pregeneratedTraceparent: zipkinRootSpanIDPool.nextID()}
 	}
 	c := spanContext{traceIDLow: randomNonZeroID()}
 	c.id = c.traceIDLow // as in Envoy's Zipkin tracer

@@ -14,7 +14,7 @@ import (
 
 // TestNoProviderOnlyMarksRequestID verifies that istiod's default configuration
 // makes a sampling decision but creates no span and adds no header.
-func TestNoProviderOnlyMarksRequestID(t *testing.T) {
+func TestNoSpanWithoutTracingProvider(t *testing.T) {
 	p := NewProvider(Options{})
 	tr := newTracer(t, p, `{`+fullSamplingJSON+`}`)
 	newID, reason := tr.Decide(headerMap{}, testRequestID)

@@ -41,7 +41,7 @@ func (l *logBuffer) takeOutput() string {
 
 // TestLogNamesProviderAndCluster verifies that each tracing warning names the
 // provider, the collector's cluster and the error.
-func TestLogNamesProviderAndCluster(t *testing.T) {
+func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 	log := &logBuffer{}
 	z := startZipkin(t)
 	z.responseStatus = http.StatusForbidden

@@ -43,7 +43,7 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 				duration: time.Hour,
 			},
 		},
-		"own texts": {four, finishedSpan{spanContext: newRootSpanContextFromPool(), start: start, duration: time.Hour}},
+		"own texts": {four, finishedSpan{spanContext: randomRootSpanContext(), start: start, duration: time.Hour}},
 		"texts": {four, finishedSpan{spanContext: root, name: "ÄÖ <a&b>", start: start, duration: time.Second,
 			tags: []spanTag{
 				{name: "z", value: "\x00\xff\"\\\n\u2028"}, {name: "a", value: "plain"}, {name: "ü<", value: "~ "},
@@ -73,9 +73,9 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 	}
 }
 
-func newRootSpanContextFromPool() spanContext {
-	c := spanContext{rootTraceparent: zipkinRootSpanIDPool.nextID()}
-	c.parseIDsFromRootTraceparent()
+func randomRootSpanContext() spanContext {
+	c := spanContext{pregeneratedTraceparent: zipkinRootSpanIDPool.nextID()}
+	c.parseIDsFromTraceparent()
 	return c
 }
 
@@ -125,7 +125,7 @@ func mustDecodeJSON(t *testing.T, text []byte) (v any) {
 func BenchmarkZipkinJSON(b *testing.B) {
 	local := zipkinEndpoint{"waypoint.default", netip.MustParseAddr("10.0.0.1")}
 	f := finishedSpan{
-		spanContext: newRootSpanContextFromPool(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(),
+		spanContext: randomRootSpanContext(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(),
 		duration: time.Millisecond,
 	}
 	for _, name := range []string{"component", "node_id", "guid:x-request-id", "http.url", "http.method",

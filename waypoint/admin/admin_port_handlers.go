@@ -67,7 +67,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 		{"/runtime", "Envoy runtime values (always empty)", false, noRuntime},
 		{
 			"/series", "number of label sets in Istio's metrics, and their high-cardinality labels (?format=json)",
-			false, s.serveMetricSeries,
+			false, s.serveMetricCardinality,
 		},
 		{"/server_info", "version, state, options and node", false, s.serveServerInfo},
 		{

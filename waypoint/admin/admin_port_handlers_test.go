@@ -209,7 +209,7 @@ func TestBugReportEndpoints(t *testing.T) {
 	w.expectStatus(http.StatusMethodNotAllowed, http.MethodDelete, "/clusters")
 }
 
-func TestServerStates(t *testing.T) {
+func TestReadyEndpointReportsServerState(t *testing.T) {
 	w := newTestEnv(t)
 	if got := w.getAdminBody("/ready"); got != "LIVE\n" {
 		t.Error(got)
@@ -317,7 +317,7 @@ func TestStatsEndpoint(t *testing.T) {
 
 // TestSeriesEndpoint verifies that /series reports the number of label sets and
 // the high-cardinality labels.
-func TestSeriesEndpoint(t *testing.T) {
+func TestSeriesEndpointReportsCardinality(t *testing.T) {
 	w := newTestEnv(t)
 	chain, _ := w.adminServer.dataSources.Registry().Mesh.Chain(&statsv1.PluginConfig{
 		Reporter: statsv1.Reporter_SERVER_GATEWAY,

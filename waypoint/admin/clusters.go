@@ -86,7 +86,7 @@ func writeClusterText(w *bufio.Writer, c *cluster.Cluster) {
 	}
 }
 
-const healthyFlag = "healthy"
+const healthyHostFlagText = "healthy"
 
 // edsHealthNames maps each non-healthy EDS state to Envoy's health flag and
 // health status.
@@ -114,7 +114,7 @@ func healthFlags(h *cluster.Host) string {
 	if h.Liveness() != cluster.Responsive {
 		flags += "/active_hc_timeout"
 	}
-	return cmp.Or(flags, healthyFlag)
+	return cmp.Or(flags, healthyHostFlagText)
 }
 
 func clusterStatuses(all map[string]*cluster.Cluster) *adminv3.Clusters {

@@ -42,7 +42,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 		l.FilterChains = append(l.FilterChains, c)
 	}
 	a := packAny(t, l)
-	if len(a.GetValue()) <= maxSingleStepDecodeBytes {
+	if len(a.GetValue()) <= largeMessageThresholdBytes {
 		t.Fatal("not large")
 	}
 	redactMessage(l.ProtoReflect(), false)
@@ -121,7 +121,7 @@ func (*discardWriter) Write(b []byte) (int, error) { return len(b), nil }
 // megabyte, such as the routes of a very large Service, does not truncate the
 // dump.
 func TestDumpHandlesLargeExtension(t *testing.T) {
-	name := strings.Repeat("s", maxSingleStepDecodeBytes+1)
+	name := strings.Repeat("s", largeMessageThresholdBytes+1)
 	l := &listenerv3.Listener{Name: "main_internal",
 		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
 			ConfigType: &listenerv3.Filter_TypedConfig{

@@ -16,22 +16,22 @@ import (
 // inline in listeners are listed under static_route_configs, as in Envoy;
 // nearly all of a waypoint's routes are inline. There is one entry per HTTP
 // connection manager, so names can repeat.
-func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
+func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
 	for _, e := range s.dataSources.XDS().Snapshot(xdsclient.TypeListener).Entries {
 		l := &listenerv3.Listener{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), l) != nil {
 			continue
 		}
-		for _, r := range inlineRoutes(l, names) {
+		for _, r := range inlineRoutes(l, includeName) {
 			d.StaticRouteConfigs = append(d.StaticRouteConfigs, &adminv3.RoutesConfigDump_StaticRouteConfig{
 				RouteConfig: redactResource(r), LastUpdated: timestampOrNil(e.LastUpdated),
 			})
 		}
 	}
-	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeRoute), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeRoute), includeName) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
-			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		r.VersionInfo, r.RouteConfig = lastAcceptedXDSVersion(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
@@ -42,7 +42,7 @@ func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
 // inlineRoutes returns the route configurations that are inline in the listener
 // l, in filter chain order. It includes a route configuration only if the
 // function names returns true for its name.
-func inlineRoutes(l *listenerv3.Listener, names resourceNameFilter) []*anypb.Any {
+func inlineRoutes(l *listenerv3.Listener, includeName resourceNameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {
@@ -50,7 +50,7 @@ func inlineRoutes(l *listenerv3.Listener, names resourceNameFilter) []*anypb.Any
 			if f.GetTypedConfig().UnmarshalTo(m) != nil || m.GetRouteConfig() == nil {
 				continue
 			}
-			if !names(m.GetRouteConfig().GetName()) {
+			if !includeName(m.GetRouteConfig().GetName()) {
 				continue
 			}
 			// Cannot fail for a decoded message.

@@ -82,7 +82,7 @@ func (s *Server) buildClustersDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{
-			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.Cluster = lastAcceptedXDSVersion(e)
 		// istioctl assumes that every active cluster has a resource.
@@ -106,7 +106,7 @@ func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
 	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
-			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		f.VersionInfo, f.EcdsFilter = lastAcceptedXDSVersion(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
@@ -120,7 +120,7 @@ func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
 	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
-			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.EndpointConfig = lastAcceptedXDSVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
@@ -145,7 +145,7 @@ func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
 	snap := s.dataSources.XDS().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
-		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: updateFailureState(e.Failure)}
+		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: toUpdateFailureStateProto(e.Failure)}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
 				VersionInfo: e.Accepted.Version, Listener: redactResource(e.Accepted.Any()),
@@ -199,7 +199,7 @@ func lastAcceptedXDSVersion(e xdsclient.Entry) (version string, resource *anypb.
 
 // updateFailureState describes the rejected update f for the config dump. It
 // returns nil if f is nil.
-func updateFailureState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
+func toUpdateFailureStateProto(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	if f == nil {
 		return nil
 	}

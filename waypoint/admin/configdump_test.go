@@ -25,9 +25,9 @@ import (
 
 // istioctlResolver resolves types as istioctl does when it reads a dump,
 // dropping the content of unknown types.
-type istioctlResolver struct{ *protoregistry.Types }
+type istioctlTypeResolver struct{ *protoregistry.Types }
 
-func (r istioctlResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+func (r istioctlTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	if t, err := r.Types.FindMessageByURL(url); err == nil {
 		return t, nil
 	}
@@ -37,7 +37,7 @@ func (r istioctlResolver) FindMessageByURL(url string) (protoreflect.MessageType
 func parseConfigDump(t *testing.T, body string) map[string]*anypb.Any {
 	t.Helper()
 	var d adminv3.ConfigDump
-	o := protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: istioctlResolver{protoregistry.GlobalTypes}}
+	o := protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: istioctlTypeResolver{protoregistry.GlobalTypes}}
 	if err := o.Unmarshal([]byte(body), &d); err != nil {
 		t.Fatalf("%v\n%s", err, body)
 	}
@@ -60,7 +60,7 @@ func decodeDumpSection[T proto.Message](t *testing.T, sections map[string]*anypb
 	return into
 }
 
-func TestDumpEchoesResources(t *testing.T) {
+func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName},
 		clusterWithoutEndpoints())
 	body := w.getAdminBody("/config_dump?include_eds")
@@ -181,7 +181,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 
 // TestInlineRoutesAreStatic verifies that routes inside listeners appear as
 // static routes. Otherwise istioctl prints "no routes found" for a waypoint.
-func TestInlineRoutesAreStatic(t *testing.T) {
+func TestInlineRoutesAreDumpedAsStatic(t *testing.T) {
 	w := newTestEnv(t)
 	routes := decodeDumpSection(t,
 		parseConfigDump(t, w.getAdminBody("/config_dump?mask=dynamic_route_configs,static_route_configs")),
@@ -236,7 +236,7 @@ func TestDumpRedactsSecrets(t *testing.T) {
 
 // TestDumpParameters verifies the queries that istioctl sends, and that invalid
 // queries receive the same status as from Envoy.
-func TestDumpParameters(t *testing.T) {
+func TestConfigDumpQueryParameters(t *testing.T) {
 	w := newTestEnv(t)
 	for query, want := range map[string]string{
 		"mask=dynamic_active_clusters,dynamic_warming_clusters,static_clusters": "ClustersConfigDump",

@@ -70,7 +70,7 @@ func (d *configDumpWriter) writeJSONArray(n int, prefix string, element func(i i
 // writeMessage writes m as JSON. It marshals a small message in one step, and
 // streams a large one field by field.
 func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
-	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxSingleStepDecodeBytes &&
+	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > largeMessageThresholdBytes &&
 		strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
 		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl()); err == nil {
 			d.writeLargeAny(a, mt.New(), prefix)
@@ -80,7 +80,7 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	// Well-known types such as Any and Struct have special JSON forms that
 	// cannot be written field by field.
 	if m.Descriptor().ParentFile().Package() != "google.protobuf" &&
-		proto.Size(m.Interface()) > maxSingleStepDecodeBytes {
+		proto.Size(m.Interface()) > largeMessageThresholdBytes {
 		d.writeJSONObject("", m, nil, prefix)
 		return
 	}

@@ -62,7 +62,7 @@ type Proxy interface {
 // Sources provides the data and actions of the admin endpoints: the proxy, plus
 // information that only the surrounding process has. Proxy and LogLevel must be
 // set.
-type Sources struct {
+type DataSources struct {
 	Proxy
 	// IgnoredSettings lists the startup settings that are not supported.
 	// /census shows them.

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-func TestHealthPort(t *testing.T) {
+func TestHealthPortServesOnlyReadiness(t *testing.T) {
 	w := newTestEnv(t)
 	health := w.adminServer.HealthAddr()
 	if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
@@ -38,7 +38,7 @@ func TestHealthPort(t *testing.T) {
 	}
 }
 
-func TestKubeletProbeStartsRouteCounts(t *testing.T) {
+func TestFirstKubeletProbeEnablesRouteCounters(t *testing.T) {
 	w := newTestEnv(t)
 	w.do(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready")
 	if w.adminServer.dataSources.Registry().Routes.On() {
@@ -250,7 +250,7 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	}
 }
 
-func TestPrometheusPort(t *testing.T) {
+func TestPrometheusPortServesOnlyProxyMetrics(t *testing.T) {
 	w := newTestEnv(t)
 	a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), "/stats/prometheus")
 	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) ||

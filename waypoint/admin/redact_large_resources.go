@@ -11,7 +11,7 @@ import (
 // dump decodes in one step. Decoding needs ten times the serialized size. The
 // listener for 10,000 Services is 45 MB, and a waypoint's memory limit is 1
 // GiB.
-const maxSingleStepDecodeBytes = 1 << 20
+const largeMessageThresholdBytes = 1 << 20
 
 // hasMultipleProtoFields reports whether the serialized message raw has more
 // than one field, and so can be split.

@@ -28,7 +28,7 @@ func inlineDataSource(s string) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
 }
 
-func upstreamTLS() *tlsv3.UpstreamTlsContext {
+func upstreamTLSWithSecrets() *tlsv3.UpstreamTlsContext {
 	return &tlsv3.UpstreamTlsContext{Sni: "shown",
 		CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
 			CertificateChain: inlineDataSource("chain"), PrivateKey: inlineDataSource("hidden key"),
@@ -38,7 +38,7 @@ func upstreamTLS() *tlsv3.UpstreamTlsContext {
 		}}}}
 }
 
-func clusterWithSocket(a *anypb.Any) *clusterv3.Cluster {
+func clusterWithTransportSocket(a *anypb.Any) *clusterv3.Cluster {
 	return &clusterv3.Cluster{Name: "c", TransportSocket: &corev3.TransportSocket{
 		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
 	}}
@@ -47,7 +47,7 @@ func clusterWithSocket(a *anypb.Any) *clusterv3.Cluster {
 // TestRedactNestedSecrets verifies that a key nested in two Anys is redacted,
 // both in a message and in a TypedStruct.
 func TestRedactNestedSecrets(t *testing.T) {
-	js, err := protojson.Marshal(upstreamTLS())
+	js, err := protojson.Marshal(upstreamTLSWithSecrets())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,12 +56,12 @@ func TestRedactNestedSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, socket := range map[string]*anypb.Any{
-		"message": mustAny(t, upstreamTLS()),
+		"message": mustAny(t, upstreamTLSWithSecrets()),
 		"typed struct": mustAny(t, &udpav1.TypedStruct{
 			TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st,
 		}),
 	} {
-		original := mustAny(t, clusterWithSocket(socket))
+		original := mustAny(t, clusterWithTransportSocket(socket))
 		before := proto.Clone(original)
 		js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(original)})
 		if err != nil {
@@ -84,8 +84,8 @@ func TestRedactNestedSecrets(t *testing.T) {
 
 // TestRedactKeepsBytes verifies that a resource without secrets is returned as
 // the same Any.
-func TestRedactKeepsBytes(t *testing.T) {
-	a := mustAny(t, clusterWithSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
+func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
+	a := mustAny(t, clusterWithTransportSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
 	if redactResource(a) != a {
 		t.Error("a resource without secrets was encoded anew")
 	}
@@ -94,7 +94,7 @@ func TestRedactKeepsBytes(t *testing.T) {
 // TestDumpToleratesMalformedExtension verifies that malformed bytes of a known
 // type hide only that resource's extensions, and do not break the dump.
 func TestDumpToleratesMalformedExtension(t *testing.T) {
-	broken := mustAny(t, clusterWithSocket(&anypb.Any{
+	broken := mustAny(t, clusterWithTransportSocket(&anypb.Any{
 		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},
 	}))
 	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(broken)})
@@ -105,7 +105,7 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 		!strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
 		t.Error(got)
 	}
-	nameless := mustAny(t, clusterWithSocket(&anypb.Any{Value: []byte("x")}))
+	nameless := mustAny(t, clusterWithTransportSocket(&anypb.Any{Value: []byte("x")}))
 	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(nameless)})
 	if err != nil || !strings.Contains(string(js), typeURLPrefix+"envoy.config.cluster.v3.Cluster") {
 		t.Errorf("%s, %v", js, err)

@@ -22,7 +22,7 @@ type ReplicaSource interface {
 	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
-	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*ReplicaCoverage)) error
+	Tap(ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error, report func(*ReplicaCoverage)) error
 }
 
 // ReplicaCoverage describes how many of a waypoint's pods contributed to an
@@ -112,7 +112,7 @@ func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out, controller, started := json.NewEncoder(w), http.NewResponseController(w), false
-	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapLine) error {
+	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapStreamMessage) error {
 		started = true
 		return errors.Join(out.Encode(line), controller.Flush())
 	}, func(*ReplicaCoverage) {})

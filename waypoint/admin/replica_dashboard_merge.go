@@ -123,7 +123,7 @@ func (v *serviceStatus) merge(other *serviceStatus) {
 		sum := &v.EndpointDetails[i]
 		sum.ActiveRequests, sum.TotalRequests, sum.FailedRequests = sum.ActiveRequests+e.ActiveRequests,
 			sum.TotalRequests+e.TotalRequests, sum.FailedRequests+e.FailedRequests
-		if e.Health != healthyFlag {
+		if e.Health != healthyHostFlagText {
 			sum.Health = e.Health
 		}
 	}

@@ -11,22 +11,22 @@ import (
 
 // fakeReplicaPair is a fake waypoint with the two pods "a" and "b". It maps
 // each admin path to the response bodies of the two pods.
-type fakeReplicaPair map[string][2]string
+type fakeTwoPodWaypoint map[string][2]string
 
-func (fakeReplicaPair) WaypointName() string                           { return "<waypoint>" }
-func (fakeReplicaPair) MergedTopSnapshot(context.Context) *TopSnapshot { return &TopSnapshot{} }
+func (fakeTwoPodWaypoint) WaypointName() string                           { return "<waypoint>" }
+func (fakeTwoPodWaypoint) MergedTopSnapshot(context.Context) *TopSnapshot { return &TopSnapshot{} }
 
-func (r fakeReplicaPair) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
+func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
 	path, _, _ = strings.Cut(path, "?")
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }
 
-func (fakeReplicaPair) Tap(_ context.Context, _ url.Values, emit func(*TapLine) error, _ func(*ReplicaCoverage)) error {
-	return emit(&TapLine{Pod: "a"})
+func (fakeTwoPodWaypoint) Tap(_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*ReplicaCoverage)) error {
+	return emit(&TapStreamMessage{Pod: "a"})
 }
 
-func TestDashboard(t *testing.T) {
-	handler := Dashboard(fakeReplicaPair{
+func TestDashboardMergesReplicaResponses(t *testing.T) {
+	handler := Dashboard(fakeTwoPodWaypoint{
 		"/services": {
 			`[{"host":"cart","endpoints":1,"healthy":1,"details":[{"address":"x","health":"healthy","requests":2}]}]`,
 			`[{"host":"cart","endpoints":1,"healthy":0,"details":[{"address":"x","health":"/failed","requests":3}]}]`,

@@ -29,7 +29,7 @@ type Options struct {
 
 // A Server serves the admin, status, health and Prometheus ports.
 type Server struct {
-	dataSources  Sources
+	dataSources  DataSources
 	log          *slog.Logger
 	loggerLevels *loggerLevels
 	// optionalStatsMatcher selects the statistics that are exported only on
@@ -61,7 +61,7 @@ func (s *Server) ports() []*portServer {
 
 // New returns a Server and registers its metrics in the proxy's registry. It
 // does not bind any port.
-func New(src Sources, o Options) *Server {
+func New(src DataSources, o Options) *Server {
 	s := &Server{
 		dataSources: src, log: cmp.Or(o.Logger, slog.Default()), loggerLevels: newLoggerLevels(src.LogLevel),
 		optionalStatsMatcher: newStatsMatcher(src.StatsInclusion),

@@ -89,7 +89,7 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
 	for _, h := range c.Hosts() {
 		health := healthFlags(h)
 		v.EndpointCount++
-		if health == healthyFlag {
+		if health == healthyHostFlagText {
 			v.HealthyEndpointCount++
 		}
 		if details {

@@ -18,7 +18,7 @@ const tapHeartbeatInterval = 5 * time.Second
 // completed requests. Request is nil for a heartbeat. DroppedRequestCount is
 // the number of requests that were dropped since the previous line because
 // there were too many.
-type TapLine struct {
+type TapStreamMessage struct {
 	*tap.Request
 	DroppedRequestCount uint64 `json:"missed,omitempty"`
 	// Pod names the replica in a stream that merges several.
@@ -50,7 +50,7 @@ func (s *Server) serveTap(w http.ResponseWriter, r *http.Request) {
 	out, flush := json.NewEncoder(w), http.NewResponseController(w)
 	heartbeat := time.NewTicker(tapHeartbeatInterval)
 	defer heartbeat.Stop()
-	line := TapLine{}
+	line := TapStreamMessage{}
 	for {
 		if err := errors.Join(out.Encode(line), flush.Flush()); err != nil {
 			return // the client disconnected
@@ -59,9 +59,9 @@ func (s *Server) serveTap(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		case request := <-watcher.Requests:
-			line = TapLine{Request: request, DroppedRequestCount: watcher.Missed()}
+			line = TapStreamMessage{Request: request, DroppedRequestCount: watcher.Missed()}
 		case <-heartbeat.C:
-			line = TapLine{DroppedRequestCount: watcher.Missed()}
+			line = TapStreamMessage{DroppedRequestCount: watcher.Missed()}
 		}
 	}
 }

@@ -144,8 +144,8 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	return w
 }
 
-func (w *testEnv) adminDataSources() Sources {
-	return Sources{
+func (w *testEnv) adminDataSources() DataSources {
+	return DataSources{
 		Proxy: &fakeProxy{
 			testEnv: w, startTime: time.Now(),
 			registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil),

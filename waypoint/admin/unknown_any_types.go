@@ -29,19 +29,19 @@ type fallbackTypeResolver struct {
 	*protoregistry.Types
 	// decodableTypeNamePrefixes lists the prefixes of the message names to
 	// decode. If it is nil, all linked types are decoded.
-	decodableTypeNamePrefixes []string
+	allowedTypePrefixes []string
 }
 
 // typeNamePrefixFallbacks lists the sets of protobuf type name prefixes that
 // JSON encoding tries, in order, when a nested Any fails to decode. The first
 // set allows all types, the second allows xDS resources without their
 // extensions, and the last allows only the admin API's own messages.
-var typeNamePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
+var fallbackTypeAllowlists = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	wanted := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
-	if r.decodableTypeNamePrefixes == nil || slices.ContainsFunc(r.decodableTypeNamePrefixes, wanted) {
+	if r.allowedTypePrefixes == nil || slices.ContainsFunc(r.allowedTypePrefixes, wanted) {
 		if mt, err := r.Types.FindMessageByURL(url); err == nil {
 			return mt, nil
 		}

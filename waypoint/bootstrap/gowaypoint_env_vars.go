@@ -22,7 +22,7 @@ const (
 	// comma-separated identities.
 	envTrustedGateways = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"
 	// Such as 127.0.0.1,169.254.10.0/24.
-	envDynamicDNSAllow = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"
+	envDynamicDNSAllowedRanges = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"
 )
 
 // defaultLifetimeJitterPercent is the default random variation of a
@@ -84,7 +84,7 @@ func (b *Bootstrap) readDynamicDNSAddressRules(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()
 	}
-	b.DynamicDNSAllowedRanges = parseEnv(env, envDynamicDNSAllow, nil,
+	b.DynamicDNSAllowedRanges = parseEnv(env, envDynamicDNSAllowedRanges, nil,
 		func(text string) (list []netip.Prefix, err error) {
 			for part := range strings.SplitSeq(text, ",") {
 				part = strings.TrimSpace(part)

@@ -21,7 +21,7 @@ const mountedRootCertPath = "etc/certs/root-cert.pem"
 
 // buildIdentityAndDiscovery sets b.Discovery and b.Identity, which share the
 // token, cluster ID and server name.
-func (b *Bootstrap) buildIdentityAndDiscovery(env envReader) error {
+func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 	pc := b.ProxyConfig
 	// Use an absolute path, so that a relative root directory cannot be applied
 	// twice.

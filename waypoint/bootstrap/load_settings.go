@@ -206,7 +206,7 @@ func Load(o Options) (*Bootstrap, error) {
 		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false",
 			"URL fragments are always stripped, so that policies and the backend see the same path")
 	}
-	if err := b.buildIdentityAndDiscovery(env); err != nil {
+	if err := b.buildCAAndXDSConfig(env); err != nil {
 		return nil, err
 	}
 	b.Stats = b.readStatsConfig(rep)

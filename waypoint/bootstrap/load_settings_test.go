@@ -212,7 +212,7 @@ func TestParseFlags(t *testing.T) {
 
 // TestGowaypointSettings verifies that GOWAYPOINT_ settings are read from the
 // environment and from ProxyConfig, and that invalid values are reported.
-func TestGowaypointSettings(t *testing.T) {
+func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 	life := func(age time.Duration, streams uint32, jitter float64) compiled.ConnectionLifetime {
 		return compiled.ConnectionLifetime{Duration: age, MaxRequests: streams, Jitter: jitter}
 	}
@@ -263,7 +263,7 @@ func TestGowaypointSettings(t *testing.T) {
 // TestMaxConnections verifies that the downstream connection limit is read from
 // each of the three settings that can specify it, and that the newest setting
 // takes precedence.
-func TestMaxConnections(t *testing.T) {
+func TestMaxConnectionsSettingPrecedence(t *testing.T) {
 	const (
 		setting = `"connectionSettings":{"globalDownstreamConnectionLimit":7}`
 		meta    = `"proxyMetadata":{"ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS":"8"}`
@@ -311,7 +311,7 @@ func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	return b
 }
 
-func TestTrustedGateways(t *testing.T) {
+func TestLoadParsesTrustedGateways(t *testing.T) {
 	for env, want := range map[string][]string{
 		"A=b":                              nil,
 		"GOWAYPOINT_TRUSTED_GATEWAYS=":     nil,

@@ -48,7 +48,7 @@ func (h *Host) TryBeginRequest() bool {
 // TryBeginSession counts a proxied TCP connection to the host as active. It
 // returns false if the cluster has reached max_connections. If it returns true,
 // the caller must call [Host.EndSession].
-func (h *Host) TryBeginSession() bool {
+func (h *Host) TryBeginTCPSession() bool {
 	c := h.cluster
 	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
 		c.Stats.TCPSessionOverflows.Add(1)
@@ -62,7 +62,7 @@ func (h *Host) TryBeginSession() bool {
 }
 
 // EndSession ends a session counted by [Host.TryBeginSession].
-func (h *Host) EndSession() {
+func (h *Host) EndTCPSession() {
 	h.EndRequest()
 	h.releaseConnection()
 }

@@ -38,12 +38,12 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
 	})
 	h := c.Hosts()[0]
-	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.TCPSessionOverflows.Load() != 1 {
+	if !h.TryBeginTCPSession() || h.TryBeginTCPSession() || c.Stats.TCPSessionOverflows.Load() != 1 {
 		t.Error("not one of two")
 	}
-	h.EndSession()
+	h.EndTCPSession()
 	if h.InFlightCount() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
-		!h.TryBeginSession() {
+		!h.TryBeginTCPSession() {
 		t.Error("the session has ended, and there is no room")
 	}
 }
@@ -220,7 +220,7 @@ func TestMaxPendingRequests(t *testing.T) {
 
 // TestEveryHostMayHaveAConnection verifies that connections to one host do not
 // prevent another host from getting its first connection.
-func TestEveryHostMayHaveAConnection(t *testing.T) {
+func TestConnectionLimitAllowsOnePerHost(t *testing.T) {
 	a, _ := startHTTP1Backend(t)
 	b, _ := startHTTP1Backend(t)
 	_, c := newSingleCluster(t,

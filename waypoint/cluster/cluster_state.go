@@ -19,7 +19,7 @@ type Cluster struct {
 	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
 	// hostAwaitingTrialRequest is an unresponsive host that receives the next
 	// request, to test whether it has recovered. See recoveryProbe.
-	hostAwaitingTrialRequest atomic.Pointer[Host]
+	hostToTestForRecovery atomic.Pointer[Host]
 
 	mu    sync.Mutex
 	hosts map[string]*Host // hosts of the current snapshot, by key
@@ -42,7 +42,7 @@ type Cluster struct {
 	// dialTimeAllowanceTicks is the number of liveness ticks that a dial may
 	// take before its host is considered unreachable. Zero means the default of
 	// one second.
-	dialTimeAllowanceTicks atomic.Int32
+	slowDialThresholdTicks atomic.Int32
 	livenessRequestTotals  struct { // sums over all hosts
 		requestCounts
 		active int64
@@ -139,10 +139,10 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 			h = &Host{cluster: c, EndpointKey: ep.Key, createdAt: time.Now()}
 			c.hosts[ep.Key] = h
 		}
-		if h.lastEndpointUpdateNumber == c.endpointUpdateCount {
+		if h.lastSeenInEndpointUpdate == c.endpointUpdateCount {
 			continue // ignore a duplicate address, as in Envoy
 		}
-		h.lastEndpointUpdateNumber = c.endpointUpdateCount
+		h.lastSeenInEndpointUpdate = c.endpointUpdateCount
 		if sanCheckAdded || h.Endpoint() != ep {
 			h.setEndpoint(ep, sanCheckAdded)
 		}
@@ -176,7 +176,7 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	}
 	if len(c.hosts) > len(v.hosts) {
 		for key, h := range c.hosts {
-			if h.lastEndpointUpdateNumber != c.endpointUpdateCount {
+			if h.lastSeenInEndpointUpdate != c.endpointUpdateCount {
 				delete(c.hosts, key)
 				h.close()
 			}

@@ -21,7 +21,7 @@ import (
 // TestConnectFailureAtEachHop makes each layer of an upstream connection (TCP,
 // TLS, CONNECT) fail in turn. It verifies that the error names the layer, that
 // the failure is counted, and that no connection stays open.
-func TestConnectFailureAtEachHop(t *testing.T) {
+func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 	secure := func(key string) compiled.Hop { return compiled.Hop{TLS: &compiled.ClientTLS{Key: key}} }
 	closedPort := compiled.Hop{Dial: "nobody"}
 	for _, c := range []struct {
@@ -120,7 +120,7 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 // upstream connections to a server name or client address. It verifies that
 // each option by itself yields a [ConnReuseConstraint] with only the fields
 // that the option needs.
-func TestEachOptionSetsOwnBindingFields(t *testing.T) {
+func TestClusterOptionsSetReuseConstraint(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
@@ -154,7 +154,7 @@ func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 // TestHopsKeyDistinguishesHops verifies that different lists of connection
 // layers (TCP, TLS, CONNECT) get different pool keys. Otherwise a request could
 // use a connection with the wrong identity or destination.
-func TestHopsKeyDistinguishesHops(t *testing.T) {
+func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 	a, b := compiled.Hop{Dial: "a"}, compiled.Hop{Dial: "b"}
 	one, two := compiled.Hop{TLS: &compiled.ClientTLS{Key: "1"}}, compiled.Hop{TLS: &compiled.ClientTLS{Key: "2"}}
 	through := func(c compiled.ConnectRequest) compiled.Hop { return compiled.Hop{Connect: &c} }
@@ -179,7 +179,7 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 // TestClusterLeaseAccounting verifies that a request that the proxy itself
 // originates updates the cluster's request counters, on success and on every
 // error path.
-func TestClusterLeaseAccounting(t *testing.T) {
+func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	ejects := testOutlierConfig()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
 	cfg := compiled.Cluster{
@@ -251,7 +251,7 @@ func TestClusterLeaseAccounting(t *testing.T) {
 // TestProxyRequestsSkipUnreachableHost verifies that requests and connections
 // that the proxy originates pick another host when one is unreachable, without
 // reporting a failure to outlier detection.
-func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
+func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {
 			l, err := c.AcquireUpstreamStream(context.Background(), &PickContext{}, message.HTTP11, nil)
@@ -418,14 +418,14 @@ func TestHostAndClusterCounters(t *testing.T) {
 				f.t.Errorf("%s: %s", when, got)
 			}
 		}
-		h.TryBeginSession()
+		h.TryBeginTCPSession()
 		want(h, "a session", "host: requests 1 of 1, connections 1 of 1; cluster: requests 1 of 1, connections 1 of 1")
 		other := f.cluster.Hosts()[1]
 		l := f.acquireUpstreamStream(other, nil)
 		want(other, "another host's first",
 			"host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
 		l.Release()
-		h.EndSession()
+		h.EndTCPSession()
 		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 1, connections 0 of 2")
 	})
 	_, c := newSingleCluster(t, &compiled.Cluster{

@@ -31,7 +31,7 @@ func (h *Host) ConnSettingsVersion() ConnSettingsVersion {
 // the settings version w. It returns false if TLS to the endpoint has since
 // been enabled or made stricter.
 func (w ConnSettingsVersion) AllowsLongLivedStreams() bool {
-	return w.host == nil || w.versionNumber >= w.host.minSafeConnSettingsVersion.Load()
+	return w.host == nil || w.versionNumber >= w.host.minTLSCompliantSettingsVersion.Load()
 }
 
 // isCurrent reports whether the host's dial settings are unchanged since
@@ -56,7 +56,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	// generation also sees the new endpoint.
 	newHops := h.connSettingsVersion.Add(1)
 	if isTLSStricterAfterUpdate(oldHops.Hops, ep.Hops, sanCheckAdded) {
-		h.minSafeConnSettingsVersion.Store(newHops)
+		h.minTLSCompliantSettingsVersion.Store(newHops)
 	}
 	h.closeIdleConnsLocked()
 }
@@ -85,7 +85,7 @@ func endpointTLSKey(hops []compiled.Hop) string {
 // continue.
 func (h *Host) closeForReplacement(tightened bool) {
 	if tightened {
-		h.minSafeConnSettingsVersion.Store(h.connSettingsVersion.Add(1))
+		h.minTLSCompliantSettingsVersion.Store(h.connSettingsVersion.Add(1))
 	}
 	h.close()
 }

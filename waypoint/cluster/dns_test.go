@@ -138,7 +138,7 @@ func TestMatchesWildcard(t *testing.T) {
 
 // TestNameWithoutAddresses verifies that a DNS response without addresses
 // results in an error.
-func TestNameWithoutAddresses(t *testing.T) {
+func TestEmptyDNSResponseIsAnError(t *testing.T) {
 	c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": {}}), Options{}, nil)
 	if got := pickAddressOrError(c, "a.example.com"); got != `name "a.example.com": DNS returned no addresses` {
 		t.Error(got)

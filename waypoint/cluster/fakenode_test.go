@@ -45,8 +45,8 @@ type fakeKubernetesNode struct {
 // A podTunnel is a tunnel to a pod, as seen by the fakeKubernetesNode.
 type podTunnel struct {
 	message.Conn
-	connectRequest   message.Head // the CONNECT request
-	closeDescription string       // how and when; empty while open
+	connectRequest     message.Head // the CONNECT request
+	closeReasonAndTime string       // how and when; empty while open
 }
 
 var unlimitedCircuitBreakers = compiled.CircuitBreakers{
@@ -164,7 +164,7 @@ func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
 		how = "reset"
 	}
 	f.mu.Lock()
-	v.closeDescription = fmt.Sprint(how, " at ", time.Since(f.startTime))
+	v.closeReasonAndTime = fmt.Sprint(how, " at ", time.Since(f.startTime))
 	f.mu.Unlock()
 	_ = v.Close()
 }
@@ -250,7 +250,7 @@ func sendRequestAndReleaseStream(l *StreamLease, path string) string {
 
 // checkRequestOnConn sends a request and verifies that it uses the connection
 // with the number want.
-func (f *fakeKubernetesNode) checkRequestOnConn(h *Host, b *ConnReuseConstraint, want string) {
+func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *ConnReuseConstraint, want string) {
 	f.t.Helper()
 	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
 		f.t.Errorf("a request went on connection %s, want %s", got, want)
@@ -268,7 +268,7 @@ func (f *fakeKubernetesNode) checkConnectionStates(h *Host, want ...string) {
 	defer f.mu.Unlock()
 	got, open := []string{}, int64(0)
 	for _, v := range f.tunnels {
-		if got = append(got, v.closeDescription); v.closeDescription == "" {
+		if got = append(got, v.closeReasonAndTime); v.closeReasonAndTime == "" {
 			got[len(got)-1] = "open"
 			open++
 		}

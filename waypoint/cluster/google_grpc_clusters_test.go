@@ -10,7 +10,7 @@ import (
 // google_grpc address. It verifies that the cluster's DNS name is refreshed
 // while the cluster is in use, and that the cluster is removed a few minutes
 // after its last use.
-func TestDirectClusterLifetime(t *testing.T) {
+func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})
 		m := NewManager(Options{Resolver: z})

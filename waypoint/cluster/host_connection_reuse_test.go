@@ -29,7 +29,7 @@ func TestConnectionsAreReused(t *testing.T) {
 			for i, fresh := range []bool{true, false, false} {
 				l := f.acquireUpstreamStream(h, nil)
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
-					l.ConnTelemetry.LocalText != internalClientAddress ||
+					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
 					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isCurrent() {
 					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
 				}
@@ -59,15 +59,15 @@ func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 		} {
 			sendRequestAndReleaseStream(l, "/")
 		}
-		f.checkRequestOnConn(h, nil, "3")
+		f.checkRequestUsesConn(h, nil, "3")
 		_ = f.tunnels[2].CloseWrite()
 		synctest.Wait()
-		f.checkRequestOnConn(h, nil, "2")
+		f.checkRequestUsesConn(h, nil, "2")
 		f.checkConnectionStates(h, "open", "open", "closed at 0s")
 		_ = f.tunnels[0].CloseWrite()
 		time.Sleep(15 * time.Second)
 		f.checkConnectionStates(h, "closed at 10s", "open", "closed at 0s")
-		f.checkRequestOnConn(h, nil, "2")
+		f.checkRequestUsesConn(h, nil, "2")
 	})
 }
 
@@ -99,18 +99,18 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	} {
 		withFakeNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeKubernetesNode, h *Host) {
 			time.Sleep(time.Second / 2)
-			f.checkRequestOnConn(h, nil, "1")
+			f.checkRequestUsesConn(h, nil, "1")
 			time.Sleep(61 * time.Minute)
 			f.checkConnectionStates(h, "closed at "+c.want)
 		})
 	}
 	withBothHTTPVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *fakeKubernetesNode, h *Host) {
 		for range 4 { // each request restarts the idle timer
-			f.checkRequestOnConn(h, nil, "1")
+			f.checkRequestUsesConn(h, nil, "1")
 			time.Sleep(3100 * time.Millisecond)
 		}
 		time.Sleep(time.Minute)
-		f.checkRequestOnConn(h, nil, "2")
+		f.checkRequestUsesConn(h, nil, "2")
 	})
 }
 
@@ -158,16 +158,16 @@ func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
 func TestMaxConnectionDuration(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second},
 		func(f *fakeKubernetesNode, h *Host) {
-			f.checkRequestOnConn(h, nil, "1")
+			f.checkRequestUsesConn(h, nil, "1")
 			time.Sleep(4 * time.Second)
-			f.checkRequestOnConn(h, nil, "1")
+			f.checkRequestUsesConn(h, nil, "1")
 			l := f.acquireUpstreamStream(h, nil)
 			if l.http1Conn != nil { // HTTP/1.1 checks the age on Release
 				time.Sleep(time.Second)
 			}
 			sendRequestAndReleaseStream(l, "/")
 			time.Sleep(2 * time.Second)
-			f.checkRequestOnConn(h, nil, "2")
+			f.checkRequestUsesConn(h, nil, "2")
 		})
 }
 
@@ -192,7 +192,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 				busy := f.acquireUpstreamStream(h, nil)
-				f.checkRequestOnConn(h, nil, "2")
+				f.checkRequestUsesConn(h, nil, "2")
 				f.pushConfig(c.change)
 				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
 					!busy.ConnSettingsVersion().AllowsLongLivedStreams() {
@@ -203,14 +203,14 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 					return
 				}
 				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
-				f.checkRequestOnConn(h, nil, "3")
+				f.checkRequestUsesConn(h, nil, "3")
 				f.pushConfig(func(*compiled.Cluster) {})
-				f.checkRequestOnConn(h, nil, "3")
+				f.checkRequestUsesConn(h, nil, "3")
 			})
 			withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
-				f.checkRequestOnConn(h, nil, "1")
+				f.checkRequestUsesConn(h, nil, "1")
 				f.pushConfig(c.change)
-				f.checkRequestOnConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
+				f.checkRequestUsesConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
 				time.Sleep(time.Minute)
 				if n := h.Stats.ConnectActive.Load(); n != 1 {
 					f.t.Errorf("%d connections of HTTP/2", n)
@@ -222,7 +222,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 
 // TestDialSettingsChangeDuringDial verifies that a connection whose settings
 // changed while it was being dialed carries no request.
-func TestDialSettingsChangeDuringDial(t *testing.T) {
+func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(500*time.Millisecond, false)
 		time.AfterFunc(100*time.Millisecond, func() {
@@ -231,7 +231,7 @@ func TestDialSettingsChangeDuringDial(t *testing.T) {
 				c.Endpoints[0].Hops[1].Connect.Authority = "new:80"
 			})
 		})
-		f.checkRequestOnConn(h, nil, "2")
+		f.checkRequestUsesConn(h, nil, "2")
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if to := f.tunnels[1].connectRequest.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
@@ -242,7 +242,7 @@ func TestDialSettingsChangeDuringDial(t *testing.T) {
 
 // TestAllowsLongLivedAfterTLSChange verifies that long-lived streams may
 // continue unless TLS to their endpoint was enabled or tightened.
-func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
+func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
 	hops := func(key string) []compiled.Hop {
 		if key == "" {
 			return []compiled.Hop{{Dial: "10.0.0.1:80"}}
@@ -322,7 +322,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 				busy := f.acquireUpstreamStream(h, nil)
-				f.checkRequestOnConn(h, nil, "2")
+				f.checkRequestUsesConn(h, nil, "2")
 				remove(f)
 				f.checkConnectionStates(h, "open", "closed at 0s")
 				sendRequestAndReleaseStream(busy, "/")
@@ -403,19 +403,19 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 // TestOldestBoundConnectionIsEvicted covers idle connections that are reserved
 // for one server name or client address. It verifies that the oldest one is
 // closed when the limit on such connections or max_connections is reached.
-func TestOldestBoundConnectionIsEvicted(t *testing.T) {
+func TestOldestDedicatedConnectionIsEvicted(t *testing.T) {
 	name := func(i int) *ConnReuseConstraint { return &ConnReuseConstraint{ServerName: fmt.Sprint(i)} }
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		for i := 1; i <= maxIdleDedicatedConns+1; i++ {
-			f.checkRequestOnConn(h, name(i), fmt.Sprint(i))
+			f.checkRequestUsesConn(h, name(i), fmt.Sprint(i))
 		}
 		f.checkConnectionStates(h,
 			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleDedicatedConns)...)...)
-		f.checkRequestOnConn(h, name(2), "2")
+		f.checkRequestUsesConn(h, name(2), "2")
 	})
 	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
 		func(f *fakeKubernetesNode, h *Host) {
-			f.checkRequestOnConn(h, name(1), "1")
+			f.checkRequestUsesConn(h, name(1), "1")
 			busy := f.acquireUpstreamStream(h, name(2))
 			f.checkConnectionStates(h, "closed at 0s", "open")
 			if _, err := h.AcquireStream(context.Background(), message.HTTP11,
@@ -429,13 +429,13 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 			go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
 			synctest.Wait()
 		}
-		f.checkRequestOnConn(h, name(100), "100")
-		f.checkRequestOnConn(h, name(100), "100")
-		f.checkRequestOnConn(h, name(101), "101") // evicts the only idle connection
+		f.checkRequestUsesConn(h, name(100), "100")
+		f.checkRequestUsesConn(h, name(100), "100")
+		f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
-		if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConns || f.tunnels[99].closeDescription == "" {
-			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
+		if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConns || f.tunnels[99].closeReasonAndTime == "" {
+			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeReasonAndTime)
 		}
 	})
 }

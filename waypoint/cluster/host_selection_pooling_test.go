@@ -42,7 +42,7 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 
 // pickFractionsByHost picks a host n times and returns each endpoint's fraction
 // of the picks.
-func pickFractionsByHost(t *testing.T, c *Cluster, n int) map[string]float64 {
+func measurePickDistribution(t *testing.T, c *Cluster, n int) map[string]float64 {
 	t.Helper()
 	got := map[string]float64{}
 	for range n {
@@ -66,7 +66,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 	}
 	for _, p := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.Random} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LBConfig{Policy: p}})
-		for k, s := range pickFractionsByHost(t, c, 9000) {
+		for k, s := range measurePickDistribution(t, c, 9000) {
 			if !approxEqual(s, 1.0/3) {
 				t.Errorf("policy %d, equal weights: %s gets %.2f", p, k, s)
 			}
@@ -76,7 +76,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy
 		}
 		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
-		if s := pickFractionsByHost(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
+		if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
 			!approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
 		}
@@ -94,7 +94,7 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 		busy.BeginRequest()
 	}
 	// Picked only if both choices select it.
-	if s := pickFractionsByHost(t, c, 4000); !approxEqual(s[busy.EndpointKey], 0.25) {
+	if s := measurePickDistribution(t, c, 4000); !approxEqual(s[busy.EndpointKey], 0.25) {
 		t.Errorf("the busy one gets %.2f", s[busy.EndpointKey])
 	}
 }
@@ -106,7 +106,7 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 			newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		},
 	})
-	if s := pickFractionsByHost(t, c, 100); s["10.0.0.1:80"] < 0.999 {
+	if s := measurePickDistribution(t, c, 100); s["10.0.0.1:80"] < 0.999 {
 		t.Errorf("an unhealthy endpoint was picked: %v", s)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
@@ -127,13 +127,13 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
 		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
-	if s := pickFractionsByHost(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) ||
+	if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) ||
 		!approxEqual(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("spill-over: %v", s)
 	}
 }
 
-func TestPreviousHostsAreSkipped(t *testing.T) {
+func TestRetrySkipsPreviouslyTriedHosts(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{
 			newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0),
@@ -142,7 +142,7 @@ func TestPreviousHostsAreSkipped(t *testing.T) {
 	first := c.Hosts()[0]
 	same := 0
 	for range 1000 {
-		h, err := c.PickHost(&PickContext{PreviouslyTriedHosts: []*Host{first}, SkipAttempts: 5})
+		h, err := c.PickHost(&PickContext{PreviouslyTriedHosts: []*Host{first}, MaxHostSelectionRetries: 5})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -236,7 +236,7 @@ func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns 
 // TestHTTP2PoolSharesConnections verifies that 250 concurrent requests use
 // about three connections of 100 streams, not one connection each.
 func TestHTTP2PoolSharesConnections(t *testing.T) {
-	if n := countConnsFor250Requests(t, noCircuitBreakerLimit); n < 3 || n > 5 {
+	if n := countConnsOpenedUnderLoad(t, noCircuitBreakerLimit); n < 3 || n > 5 {
 		t.Errorf("%d connections for 250 streams", n)
 	}
 }
@@ -244,12 +244,12 @@ func TestHTTP2PoolSharesConnections(t *testing.T) {
 // TestHTTP2MaxConnections verifies that requests wait for a free stream when
 // max_connections allows only one connection.
 func TestHTTP2MaxConnections(t *testing.T) {
-	if n := countConnsFor250Requests(t, 1); n != 1 {
+	if n := countConnsOpenedUnderLoad(t, 1); n != 1 {
 		t.Errorf("%d connections, want max_connections 1", n)
 	}
 }
 
-func countConnsFor250Requests(t *testing.T, limit uint32) int {
+func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
 	t.Helper()
 	release := make(chan struct{})
 	addr, conns, mu := startHTTP2Backend(t, release)
@@ -314,7 +314,7 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 	return *conns
 }
 
-func TestConnectErrorNamesFailedHop(t *testing.T) {
+func TestConnectErrorReportsFailedStep(t *testing.T) {
 	addr := testutil.ClosedAddress(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},

@@ -60,14 +60,14 @@ func (g *hostSet) hostAtCumulativeWeight(x uint64) *Host {
 // its picks are spread evenly.
 func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
 	turns := g.totalWeight / g.weightGCD
-	high, low := bits.Mul64(n%turns, goldenRatioStride(turns))
+	high, low := bits.Mul64(n%turns, coprimeRoundRobinStride(turns))
 	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
 // goldenRatioStride returns a step size that visits all n positions of a cycle
 // before repeating, and keeps consecutive positions far apart. It is close to n
 // divided by the golden ratio, and coprime to n.
-func goldenRatioStride(n uint64) uint64 {
+func coprimeRoundRobinStride(n uint64) uint64 {
 	s := max(uint64(float64(n)*0.6180339887498949), 1)
 	for gcd(s, n) != 1 {
 		s++

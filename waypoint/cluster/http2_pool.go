@@ -31,12 +31,12 @@ type HTTP2Pool struct {
 	maxConnGroups int
 
 	mu                   sync.Mutex
-	connGroupsByPoolKey  map[string]*connGroup
+	connGroupsByPoolKey  map[string]*destinationConnGroup
 	connsAwaitingPingAck []*poolConn // awaiting a PING acknowledgment
 	closed               bool
 }
 
-type connGroup struct {
+type destinationConnGroup struct {
 	conns        []*poolConn
 	pendingDials int // connections being dialed
 	waiters      []chan struct{}
@@ -60,14 +60,14 @@ type poolConn struct {
 // is 500 in Envoy and in this proxy), which fails all requests on it. A client
 // that constantly cancels requests must not be able to cause that on a shared
 // connection.
-const maxResetsOverCompletedStreams = 200
+const maxExcessStreamResets = 200
 
 // A streamResetTracker estimates the peer's count of the streams that were
 // reset locally on a connection. Each reset adds one and each completed stream
 // subtracts one, as in package h2.
 type streamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
-	resetsOverCompletedStreams     int64
+	excessResetCount               int64
 	exceededResetLimit             bool // exceeded maxResetsOverCompletedStreams; now draining
 }
 
@@ -75,10 +75,10 @@ type streamResetTracker struct {
 // streams, and reports whether resets exceed completions by more than
 // maxResetsOverCompletedStreams.
 func (w *streamResetTracker) updateAndCheckResetLimit(resets, completed int64) bool {
-	w.resetsOverCompletedStreams = max(0,
-		w.resetsOverCompletedStreams+resets-w.resetStreams-(completed-w.completedStreams))
+	w.excessResetCount = max(0,
+		w.excessResetCount+resets-w.resetStreams-(completed-w.completedStreams))
 	w.resetStreams, w.completedStreams = resets, completed
-	return w.resetsOverCompletedStreams > maxResetsOverCompletedStreams
+	return w.excessResetCount > maxExcessStreamResets
 }
 
 // drainIfTooManyResets reports whether the connection has had too many resets
@@ -138,7 +138,7 @@ func (c *poolConfig) streamLimit() int {
 }
 
 func newPool(m *Manager) *HTTP2Pool {
-	return &HTTP2Pool{manager: m, connGroupsByPoolKey: map[string]*connGroup{}}
+	return &HTTP2Pool{manager: m, connGroupsByPoolKey: map[string]*destinationConnGroup{}}
 }
 
 // tryOpenStream opens a stream on an existing connection for key. It returns
@@ -152,7 +152,7 @@ func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamCo
 	return nil, nil
 }
 
-func (g *connGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) {
+func (g *destinationConnGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) {
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
 		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() ||
@@ -182,7 +182,7 @@ func (p *HTTP2Pool) openStream(
 			if p.maxConnGroups > 0 && len(p.connGroupsByPoolKey) >= p.maxConnGroups {
 				p.evictIdleGroupLocked()
 			}
-			g = &connGroup{}
+			g = &destinationConnGroup{}
 			p.connGroupsByPoolKey[key] = g
 		}
 		if s, link := g.tryOpenStreamLocked(); s != nil {
@@ -304,7 +304,7 @@ func (p *HTTP2Pool) removeConn(key string, c *poolConn) {
 // removeGroupIfEmptyLocked removes g from the pool if it has no connections,
 // dials or waiters. No periodic sweep is needed, because idle connections close
 // on their own timeout. The caller must hold p.mu.
-func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *connGroup) {
+func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup) {
 	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.connGroupsByPoolKey[key] == g {
 		delete(p.connGroupsByPoolKey, key)
 	}
@@ -315,7 +315,7 @@ func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *connGroup) {
 func (p *HTTP2Pool) drain() {
 	p.mu.Lock()
 	groups := p.connGroupsByPoolKey
-	p.connGroupsByPoolKey = map[string]*connGroup{}
+	p.connGroupsByPoolKey = map[string]*destinationConnGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.conns {
@@ -334,7 +334,7 @@ func (p *HTTP2Pool) close() {
 	p.mu.Lock()
 	p.closed = true
 	groups := p.connGroupsByPoolKey
-	p.connGroupsByPoolKey = map[string]*connGroup{}
+	p.connGroupsByPoolKey = map[string]*destinationConnGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.conns {
@@ -392,20 +392,20 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 			go c.Ping() // may wait for the output lock
 		}
 	}
-	return g.allConnsIgnorePings()
+	return g.allConnsHaveUnackedPings()
 }
 
 // allConnsIgnorePings reports whether the pool has connections with the given
 // key, and none of them has received any data in the second or more since it
 // was sent a PING.
-func (p *HTTP2Pool) allConnsIgnorePings(key string) bool {
+func (p *HTTP2Pool) allConnsHaveUnackedPings(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.connGroupsByPoolKey[key]
-	return g != nil && g.allConnsIgnorePings()
+	return g != nil && g.allConnsHaveUnackedPings()
 }
 
-func (g *connGroup) allConnsIgnorePings() bool {
+func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
 	for _, c := range g.conns {
 		if !c.pingState.isStalled() {
 			return false

@@ -108,7 +108,7 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		reset(maxResetsOverCompletedStreams + 1)
+		reset(maxExcessStreamResets + 1)
 		f.checkHBONEConnCounts(1, 1, 1)
 		reset(1)
 		time.Sleep(time.Minute)
@@ -122,7 +122,7 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 // slowDial returns a dial function that connects to the fake node after one
 // second. The argument failures is the number of initial calls that fail
 // instead. The returned function count reports the number of dials so far.
-func (f *fakeKubernetesNode) slowDial(
+func (f *fakeKubernetesNode) newSlowDialFunc(
 	failures int,
 ) (dial func(context.Context) (message.Conn, error), count func() int) {
 	var mu sync.Mutex
@@ -150,7 +150,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		concurrent, total int
 	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 2}, {3, 0, 1, 3, 3}} {
 		withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
-			dial, count := f.slowDial(c.failures)
+			dial, count := f.newSlowDialFunc(c.failures)
 			results := make(chan error, c.callers)
 			for range c.callers {
 				go func() {
@@ -172,7 +172,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		})
 	}
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
-		dial, _ := f.slowDial(1)
+		dial, _ := f.newSlowDialFunc(1)
 		go func() { _, _, _ = f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}) }()
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
@@ -190,7 +190,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 // after the pool was closed is closed too.
 func TestPoolClosesWhileConnecting(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
-		dial, _ := f.slowDial(0)
+		dial, _ := f.newSlowDialFunc(0)
 		time.AfterFunc(time.Second/2, f.manager.hboneConnPool.close)
 		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
 			f.t.Error("a stream of a pool that is closed")
@@ -217,15 +217,15 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				}
 			}
 			f.clientConns[0].dropsWrites.Store(!responds)
-			if p.pingConnGroup("other") || p.allConnsIgnorePings("other") || p.pingConnGroup(key) ||
+			if p.pingConnGroup("other") || p.allConnsHaveUnackedPings("other") || p.pingConnGroup(key) ||
 				p.pingConnGroup(key) ||
 				len(p.connsAwaitingPingAck) != 1 {
 				f.t.Errorf("silent before it was waited for; %d are asked", len(p.connsAwaitingPingAck))
 			}
-			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsIgnorePings(key) {
+			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsHaveUnackedPings(key) {
 				f.t.Error("silent before a second")
 			}
-			if advanceTicks(1); p.allConnsIgnorePings(key) == responds {
+			if advanceTicks(1); p.allConnsHaveUnackedPings(key) == responds {
 				f.t.Errorf("it answers: %v, and is silent: %v", responds, responds)
 			}
 			if !responds && !p.pingConnGroup(key) {

@@ -21,7 +21,7 @@ type consistentHashTable interface {
 // A hostHashFraction is the fraction of a consistent hash table that belongs to
 // one host. The fractions of all hosts sum to 1. A host is hashed by its
 // address as Envoy prints it.
-type hostHashFraction struct {
+type normalizedHostWeight struct {
 	host     *Host
 	fraction float64
 }
@@ -43,7 +43,7 @@ type ringEntry struct {
 // entries. The argument shares gives each host's fraction of the entries. The
 // ring is enlarged as needed so that the smallest fraction is a whole number of
 // entries.
-func newHashRing(shares []hostHashFraction, size uint64) hashRing {
+func newHashRing(shares []normalizedHostWeight, size uint64) hashRing {
 	minFraction := 1.0
 	for _, s := range shares {
 		minFraction = min(minFraction, s.fraction)
@@ -84,7 +84,7 @@ const (
 	maxMaglevSize     = 5000011
 )
 
-func newMaglevTable(shares []hostHashFraction, size uint64) maglevTable {
+func newMaglevTable(shares []normalizedHostWeight, size uint64) maglevTable {
 	if len(shares) == 0 {
 		return nil
 	}

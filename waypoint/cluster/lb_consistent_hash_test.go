@@ -97,7 +97,7 @@ func TestHashingFollowsWeightAndHealth(t *testing.T) {
 
 // TestHashingRetriesAndWithoutHash verifies that a retry goes to a different
 // host, and that requests without a hash are spread over all hosts.
-func TestHashingRetriesAndWithoutHash(t *testing.T) {
+func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 	for name, lb := range consistentHashLBConfigs {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(4), LB: lb})
 		stuck := 0
@@ -107,7 +107,7 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.PreviouslyTriedHosts, p.SkipAttempts = []*Host{first}, 5
+			p.PreviouslyTriedHosts, p.MaxHostSelectionRetries = []*Host{first}, 5
 			if second, _ := c.PickHost(&p); second == first {
 				stuck++
 			}
@@ -115,7 +115,7 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 		if stuck > 4 { // six adjacent entries may share a host
 			t.Errorf("%s: %d of 200 second attempts went to the same host", name, stuck)
 		}
-		if s := pickFractionsByHost(t, c, 400); len(s) != 4 {
+		if s := measurePickDistribution(t, c, 400); len(s) != 4 {
 			t.Errorf("%s: without a hash only %v", name, s)
 		}
 	}
@@ -165,7 +165,7 @@ func TestLocalityWeights(t *testing.T) {
 		_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up),
 			in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
-		s := pickFractionsByHost(t, c, 12000)
+		s := measurePickDistribution(t, c, 12000)
 		if !approxEqual(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
 			t.Errorf("policy %d: weights 25 and 75: %v", policy, s)
 		}
@@ -174,14 +174,14 @@ func TestLocalityWeights(t *testing.T) {
 	lb := compiled.LBConfig{Policy: compiled.Random, LocalityWeighted: true}
 	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
-	if s := pickFractionsByHost(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
+	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
 		t.Errorf("half of b is down: %v", s)
 	}
 	// If no locality has a weight, localities are ignored.
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
 	})
-	if s := pickFractionsByHost(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
+	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
 		t.Errorf("no weights: %v", s)
 	}
 }

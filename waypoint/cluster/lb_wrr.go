@@ -62,7 +62,7 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 
 // validWeight returns the host's reported weight. It returns false if the host
 // is still in its blackout period or its last report has expired.
-func (r *hostLoadWeight) validWeight(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
+func (r *hostLoadWeight) weightIfUsable(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
@@ -116,7 +116,7 @@ func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig
 	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {
-		if w, ok := h.loadReportWeight.validWeight(now, cfg); ok {
+		if w, ok := h.loadReportWeight.weightIfUsable(now, cfg); ok {
 			all[i] = w
 			known = append(known, w)
 		}

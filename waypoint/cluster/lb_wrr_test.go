@@ -88,7 +88,7 @@ func TestPicksFollowLoadReports(t *testing.T) {
 		c := m.Get("c")
 		shares := func(when string, want ...float64) {
 			t.Helper()
-			got := pickFractionsByHost(t, c, 20000)
+			got := measurePickDistribution(t, c, 20000)
 			for i, h := range c.Hosts() {
 				if s := got[h.EndpointKey]; s < want[i]-0.002 || s > want[i]+0.002 {
 					t.Errorf("%s: host %d gets %.4f, want %.4f", when, i, s, want[i])

@@ -35,7 +35,7 @@ const (
 
 	// lnFalsePositiveRate is the natural logarithm of the accepted probability,
 	// per tick, that a healthy host is marked as unresponsive.
-	lnFalsePositiveRate = -14
+	lnFalseUnresponsiveProbability = -14
 	// maxResponseGraceTicks caps the extra time that a host gets before it is
 	// marked as unresponsive again after it turned out to be merely slow.
 	maxResponseGraceTicks = 5 * livenessTicksPerSecond
@@ -141,8 +141,8 @@ type livenessObservation struct {
 		own, all        requestCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	hboneConnsIgnorePings bool // its tunnel connections ignore PINGs
-	ticksWithoutResponse  int  // ticks with requests but no response
+	hbonePingsUnacked    bool // its tunnel connections ignore PINGs
+	ticksWithoutResponse int  // ticks with requests but no response
 	// nextPingTick is the value of ticksWithoutResponse after which a PING is
 	// sent or its result is checked.
 	nextPingTick int
@@ -195,7 +195,7 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		switch s := &h.liveness; {
 		case h.shouldSkipDial():
 			s.pendingDials.cancelAll(ErrHostUnreachable)
-		case s.previousObservation.hboneConnsIgnorePings:
+		case s.previousObservation.hbonePingsUnacked:
 			s.pendingDials.cancelAll(errTunnelStalled)
 		}
 		keepWatching = keepWatching || h.Liveness() != Responsive
@@ -207,8 +207,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 // allows for responses and dials after it has found them to be slow. It is
 // called once a minute.
 func (c *Cluster) halveLivenessGracePeriods(v *clusterSnapshot) {
-	if n := c.dialTimeAllowanceTicks.Load(); n > 0 {
-		c.dialTimeAllowanceTicks.Store(n / 2)
+	if n := c.slowDialThresholdTicks.Load(); n > 0 {
+		c.slowDialThresholdTicks.Store(n / 2)
 	}
 	for _, h := range v.hosts {
 		h.liveness.previousObservation.responseGraceTicks /= 2
@@ -220,9 +220,9 @@ func (c *Cluster) halveLivenessGracePeriods(v *clusterSnapshot) {
 // recovery probes.
 func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	s := &h.liveness
-	dialGrace := max(int(c.dialTimeAllowanceTicks.Load()), livenessTicksPerSecond)
-	s.previousObservation.hboneConnsIgnorePings = c.pingTunnelConns(h)
-	unreachable := s.pendingDials.incrementAttemptAges(dialGrace) || s.previousObservation.hboneConnsIgnorePings
+	dialGrace := max(int(c.slowDialThresholdTicks.Load()), livenessTicksPerSecond)
+	s.previousObservation.hbonePingsUnacked = c.pingTunnelConns(h)
+	unreachable := s.pendingDials.incrementAttemptAges(dialGrace) || s.previousObservation.hbonePingsUnacked
 	connected := s.connectedSinceLastCheck.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
@@ -266,7 +266,7 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	others := float64(all.startedRequests - own.startedRequests +
 		uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
-	return float64(old-e.requestCountAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalsePositiveRate
+	return float64(old-e.requestCountAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalseUnresponsiveProbability
 }
 
 // pingTunnelConns sends PINGs on the connections that carry the tunnels of h
@@ -292,5 +292,5 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 	}
 	e.nextPingTick = e.ticksWithoutResponse +
 		min(max(2*e.ticksWithoutResponse, 5*livenessTicksPerSecond), livenessTicksPerMinute)
-	return c.manager.hboneConnPool.allConnsIgnorePings(poolKeyForConnectionLayers(hops[:len(hops)-1]))
+	return c.manager.hboneConnPool.allConnsHaveUnackedPings(poolKeyForConnectionLayers(hops[:len(hops)-1]))
 }

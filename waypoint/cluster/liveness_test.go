@@ -276,7 +276,7 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 		}
 		go generateLoad(c, 5*time.Second, 100*time.Millisecond, "/")
 		time.Sleep(5 * time.Second)
-		for key, part := range pickFractionsByHost(t, c, 4000) {
+		for key, part := range measurePickDistribution(t, c, 4000) {
 			if !approxEqual(part, 0.25) {
 				t.Errorf("%s gets %.2f", key, part)
 			}
@@ -305,7 +305,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 			p.setBehavior(h, podHealthy)
 		}
 		time.Sleep(2 * time.Second)
-		if got := pickFractionsByHost(t, c, 1000); len(got) != 4 {
+		if got := measurePickDistribution(t, c, 1000); len(got) != 4 {
 			t.Errorf("after two seconds requests go to %v", got)
 		}
 	})
@@ -314,7 +314,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 // TestConfigLimitsAvoidedHosts verifies that an explicit max_ejection_percent
 // limits how many unresponsive hosts the load balancer skips, and that it skips
 // none in panic mode.
-func TestConfigLimitsAvoidedHosts(t *testing.T) {
+func TestMaxEjectionPercentLimitsSkippedHosts(t *testing.T) {
 	bound, free := testOutlierConfig(), testOutlierConfig()
 	bound.MaxEjectionPercent, bound.LimitsUnresponsive = 25, true
 	for name, tt := range map[string]struct {
@@ -337,7 +337,7 @@ func TestConfigLimitsAvoidedHosts(t *testing.T) {
 						avoided++
 					}
 				}
-				if got := pickFractionsByHost(t, c, 1000); avoided != tt.want || len(got) != 4-tt.want {
+				if got := measurePickDistribution(t, c, 1000); avoided != tt.want || len(got) != 4-tt.want {
 					t.Errorf("%d are avoided, want %d; requests go to %v", avoided, tt.want, got)
 				}
 			})

@@ -26,8 +26,8 @@ type PickContext struct {
 	// PreviouslyTriedHosts lists the hosts used by earlier attempts of the same
 	// request (the previous_hosts retry predicate). Pick chooses again up to
 	// SkipAttempts times to avoid them, and then accepts any host.
-	PreviouslyTriedHosts []*Host
-	SkipAttempts         int
+	PreviouslyTriedHosts    []*Host
+	MaxHostSelectionRetries int
 	// ExcludedPriorityMask is a bit mask of priorities to exclude, as long as
 	// another priority has a usable host (the previous_priorities retry
 	// priority).
@@ -67,8 +67,8 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	if v.dnsCache != nil {
 		return v.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
 	}
-	if c.hostAwaitingTrialRequest.Load() != nil {
-		if h := c.hostAwaitingTrialRequest.Swap(nil); h != nil && h.IsSkippedByLB() && h.Liveness() == Unresponsive {
+	if c.hostToTestForRecovery.Load() != nil {
+		if h := c.hostToTestForRecovery.Swap(nil); h != nil && h.IsSkippedByLB() && h.Liveness() == Unresponsive {
 			return h, nil
 		}
 	}
@@ -82,7 +82,7 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 			c.Stats.NoHealthyHostErrors.Add(1)
 			return nil, ErrNoHealthyHost
 		}
-		if attempt >= p.SkipAttempts || !slices.Contains(p.PreviouslyTriedHosts, h) {
+		if attempt >= p.MaxHostSelectionRetries || !slices.Contains(p.PreviouslyTriedHosts, h) {
 			return h, nil
 		}
 	}

@@ -116,7 +116,7 @@ func TestRoundRobinOrder(t *testing.T) {
 	for attempts, want := range []string{"2", "3", "1", "1"} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3), LB: robin})
 		if got := pickedHostSequence(c, 1,
-			PickContext{PreviouslyTriedHosts: c.Hosts()[1:], SkipAttempts: attempts}); got != want {
+			PickContext{PreviouslyTriedHosts: c.Hosts()[1:], MaxHostSelectionRetries: attempts}); got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
 		}
 	}
@@ -156,7 +156,7 @@ func TestLeastRequestInLargeCluster(t *testing.T) {
 	for _, h := range c.Hosts()[:100] {
 		h.inFlightCount.Store(1)
 	}
-	shares, heavy := pickFractionsByHost(t, c, 20000), 0.0
+	shares, heavy := measurePickDistribution(t, c, 20000), 0.0
 	for _, e := range all[:100] {
 		heavy += shares[e.Key]
 	}
@@ -181,14 +181,14 @@ func TestLocalityTrafficShares(t *testing.T) {
 	})
 	l := &c.snapshot.Load().priorityLevels[0]
 	got := ""
-	for _, p := range l.hashTableFractionsByHost() {
+	for _, p := range l.normalizedHostWeights() {
 		got += fmt.Sprintf("%s %.0f/24, ", p.host.EndpointKey, p.fraction*24)
 	}
 	if got != "10.0.0.1:80 1/24, 10.0.0.2:80 3/24, 10.0.0.3:80 8/24, 10.0.0.5:80 12/24, " {
 		t.Errorf("in a table: %s", got)
 	}
 	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
-	if s := pickFractionsByHost(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
+	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
 		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
 		t.Errorf("by turns: %v", s)
 	}
@@ -197,11 +197,11 @@ func TestLocalityTrafficShares(t *testing.T) {
 // TestHashTablesMatchEnvoy verifies every slot of the ring and Maglev tables,
 // so that this proxy and Envoy send a hash to the same endpoint.
 func TestHashTablesMatchEnvoy(t *testing.T) {
-	hosts := func(weights ...float64) (all []hostHashFraction) {
+	hosts := func(weights ...float64) (all []normalizedHostWeight) {
 		for i, w := range weights {
 			h := &Host{EndpointKey: fmt.Sprint(i)}
 			h.setEndpoint(&compiled.Endpoint{DisplayName: fmt.Sprint("127.0.0.1:", 90+i)}, false)
-			all = append(all, hostHashFraction{h, w})
+			all = append(all, normalizedHostWeight{h, w})
 		}
 		return all
 	}
@@ -213,7 +213,7 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	}
 	six := hosts(slices.Repeat([]float64{1.0 / 6}, 6)...)
 	for _, c := range []struct {
-		hosts []hostHashFraction
+		hosts []normalizedHostWeight
 		size  uint64
 		want  string
 	}{{six, 7, "2401503"}, {hosts(1.0/3, 2.0/3), 17, "10010110111110101"}} {
@@ -310,7 +310,7 @@ func TestEjectionLifecycle(t *testing.T) {
 		}
 		// Results of requests already in flight.
 		reportOutcomes(a, OutcomeServerError, OutcomeGatewayError, OutcomeConnectFailed)
-		if d := out(a); d != 30*time.Second || pickFractionsByHost(t, c, 200)[a.EndpointKey] == 0 {
+		if d := out(a); d != 30*time.Second || measurePickDistribution(t, c, 200)[a.EndpointKey] == 0 {
 			t.Errorf("it is out for %v", d)
 		}
 		if reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError); a.Ejected() {
@@ -410,7 +410,7 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 // TestLevelsRebuildAfterEachEjectionBatch verifies that a large cluster's
 // priority levels are rebuilt after every batch of ejections, not only the
 // first.
-func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
+func TestPriorityLevelsRebuildAfterEjections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := newEjectableCluster(largeClusterSize, compiled.Random)
 		defer m.Close()
@@ -430,7 +430,7 @@ func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 
 // TestUpdateOnlyLeavesOtherClusters verifies that a partial update does not
 // touch unchanged clusters, and never modifies a map that readers already hold.
-func TestUpdateOnlyLeavesOtherClusters(t *testing.T) {
+func TestPartialUpdateLeavesOtherClustersUnchanged(t *testing.T) {
 	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
 	before, view := m.All(), c.snapshot.Load()
 	next := &compiled.Config{

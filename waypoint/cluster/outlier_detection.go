@@ -116,7 +116,7 @@ func (h *Host) ReportOutcome(o OutlierOutcome) {
 	}
 	s := &h.outlierState
 	if cfg.FailurePercentage != nil {
-		h.countForFailurePercentage(o)
+		h.recordFailurePercentageSample(o)
 	}
 	switch o {
 	case OutcomeSucceeded:
@@ -296,7 +296,7 @@ func (t *outcomeCounts) add(failed bool) {
 // countForFailurePercentage records o for failure percentage ejection. With
 // split_external_local_origin_errors, connection attempts are counted
 // separately from responses.
-func (h *Host) countForFailurePercentage(o OutlierOutcome) {
+func (h *Host) recordFailurePercentageSample(o OutlierOutcome) {
 	if h.cluster.snapshot.Load().originalDstHosts != nil {
 		return // ORIGINAL_DST hosts are never ejected
 	}

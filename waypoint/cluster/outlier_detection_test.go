@@ -112,7 +112,7 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 				if h.Ejected() != tt.want {
 					t.Errorf("ejected: %v", h.Ejected())
 				}
-				if s := pickFractionsByHost(t, c, 200)[h.EndpointKey]; (s == 0) != tt.want {
+				if s := measurePickDistribution(t, c, 200)[h.EndpointKey]; (s == 0) != tt.want {
 					t.Errorf("picked: %.2f", s)
 				}
 			})
@@ -122,7 +122,7 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 
 // TestListedStatusesAreErrors verifies that only the listed statuses count as
 // errors if the configuration lists any.
-func TestListedStatusesAreErrors(t *testing.T) {
+func TestOnlyConfiguredStatusesCountAsErrors(t *testing.T) {
 	o := testOutlierConfig()
 	o.ErrorStatuses = []int{404, 429}
 	withFourHostCluster(t, o, func(_ *Manager, c *Cluster) {
@@ -137,7 +137,7 @@ func TestListedStatusesAreErrors(t *testing.T) {
 	})
 }
 
-func TestOutcomeOf(t *testing.T) {
+func TestOutlierOutcomeForStatus(t *testing.T) {
 	for status, want := range map[int]OutlierOutcome{200: OutcomeSucceeded, 404: OutcomeSucceeded,
 		499: OutcomeSucceeded, 500: OutcomeServerError,
 		501: OutcomeServerError,
@@ -198,7 +198,7 @@ func TestEjectionSurvivesPush(t *testing.T) {
 		reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 		reportOutcomes(other, OutcomeServerError, OutcomeServerError)
 		m.Update(fourHostConfig(testOutlierConfig()))
-		if c.Hosts()[0] != h || !h.Ejected() || pickFractionsByHost(t, c, 200)[h.EndpointKey] != 0 {
+		if c.Hosts()[0] != h || !h.Ejected() || measurePickDistribution(t, c, 200)[h.EndpointKey] != 0 {
 			t.Error("the push brought it back")
 		}
 		reportOutcomes(other, OutcomeServerError)
@@ -206,7 +206,7 @@ func TestEjectionSurvivesPush(t *testing.T) {
 			t.Error("the push forgot what had failed")
 		}
 		m.Update(fourHostConfig(nil))
-		if h.Ejected() || pickFractionsByHost(t, c, 200)[h.EndpointKey] == 0 {
+		if h.Ejected() || measurePickDistribution(t, c, 200)[h.EndpointKey] == 0 {
 			t.Error("ejected without outlier detection")
 		}
 		time.Sleep(time.Hour) // let the pending timer fire

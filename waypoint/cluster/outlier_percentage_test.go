@@ -12,7 +12,7 @@ import (
 // responses in an interval are errors, even though none are consecutive. It is
 // not ejected if it had too few requests, or if too few hosts had enough
 // requests.
-func TestFailurePercentage(t *testing.T) {
+func TestHighFailurePercentageEjectsHost(t *testing.T) {
 	for _, tt := range []struct {
 		name            string
 		hosts, requests int
@@ -58,7 +58,7 @@ func TestFailurePercentage(t *testing.T) {
 					t.Errorf("%s: host %d ejected: %v", tt.name, i, h.Ejected())
 				}
 			}
-			if s := pickFractionsByHost(t, c, 200)[c.Hosts()[0].EndpointKey]; (s == 0) != tt.want {
+			if s := measurePickDistribution(t, c, 200)[c.Hosts()[0].EndpointKey]; (s == 0) != tt.want {
 				t.Errorf("%s: picked: %.2f", tt.name, s)
 			}
 			time.Sleep(time.Minute)

@@ -20,7 +20,7 @@ import (
 
 // TestParseTextLoad verifies the TEXT format of ORCA load reports. Any error
 // makes the whole report invalid.
-func TestParseTextLoad(t *testing.T) {
+func TestParseTextLoadReport(t *testing.T) {
 	for _, c := range []struct {
 		text string
 		want string // "field=value"; empty if invalid
@@ -153,7 +153,7 @@ func TestSplitAuthority(t *testing.T) {
 
 // TestFailureReason verifies that a direct "connection refused" uses Envoy's
 // wording, which alerts match on, and that a multi-hop failure names the hop.
-func TestFailureReason(t *testing.T) {
+func TestConnectFailureReasonWording(t *testing.T) {
 	for want, err := range map[string]error{
 		"delayed connect error: Connection refused": &ConnectError{
 			FailedStep: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, dialedDirectly: true,

@@ -86,7 +86,7 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 				l.localities[k].loadReportWeights = &loadReportWeightCache{}
 			}
 		}
-		switch shares := l.hashTableFractionsByHost; lb.Policy {
+		switch shares := l.normalizedHostWeights; lb.Policy {
 		case compiled.RingHash:
 			all, size := shares(), lb.MinRingSize
 			l.lazyConsistentHashTable = sync.OnceValue(func() consistentHashTable { return newHashRing(all, size) })
@@ -169,18 +169,18 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 // is first divided among the localities and then among their hosts. As in
 // Envoy, a locality's fraction does not shrink when its hosts fail; its
 // remaining hosts take over their part.
-func (l *priorityLevel) hashTableFractionsByHost() []hostHashFraction {
+func (l *priorityLevel) normalizedHostWeights() []normalizedHostWeight {
 	if len(l.localities) == 0 {
-		return l.appendHashFractions(nil, 1)
+		return l.appendNormalizedWeights(nil, 1)
 	}
-	var out []hostHashFraction
+	var out []normalizedHostWeight
 	var sum float64
 	for i := range l.localities {
 		sum += float64(l.localities[i].configuredWeight)
 	}
 	for i := range l.localities {
 		loc := &l.localities[i]
-		out = loc.appendHashFractions(out, float64(loc.configuredWeight)/sum)
+		out = loc.appendNormalizedWeights(out, float64(loc.configuredWeight)/sum)
 	}
 	return out
 }
@@ -188,9 +188,9 @@ func (l *priorityLevel) hashTableFractionsByHost() []hostHashFraction {
 // appendHashFractions divides a fraction of a consistent hash table among the
 // hosts by weight, and appends each host's part to out. The argument size is
 // the fraction to divide.
-func (g *hostSet) appendHashFractions(out []hostHashFraction, size float64) []hostHashFraction {
+func (g *hostSet) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
 	for _, h := range g.hosts {
-		out = append(out, hostHashFraction{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
+		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
 	}
 	return out
 }

@@ -4,7 +4,7 @@ import "testing"
 
 // TestSkippedPriorities verifies that the priority levels that a retry wants to
 // avoid get no traffic as long as another level has capacity.
-func TestSkippedPriorities(t *testing.T) {
+func TestRetryAvoidsExcludedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
 	v := &clusterSnapshot{
 		priorityLevels: []priorityLevel{

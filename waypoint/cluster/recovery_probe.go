@@ -67,7 +67,7 @@ func (p *recoveryProbe) probeIfDue(h *Host) {
 			return
 		}
 		p.ticksUntilNextProbe = maxProbeBackoffTicks
-		h.cluster.hostAwaitingTrialRequest.Store(h)
+		h.cluster.hostToTestForRecovery.Store(h)
 		return
 	}
 	p.ticksUntilNextProbe, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
@@ -121,7 +121,7 @@ func (h *Host) probeConnect() bool {
 			return true
 		}
 		if retried {
-			c.dialTimeAllowanceTicks.Store(max(c.dialTimeAllowanceTicks.Load(), 3*ticks))
+			c.slowDialThresholdTicks.Store(max(c.slowDialThresholdTicks.Load(), 3*ticks))
 			return true
 		}
 	}

@@ -199,22 +199,22 @@ func TestProbesOneAtATime(t *testing.T) {
 // unreachable just because connecting to it is always slow. The cluster learns
 // to wait for three times the measured dial time, and then halves that wait
 // every minute.
-func TestDialGraceAdaptsToSlowPath(t *testing.T) {
+func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
 			t.Errorf("at first: %v", err)
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
-			int(w.dialTimeAllowanceTicks.Load()) != 6*livenessTicksPerSecond {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTimeAllowanceTicks.Load())
+			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("then: %v", err)
 		}
 		w.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(w.dialTimeAllowanceTicks.Load()) != 3*livenessTicksPerSecond {
-			t.Errorf("a minute later: patience for %d rounds", w.dialTimeAllowanceTicks.Load())
+		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
+			t.Errorf("a minute later: patience for %d rounds", w.slowDialThresholdTicks.Load())
 		}
 	})
 	// An interruption adds no grace.
@@ -224,8 +224,8 @@ func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 		synctest.Wait()
 		w.setDialResult(800*time.Millisecond, nil)
 		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
-			w.dialTimeAllowanceTicks.Load() != 0 {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTimeAllowanceTicks.Load())
+			w.slowDialThresholdTicks.Load() != 0 {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
 		}
 	})
 }
@@ -233,12 +233,12 @@ func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 // TestRecoveryWhenLimitBlocksProbe verifies that a response restores an
 // endpoint if max_connections prevents a probe, and that a request waiting for
 // a connection to it picks another host.
-func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
+func TestHostRecoversAtConnectionLimit(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
 		withLivenessFixture(t, compiled.Cluster{
 			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1},
 		}, func(w *livenessFixture) {
-			w.hostUnderTest.TryBeginSession()
+			w.hostUnderTest.TryBeginTCPSession()
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			w.advanceUntilLivenessState(Unreachable)
@@ -269,7 +269,7 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 			if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
 				t.Fatalf("dialled at %s: no probe is under way", dialed)
 			}
-			if !w.healthyHost.TryBeginSession() || w.healthyHost.TryBeginSession() {
+			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
 				t.Error("there has to be room for one session")
 			}
 		})
@@ -296,7 +296,7 @@ func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, w
 // TestUnresponsiveThreshold verifies that an endpoint is marked as unresponsive
 // when the probability that it ignored all its requests by coincidence is below
 // one in a million.
-func TestUnresponsiveThreshold(t *testing.T) {
+func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 	for _, c := range []struct {
 		policy                       compiled.LBPolicy
 		requests, responded, waiting int
@@ -427,12 +427,12 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 // replaced it.
 func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		f.checkRequestOnConn(h, nil, "1")
+		f.checkRequestUsesConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
 		if synctest.Wait(); h.Liveness() != Unreachable || h.IsSkippedByLB() ||
-			f.tunnels[0].closeDescription != "closed at 1.25s" {
-			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeDescription)
+			f.tunnels[0].closeReasonAndTime != "closed at 1.25s" {
+			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeReasonAndTime)
 		}
 	})
 }

@@ -28,7 +28,7 @@ func TestSlowStart(t *testing.T) {
 			push(4)
 			c := m.Get("c")
 			for _, want := range []float64{0.1 / 3.1, 0.5 / 3.5, 1.0 / 4} {
-				if s := pickFractionsByHost(t, c, 20000)["10.0.0.4:80"]; s < want-0.02 || s > want+0.02 {
+				if s := measurePickDistribution(t, c, 20000)["10.0.0.4:80"]; s < want-0.02 || s > want+0.02 {
 					t.Errorf("policy %d: the new host gets %.3f, want %.3f", policy, s, want)
 				}
 				time.Sleep(30 * time.Second)
@@ -42,7 +42,7 @@ func TestSlowStart(t *testing.T) {
 func TestSlowStartWhenAllHostsAreNew(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3),
 		LB: compiled.LBConfig{SlowStart: &compiled.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})
-	for k, s := range pickFractionsByHost(t, c, 9000) {
+	for k, s := range measurePickDistribution(t, c, 9000) {
 		if !approxEqual(s, 1.0/3) {
 			t.Errorf("%s gets %.2f", k, s)
 		}

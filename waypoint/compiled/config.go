@@ -117,7 +117,7 @@ type Chain struct {
 	// terminal filter.
 	NetworkFilters []filter.Network
 	// NetworkPlan describes the network filters for a recheck after a push.
-	NetworkPlan *recheck.FilterPlan
+	NetworkPlan *recheck.AccessFilters
 	// ReadsServerName is true if a network filter uses the server name from the
 	// client's TLS ClientHello.
 	ReadsServerName bool
@@ -220,7 +220,7 @@ type HTTPManager struct {
 	// router.
 	Filters []Filter
 	// RecheckPlan describes the filters for a recheck after a push.
-	RecheckPlan *recheck.FilterPlan
+	RecheckPlan *recheck.AccessFilters
 
 	Routes     *route.Config
 	AccessLogs []filter.AccessLog

@@ -171,7 +171,7 @@ func (c *ResourceValidator) checkListener(v *validator, name string, r, old Reso
 	if old.lazyListener != nil {
 		before = old.lazyListener.chains
 	}
-	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), before)
+	l, chains, err := decodeListenerExceptChains(r.serializedParts(), before)
 	if err != nil {
 		return nil, err
 	}
@@ -229,7 +229,7 @@ func (c *ResourceValidator) checkChain(v *validator, i int, raw []byte, h uint64
 }
 
 func (c *ResourceValidator) checkCluster(v *validator, name string, raw []byte) error {
-	if _, _, err := c.split(raw, perClusterFields); err != nil {
+	if _, _, err := c.split(raw, clusterSpecificFieldNumbers); err != nil {
 		return err
 	}
 	h := c.hash(validationCacheKindCluster, c.remainingFields)

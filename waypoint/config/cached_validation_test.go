@@ -53,7 +53,7 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 // TestCheckerMatchesUncachedValidation verifies that a ResourceValidator
 // reports the same errors as validateUncached, regardless of the contents of
 // its cache.
-func TestCheckerMatchesUncachedValidation(t *testing.T) {
+func TestCachedValidationMatchesUncached(t *testing.T) {
 	base := loadSampleResources(t)
 	old := NewResourceValidator()
 	checked, bad, all := 0, 0, randomCaseCount(1500)
@@ -109,7 +109,7 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 	}
 }
 
-func TestCheckerCacheIsBounded(t *testing.T) {
+func TestValidationCacheIsBounded(t *testing.T) {
 	c := NewResourceValidator()
 	for i := range uint64(3 * maxValidationCacheEntries) {
 		c.markValid(i)

@@ -38,7 +38,7 @@ type matcherCompiler struct {
 	// name a missing chain.
 	matcherLeafErrors []string
 	// chainRefs records the chain names that were resolved.
-	chainRefs []chainRef
+	chainRefs []filterChainRef
 
 	// prevIPRanges holds the IP ranges of the previous compilation, for reuse.
 	// ipRanges collects those of this compilation.
@@ -89,7 +89,7 @@ func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
 // nestedTree returns the matcher nested in onMatch, which must be a
 // matcher_tree, and the input that it tests. It returns a nil matcher if
 // onMatch is an action.
-func (m *matcherCompiler) nestedTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
+func (m *matcherCompiler) nestedMatcherTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
 	if onMatch.GetKeepMatching() {
 		return nil, matcherInputOther, errors.New("keep_matching is not supported")
 	}
@@ -115,7 +115,7 @@ func exactMatchMap(t *matcherv3.Matcher) (map[string]*matcherv3.Matcher_OnMatch,
 }
 
 func (m *matcherCompiler) compileAuthorities(onMatch *matcherv3.Matcher_OnMatch) error {
-	t, in, err := m.nestedTree(onMatch)
+	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (m *matcherCompiler) compileAuthorities(onMatch *matcherv3.Matcher_OnMatch)
 }
 
 func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) error {
-	t, in, err := m.nestedTree(onMatch)
+	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 // destination port. That part is nested in an authority or address match. If it
 // has an unsupported form, the result selects a filter chain that fails closed.
 func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
-	t, in, err := m.nestedTree(onMatch)
+	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {
 		return &compiled.PortMatch{AnyPort: m.failClosedMatch(err)}
 	}
@@ -212,7 +212,7 @@ const (
 )
 
 func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *compiled.ProtocolMatch {
-	t, in, err := m.nestedTree(onMatch)
+	t, in, err := m.nestedMatcherTree(onMatch)
 	switch {
 	case err != nil:
 		return m.failClosedMatch(err)
@@ -260,7 +260,7 @@ func (m *matcherCompiler) resolveAction(onMatch *matcherv3.Matcher_OnMatch) *com
 		return m.failClosedChain(a.GetName(), fmt.Errorf("action %q: %w", a.GetName(), err))
 	}
 	c := m.chainsByName[name.GetValue()]
-	m.chainRefs = append(m.chainRefs, chainRef{name.GetValue(), c})
+	m.chainRefs = append(m.chainRefs, filterChainRef{name.GetValue(), c})
 	if c != nil {
 		return c.runtimeChain
 	}

@@ -30,7 +30,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	}
 	var chain *listenerv3.FilterChain
 	for _, raw := range chains {
-		if string(chainName(raw)) == helloPort5000Name {
+		if string(chainName(raw)) == helloworldClusterName {
 			chain, err = decodeChain(raw)
 		}
 	}
@@ -44,7 +44,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	}
 	one := ips.RangeMatchers[0]
 	ips.RangeMatchers = nil
-	cluster, cla := res.Clusters[helloPort5000Name].Serialized, res.Endpoints[helloPort5000Name].Serialized
+	cluster, cla := res.Clusters[helloworldClusterName].Serialized, res.Endpoints[helloworldClusterName].Serialized
 	var out []byte
 	for i := range n {
 		// The name has the original's length, so the wire encoding stays valid.
@@ -53,7 +53,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 			tb.Fatal("a name of another length")
 		}
 		swap := func(b []byte) []byte { return []byte(strings.ReplaceAll(string(b), host, other)) }
-		name := strings.ReplaceAll(helloPort5000Name, host, other)
+		name := strings.ReplaceAll(helloworldClusterName, host, other)
 		c, err := proto.Marshal(chain)
 		if err != nil {
 			tb.Fatal(err)
@@ -101,22 +101,22 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 // protobuf fields and stores them in SerializedFields, as the xDS client does
 // for a large resource. A field that is already in the map known reuses the
 // map's copy of the bytes. A malformed resource is returned unchanged.
-func splitIntoRawFields(r Resource, known map[string][]byte) Resource {
+func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Serialized; len(raw) > 0; {
 		_, _, n := protowire.ConsumeField(raw)
 		if n < 0 {
 			return r
 		}
-		if known[string(raw[:n])] == nil {
-			known[string(raw[:n])] = raw[:n:n]
+		if sharedFields[string(raw[:n])] == nil {
+			sharedFields[string(raw[:n])] = raw[:n:n]
 		}
-		fields, raw = append(fields, known[string(raw[:n])]), raw[n:]
+		fields, raw = append(fields, sharedFields[string(raw[:n])]), raw[n:]
 	}
 	return Resource{SerializedFields: fields}
 }
 
-func TestMeshCompiles(t *testing.T) {
+func TestGeneratedLargeConfigCompiles(t *testing.T) {
 	p, rep := New(fakeOptions()).Compile(generateMeshResources(t, 300))
 	if len(rep.FailClosedResources) > 0 || len(p.Clusters) < 300 {
 		t.Errorf("%d clusters, refused: %v", len(p.Clusters), rep.FailClosedResources)
@@ -156,7 +156,7 @@ func BenchmarkEndpointChange(b *testing.B) {
 			res := generateMeshResources(b, n)
 			c := New(fakeOptions())
 			c.Compile(res)
-			name := strings.ReplaceAll(helloPort5000Name, "helloworld", "hellow0007")
+			name := strings.ReplaceAll(helloworldClusterName, "helloworld", "hellow0007")
 			two := res.Endpoints[name]
 			reportCPUTime(b)
 			for i := range b.N {
@@ -193,10 +193,10 @@ func BenchmarkServiceChange(b *testing.B) {
 		b.Run(stage, func(b *testing.B) {
 			more := generateMeshResources(b, n+1)
 			fewer := generateMeshResources(b, n)
-			name := strings.ReplaceAll(helloPort5000Name, "helloworld", fmt.Sprintf("hellow%04x", n))
-			known := map[string][]byte{}
+			name := strings.ReplaceAll(helloworldClusterName, "helloworld", fmt.Sprintf("hellow%04x", n))
+			sharedFields := map[string][]byte{}
 			for _, res := range []Resources{more, fewer} {
-				res.Listeners["main_internal"] = splitIntoRawFields(res.Listeners["main_internal"], known)
+				res.Listeners["main_internal"] = splitIntoRawFields(res.Listeners["main_internal"], sharedFields)
 			}
 			check, c := NewResourceValidator(), New(fakeOptions())
 			check.ValidateUpdate(TypeListener, "main_internal", fewer.Listeners["main_internal"], Resource{})

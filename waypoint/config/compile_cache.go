@@ -21,7 +21,7 @@ type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
 	// internalListenerTargets of the last compilation.
-	prevInternalListenerTargets map[string]internalListenerTarget
+	prevResolvedListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
 	clustersToInternalListeners map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
@@ -34,7 +34,7 @@ type compileCache struct {
 	// edsNameUsedBeforeChange holds the assignments whose use may have changed
 	// since the last call to [Compiler.EDSChanges], and whether each was in use
 	// at that time.
-	edsNameUsedBeforeChange map[string]bool
+	wasSubscribedByEDSName map[string]bool
 }
 
 func newCompileCache() compileCache {
@@ -42,7 +42,7 @@ func newCompileCache() compileCache {
 		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
 		clustersToInternalListeners: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
 		clustersWithProblems: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
-		clustersByEDSName: map[string][]string{}, edsNameUsedBeforeChange: map[string]bool{},
+		clustersByEDSName: map[string][]string{}, wasSubscribedByEDSName: map[string]bool{},
 	}
 }
 
@@ -61,14 +61,14 @@ func computeDigest(b []byte) (d contentDigest) {
 // which a compiled filter chain or cluster depends. The compiled result can be
 // reused as long as they are unchanged.
 type compileDependencies struct {
-	resourceLookups        []resourceLookup
-	listenerLookups        []listenerLookup
+	resourceLookups        []recordedResourceLookup
+	listenerLookups        []recordedListenerLookup
 	pendingFilterResources []*filter.PendingResource
 }
 
 // A resourceLookup records the result of looking up a resource, which may not
 // have existed.
-type resourceLookup struct {
+type recordedResourceLookup struct {
 	typeURL, name string
 	exists        bool
 	resourceBytes []byte
@@ -76,16 +76,16 @@ type resourceLookup struct {
 
 // A listenerLookup records the result of looking up an internal listener by
 // name.
-type listenerLookup struct {
+type recordedListenerLookup struct {
 	listenerName string
-	internalListenerTarget
+	resolvedInternalListener
 }
 
 // An internalListenerTarget describes how an internal listener handles a
 // connection. Its compiledInternalListener field is set if the listener selects
 // a filter chain, and its forwarder field if the listener forwards the
 // connection into a tunnel. Both are nil if the listener does not exist.
-type internalListenerTarget struct {
+type resolvedInternalListener struct {
 	compiledInternalListener *compiled.InternalListener
 	forwarder                *tunnelForwarder
 }
@@ -101,19 +101,19 @@ type dependencyRecorder struct {
 func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, bool) {
 	x, ok := r.resources.ByType(typeURL, false)[name]
 	r.recordedDependencies.resourceLookups = append(r.recordedDependencies.resourceLookups,
-		resourceLookup{typeURL, name, ok, x.Serialized})
+		recordedResourceLookup{typeURL, name, ok, x.Serialized})
 	return x, ok
 }
 
 // lookupListener returns the target of the named internal listener and records
 // it as an input.
-func (r *dependencyRecorder) lookupListener(listener string) internalListenerTarget {
-	inputs := listenerLookup{listener, r.internalListenerTargets[listener]}
+func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalListener {
+	inputs := recordedListenerLookup{listener, r.resolvedInternalListeners[listener]}
 	// A cluster's endpoints usually refer to the same listener.
 	if !slices.Contains(r.recordedDependencies.listenerLookups, inputs) {
 		r.recordedDependencies.listenerLookups = append(r.recordedDependencies.listenerLookups, inputs)
 	}
-	return inputs.internalListenerTarget
+	return inputs.resolvedInternalListener
 }
 
 // dependenciesUnchanged reports whether every lookup recorded in inputs would
@@ -130,15 +130,15 @@ func (g *resourceGraph) dependenciesUnchanged(inputs *compileDependencies) bool 
 	}
 	return !slices.ContainsFunc(inputs.pendingFilterResources,
 		func(p *filter.PendingResource) bool { return p.IsDone() }) &&
-		g.listenerTargetsUnchanged(inputs)
+		g.referencedListenersUnchanged(inputs)
 }
 
 // listenerTargetsUnchanged reports whether each internal listener recorded in
 // the argument inputs still resolves to the same compiled listener or tunnel
 // forwarder.
-func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileDependencies) bool {
-	return !slices.ContainsFunc(inputs.listenerLookups, func(prev listenerLookup) bool {
-		return g.internalListenerTargets[prev.listenerName] != prev.internalListenerTarget
+func (g *resourceGraph) referencedListenersUnchanged(inputs *compileDependencies) bool {
+	return !slices.ContainsFunc(inputs.listenerLookups, func(prev recordedListenerLookup) bool {
+		return g.resolvedInternalListeners[prev.listenerName] != prev.resolvedInternalListener
 	})
 }
 
@@ -157,20 +157,20 @@ func (g *resourceGraph) clustersToRecompile(changed ResourceChanges) map[string]
 	for _, name := range changed[TypeEndpoint] {
 		add(g.clustersByEDSName[name])
 	}
-	if !maps.Equal(g.internalListenerTargets, g.prevInternalListenerTargets) {
+	if !maps.Equal(g.resolvedInternalListeners, g.prevResolvedListeners) {
 		for name, c := range g.clusters {
-			if !g.listenerTargetsUnchanged(&c.dependencies) {
+			if !g.referencedListenersUnchanged(&c.dependencies) {
 				touched[name] = true
 			}
 		}
 	}
 	for name := range g.clustersAwaitingSecrets {
-		if g.isSecretWaitOver(g.clusters[name].settings) {
+		if g.secretsArrivedOrTimedOut(g.clusters[name].settings) {
 			touched[name] = true
 		}
 	}
 	// Resolving a forwarder may already have replaced the base of its cluster.
-	for _, t := range g.internalListenerTargets {
+	for _, t := range g.resolvedInternalListeners {
 		if t.forwarder != nil {
 			if c := g.clusters[t.forwarder.destinationCluster.name]; c != nil && c.clusterWithEndpoints == nil {
 				touched[t.forwarder.destinationCluster.name] = true
@@ -225,8 +225,8 @@ func (m *compileCache) removeCluster(name string) {
 }
 
 func (m *compileCache) recordEDSChange(name string) {
-	if _, noted := m.edsNameUsedBeforeChange[name]; !noted {
-		m.edsNameUsedBeforeChange[name] = m.clustersByEDSName[name] != nil
+	if _, noted := m.wasSubscribedByEDSName[name]; !noted {
+		m.wasSubscribedByEDSName[name] = m.clustersByEDSName[name] != nil
 	}
 }
 
@@ -238,7 +238,7 @@ func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.cluste
 // EDSChanges returns the names added to and removed from [Compiler.EDSNames]
 // since the previous call to EDSChanges, in unspecified order.
 func (c *Compiler) EDSChanges() (added, removed []string) {
-	for name, before := range c.edsNameUsedBeforeChange {
+	for name, before := range c.wasSubscribedByEDSName {
 		switch inUse := c.clustersByEDSName[name] != nil; {
 		case inUse && !before:
 			added = append(added, name)
@@ -246,7 +246,7 @@ func (c *Compiler) EDSChanges() (added, removed []string) {
 			removed = append(removed, name)
 		}
 	}
-	c.edsNameUsedBeforeChange = map[string]bool{}
+	c.wasSubscribedByEDSName = map[string]bool{}
 	return added, removed
 }
 

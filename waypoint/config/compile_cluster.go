@@ -58,7 +58,7 @@ type clusterSettings struct {
 	lastGoodVersionState *lastGoodClusterState
 	// securitySettingsUnknown is true if the settings that secure upstream
 	// connections could not be compiled.
-	securitySettingsUnknown bool
+	securitySettingsFailedToCompile bool
 }
 
 // compileCluster returns the named cluster with its endpoints. It reuses the
@@ -113,7 +113,7 @@ func (g *resourceGraph) updateCachedClusterSettings(name string, r Resource) *co
 	if old == nil {
 		return g.storeCluster(name, raw, g.compileClusterSettings(name, raw))
 	}
-	if equalBytes(old.serializedCluster, raw) && !g.isSecretWaitOver(old.settings) {
+	if equalBytes(old.serializedCluster, raw) && !g.secretsArrivedOrTimedOut(old.settings) {
 		old.serializedCluster = raw
 		return old
 	}
@@ -127,12 +127,12 @@ func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *cluster
 	failed := func(err error) *clusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
 		return &clusterSettings{
-			clusterTemplate:         compiled.Cluster{Name: name, ConfigErr: err},
-			defaultTransportSocket:  &transportSocket{configErr: err},
-			securitySettingsUnknown: true,
+			clusterTemplate:                 compiled.Cluster{Name: name, ConfigErr: err},
+			defaultTransportSocket:          &transportSocket{configErr: err},
+			securitySettingsFailedToCompile: true,
 		}
 	}
-	own, rest, err := g.sharedCache.split(raw, perClusterFields)
+	own, rest, err := g.sharedCache.split(raw, clusterSpecificFieldNumbers)
 	if err != nil {
 		return failed(err)
 	}
@@ -143,7 +143,7 @@ func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *cluster
 			return failed(err)
 		}
 		d := newAnyDecoder()
-		shared = d.compileSharedBase(m)
+		shared = d.compileSharedClusterSettings(m)
 		shared.fieldUsage = []*xdsFieldUsage{g.fieldCounter.countFields(d, m)}
 		shared.clusterTemplate.ConfigErr = errors.Join(shared.clusterTemplate.ConfigErr,
 			failClosedError(shared.fieldUsage...))
@@ -153,7 +153,7 @@ func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *cluster
 	if err := proto.Unmarshal(own, m); err != nil {
 		return failed(err)
 	}
-	b := shared.withPerClusterFields(m)
+	b := shared.withClusterSpecificFields(m)
 	b.clusterTemplate.Name = name
 	b.fieldUsage = append(slices.Clip(shared.fieldUsage), g.fieldCounter.countFields(newAnyDecoder(), m))
 	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr, failClosedError(b.fieldUsage[1:]...))
@@ -162,13 +162,13 @@ func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *cluster
 
 // perClusterFields are the Cluster fields that differ between otherwise
 // identical clusters, such as those of Services without a DestinationRule.
-var perClusterFields = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
+var clusterSpecificFieldNumbers = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
 // compileSharedBase compiles the settings of the cluster c that many clusters
 // have in common, which are all fields except [perClusterFields]. Any error
 // makes the whole cluster fail closed, and requests to it receive a 503.
-func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterSettings {
+func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *clusterSettings {
 	b := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.clusterTemplate
 	errs := []error{b.setType(d, c)}
@@ -181,15 +181,15 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterSettings {
 	notes, err := d.compileUpstreamHTTP(c, out)
 	errs = append(errs, err)
 	b.reportNotes = append(b.reportNotes, notes...)
-	b.securitySettingsUnknown = err != nil || c.GetTransportSocketMatcher() != nil
+	b.securitySettingsFailedToCompile = err != nil || c.GetTransportSocketMatcher() != nil
 
 	b.defaultTransportSocket = d.compileTransportSocket(c.GetTransportSocket())
 	errs = append(errs, b.defaultTransportSocket.configErr)
-	b.securitySettingsUnknown = b.securitySettingsUnknown || b.defaultTransportSocket.configErr != nil
+	b.securitySettingsFailedToCompile = b.securitySettingsFailedToCompile || b.defaultTransportSocket.configErr != nil
 	for _, m := range c.GetTransportSocketMatches() {
 		t := d.compileTransportSocket(m.GetTransportSocket())
 		errs = append(errs, t.configErr)
-		b.securitySettingsUnknown = b.securitySettingsUnknown || t.configErr != nil
+		b.securitySettingsFailedToCompile = b.securitySettingsFailedToCompile || t.configErr != nil
 		match := map[string]string{}
 		for k, v := range m.GetMatch().GetFields() {
 			match[k] = v.GetStringValue()
@@ -197,7 +197,7 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterSettings {
 		b.transportSocketMatches = append(b.transportSocketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
-		b.setDynamicDNSHops()
+		b.setDynamicDNSConnectionLayers()
 	}
 	if c.GetTransportSocketMatcher() != nil {
 		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
@@ -226,7 +226,7 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterSettings {
 
 // withPerClusterFields returns a copy of b with the [perClusterFields] of c
 // applied.
-func (b *clusterSettings) withPerClusterFields(c *clusterv3.Cluster) *clusterSettings {
+func (b *clusterSettings) withClusterSpecificFields(c *clusterv3.Cluster) *clusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
 		c.GetAltStatName(), c.GetMetadata()

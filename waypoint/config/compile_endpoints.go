@@ -214,8 +214,8 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 func (l *endpointBuilder) addHBONEEndpoint(
 	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
 ) (err error) {
-	env := internalConnContext{endpointMetadata: ep.Metadata, transportSocket: t}
-	if l.hasSingleEndpoint && !t.passesMetadata(originalDstNamespace) {
+	env := internalListenerConnInfo{endpointMetadata: ep.Metadata, transportSocket: t}
+	if l.hasSingleEndpoint && !t.passesThroughMetadata(originalDstNamespace) {
 		l.cluster.OriginalDst, err = forwardToOriginalDst(p, t)
 		return err
 	}
@@ -224,7 +224,7 @@ func (l *endpointBuilder) addHBONEEndpoint(
 		return err
 	}
 	ep.Hops = slices.Concat(hops, t.connectionLayers)
-	local, _ := env.lookupMetadata(originalDstNamespace, originalDstLocalKey)
+	local, _ := env.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
 	// If local is not an address, peer metadata is found by other means.
 	ep.Address, _ = netip.ParseAddrPort(local)
 	l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
@@ -237,7 +237,7 @@ func (l *endpointBuilder) addHBONEEndpoint(
 // original destination of the client's request.
 func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.computeConnectionLayers(internalConnContext{
+		h, err := p.computeConnectionLayers(internalListenerConnInfo{
 			transportSocket: t,
 			filterState:     map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})

@@ -21,9 +21,9 @@ import (
 // internal listener that only sends connections into a CONNECT tunnel has a
 // [tunnelForwarder] instead of chains.
 type compiledListener struct {
-	serializedChunks   [][]byte // the serialized Listener
-	chains             []*compiledChain
-	chainsWithProblems []*compiledChain // the chains whose hasProblems is true
+	serializedListenerParts [][]byte // the serialized Listener
+	chains                  []*compiledChain
+	chainsWithProblems      []*compiledChain // the chains whose hasProblems is true
 
 	// socketListener is set for a listener with an address, and internal for a
 	// listener that selects chains for tunnels. Both are set if the Listener
@@ -56,8 +56,8 @@ func (l *compiledListener) configErr() error {
 // unchanged parts of old, the previous version, which may be nil.
 func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
-		serializedChunks: r.serializedChunks(),
-		hadValidVersion:  old != nil && (old.hadValidVersion || old.configErr() == nil),
+		serializedListenerParts: r.serializedParts(),
+		hadValidVersion:         old != nil && (old.hadValidVersion || old.configErr() == nil),
 	}
 	l, chains, err := r.takeListenerAndChains()
 	if err != nil { // the kind is unknown, so fail both

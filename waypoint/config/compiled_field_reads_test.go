@@ -14,7 +14,7 @@ import (
 // struct field in which each setting is stored, and that field must be read
 // outside package config. A name that follows " + " in the table must also be
 // read outside its own package. An assignment does not count as a read.
-func TestCompiledFieldsAreRead(t *testing.T) {
+func TestEveryCompiledSettingIsUsed(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {
 		pkg, field, _ := strings.Cut(where, ".")

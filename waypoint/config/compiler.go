@@ -133,7 +133,7 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 			p.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.prevInternalListenerTargets, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.internalListenerTargets,
+	c.prevResolvedListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.resolvedInternalListeners,
 		p, nil, nil
 	return p
 }
@@ -147,15 +147,15 @@ func (c *Compiler) PossiblyChangedClusters() []string { return c.changedClusterN
 // refer to one another by name, and the references resolved so far.
 type resourceGraph struct {
 	*Compiler
-	resources               *Resources
-	sharedCache             *sharedCompileCache
-	internalListenerTargets map[string]internalListenerTarget // by internal listener name
+	resources                 *Resources
+	sharedCache               *sharedCompileCache
+	resolvedInternalListeners map[string]resolvedInternalListener // by internal listener name
 }
 
 func (c *Compiler) newResourceGraph(res *Resources) *resourceGraph {
 	return &resourceGraph{
 		Compiler: c, resources: res, sharedCache: newSharedCompileCache(),
-		internalListenerTargets: map[string]internalListenerTarget{},
+		resolvedInternalListeners: map[string]resolvedInternalListener{},
 	}
 }
 
@@ -168,7 +168,7 @@ func (g *resourceGraph) compileListeners() {
 	})
 	for name, r := range g.resources.Listeners {
 		old := g.listeners[name]
-		if old != nil && equalByteChunks(old.serializedChunks, r.serializedChunks()) &&
+		if old != nil && equalByteChunks(old.serializedListenerParts, r.serializedParts()) &&
 			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool {
 				return !g.dependenciesUnchanged(&ch.dependencies)
 			}) {

@@ -44,7 +44,7 @@ func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster
 // setDynamicDNSHops sets the connection layers, such as TLS, that a dynamic DNS
 // cluster adds on top of TCP. It also sets the cluster's default port. As in
 // Envoy, that port is 443 if the connection uses TLS, and 80 otherwise.
-func (b *clusterSettings) setDynamicDNSHops() {
+func (b *clusterSettings) setDynamicDNSConnectionLayers() {
 	d := b.clusterTemplate.DynamicDNS
 	d.Hops, d.DefaultPort = b.defaultTransportSocket.connectionLayers, 80
 	for i := range d.Hops {

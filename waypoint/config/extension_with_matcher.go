@@ -24,7 +24,7 @@ const (
 
 	// wrappedFilterPrefix precedes the type of a filter in
 	// configTypeByFilterName if the filter is inside an ExtensionWithMatcher.
-	wrappedFilterPrefix = "\x00wrapped "
+	matcherWrappedTypePrefix = "\x00wrapped "
 )
 
 // compileWithMatcher compiles the ExtensionWithMatcher m into an HTTP filter
@@ -68,13 +68,13 @@ func (c *chainCompiler) filterTypeString(e decodedAny) string {
 	}
 	inner, _ := c.unpack(
 		m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
-	return wrappedFilterPrefix + inner.TypeName
+	return matcherWrappedTypePrefix + inner.TypeName
 }
 
 // compileRouteMatcher compiles the matcher with which a route overrides the
 // matcher of the named filter.
 func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
-	innerType, ok := strings.CutPrefix(c.configTypeByFilterName[name], wrappedFilterPrefix)
+	innerType, ok := strings.CutPrefix(c.configTypeByFilterName[name], matcherWrappedTypePrefix)
 	if !ok {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
@@ -117,7 +117,7 @@ func (c *chainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
 ) (*withmatcher.Action, error) {
 	// The field counter skips matchers.
-	c.extraMessagesForFieldUsage = append(c.extraMessagesForFieldUsage, m)
+	c.referencedConfigMessages = append(c.referencedConfigMessages, m)
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())

@@ -58,7 +58,7 @@ type chainCompiler struct {
 	errs         []error
 	// extraMessagesForFieldUsage holds messages from other resources whose
 	// fields are counted as part of this chain.
-	extraMessagesForFieldUsage []proto.Message
+	referencedConfigMessages []proto.Message
 	// sniForwardProxyPort is the port of the sni_dynamic_forward_proxy filter,
 	// or 0 if the chain has none.
 	sniForwardProxyPort uint16
@@ -123,7 +123,7 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 	c.compileNetworkFilters(fc.GetFilters())
 	c.chain.dependencies = c.dependencies.recordedDependencies
 	c.chain.fieldUsage = append(c.chain.fieldUsage,
-		g.fieldCounter.countFields(c.anyDecoder, append(c.extraMessagesForFieldUsage, fc)...))
+		g.fieldCounter.countFields(c.anyDecoder, append(c.referencedConfigMessages, fc)...))
 	if err := errors.Join(append(c.errs, failClosedError(c.chain.fieldUsage...))...); err != nil {
 		c.chain.failClosed(err)
 	}
@@ -155,7 +155,7 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 			c.addError("%s: %w", where, err)
 		}
 	}
-	c.checkProtocolMetadataUse(fs)
+	c.rejectProtocolFilterMetadataUse(fs)
 	if c.chain.runtimeChain.HTTP == nil && c.chain.runtimeChain.TCP == nil && len(c.errs) == 0 {
 		c.addError("filters: the last filter must be http_connection_manager or tcp_proxy")
 	}
@@ -169,7 +169,7 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 // checkProtocolMetadataUse fails the chain if a filter depends on the dynamic
 // metadata of a protocol filter. gowaypoint does not parse those protocols, so
 // a DENY rule on that metadata would never match.
-func (c *chainCompiler) checkProtocolMetadataUse(fs []*listenerv3.Filter) {
+func (c *chainCompiler) rejectProtocolFilterMetadataUse(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string
 		switch messageNameFromURL(f.GetTypedConfig().GetTypeUrl()) {
@@ -246,7 +246,7 @@ func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, p
 	c.chain.runtimeChain.NetworkFilters = append(c.chain.runtimeChain.NetworkFilters, n)
 	if entry := newRecheckPlanEntry(n, e, packed); entry.filterRole != filterRolePassive || entry.policy != nil {
 		if c.chain.runtimeChain.NetworkPlan == nil {
-			c.chain.runtimeChain.NetworkPlan = new(recheck.FilterPlan)
+			c.chain.runtimeChain.NetworkPlan = new(recheck.AccessFilters)
 		}
 		entry.addToPlan(c.chain.runtimeChain.NetworkPlan)
 	}

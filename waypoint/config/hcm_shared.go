@@ -67,7 +67,7 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 	c.configTypeByFilterName, c.disabledFilters, c.recheckPlanEntries = m.configTypeByFilterName, m.disabledFilters,
 		m.recheckPlanEntries
 	c.compileRoutes(routes, &h)
-	c.extraMessagesForFieldUsage = append(c.extraMessagesForFieldUsage, routes)
+	c.referencedConfigMessages = append(c.referencedConfigMessages, routes)
 }
 
 // compileSharedHCM compiles a serialized http_connection_manager that has no
@@ -86,10 +86,10 @@ func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 	}
 	x.compileHCMOptions(manager)
 	x.chain.fieldUsage = []*xdsFieldUsage{
-		c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.extraMessagesForFieldUsage, manager)...),
+		c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.referencedConfigMessages, manager)...),
 	}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.
-	x.anyDecoder, x.extraMessagesForFieldUsage = nil, nil
+	x.anyDecoder, x.referencedConfigMessages = nil, nil
 	return x
 }

@@ -16,7 +16,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-const helloPort5000Name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
+const helloworldClusterName = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 
 // editResource decodes the named resource of set, applies change, and stores
 // the result in set.
@@ -59,32 +59,32 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 		change     func(ResourceSet)
 		recompiled []string
 	}{
-		{"a service has an endpoint less", TypeEndpoint, helloPort5000Name, func(s ResourceSet) {
-			editResource(t, s, helloPort5000Name, &endpointv3.ClusterLoadAssignment{},
+		{"a service has an endpoint less", TypeEndpoint, helloworldClusterName, func(s ResourceSet) {
+			editResource(t, s, helloworldClusterName, &endpointv3.ClusterLoadAssignment{},
 				func(m *endpointv3.ClusterLoadAssignment) {
 					m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 				})
-		}, []string{"cluster " + helloPort5000Name}},
-		{"a service has another connect timeout", TypeCluster, helloPort5000Name, func(s ResourceSet) {
-			editResource(t, s, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		}, []string{"cluster " + helloworldClusterName}},
+		{"a service has another connect timeout", TypeCluster, helloworldClusterName, func(s ResourceSet) {
+			editResource(t, s, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 				m.ConnectTimeout = durationpb.New(time.Minute)
 			})
-		}, []string{"cluster " + helloPort5000Name}},
+		}, []string{"cluster " + helloworldClusterName}},
 		{"a filter of a service has another name", TypeListener, "main_internal", func(s ResourceSet) {
 			editResource(t, s, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 				for _, fc := range l.FilterChains {
-					if fc.GetName() == helloPort5000Name {
+					if fc.GetName() == helloworldClusterName {
 						fc.Filters[0].Name = "renamed"
 					}
 				}
 			})
-		}, []string{"chain " + helloPort5000Name, "cluster main_internal"}}, // The cluster refers to the listener.
+		}, []string{"chain " + helloworldClusterName, "cluster main_internal"}}, // The cluster refers to the listener.
 		{"tunnels lead to another port", TypeCluster, "connect_originate", func(s ResourceSet) {
 			editResource(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 				m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009
 			})
 		}, []string{
-			"cluster connect_originate", "cluster encap", "cluster " + helloPort5000Name, "cluster " + service7000,
+			"cluster connect_originate", "cluster encap", "cluster " + helloworldClusterName, "cluster " + service7000,
 			"cluster " + service9000,
 		}},
 		{"tunnels begin in another way", TypeListener, "connect_originate", func(s ResourceSet) {
@@ -92,14 +92,14 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				l.FilterChains[0].Filters[0].Name = "x"
 			})
 		}, []string{
-			"cluster encap", "cluster " + helloPort5000Name, "cluster " + service7000, "cluster " + service9000,
+			"cluster encap", "cluster " + helloworldClusterName, "cluster " + service7000, "cluster " + service9000,
 		}},
 		{"the HBONE port has another filter name", TypeListener, "connect_terminate", func(s ResourceSet) {
 			editResource(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 				l.FilterChains[0].Filters[0].Name = "x"
 			})
 		}, []string{"listener connect_terminate"}},
-		{"a service goes", TypeCluster, helloPort5000Name, func(s ResourceSet) { delete(s, helloPort5000Name) }, nil},
+		{"a service goes", TypeCluster, helloworldClusterName, func(s ResourceSet) { delete(s, helloworldClusterName) }, nil},
 		{"everything comes again as it was", TypeListener, "main_internal", func(s ResourceSet) {
 			for name, r := range s {
 				s[name] = Resource{Serialized: slices.Clone(r.Serialized)}
@@ -156,21 +156,21 @@ func recompiledResourceNames(a, b *compiled.Config) []string {
 	return out
 }
 
-func TestClusterWarmsWithAssignment(t *testing.T) {
+func TestClusterIsWarmOnceEndpointsArrive(t *testing.T) {
 	c := New(fakeOptions())
 	res := loadSampleResources(t)
-	cla := res.Endpoints[helloPort5000Name]
-	delete(res.Endpoints, helloPort5000Name)
+	cla := res.Endpoints[helloworldClusterName]
+	delete(res.Endpoints, helloworldClusterName)
 	p, _ := c.Compile(res)
-	if p.Clusters[helloPort5000Name].Warm {
+	if p.Clusters[helloworldClusterName].Warm {
 		t.Error("warm without endpoints")
 	}
-	res.Endpoints[helloPort5000Name] = cla
-	if p, _ = c.Compile(res); !p.Clusters[helloPort5000Name].Warm || len(p.Clusters[helloPort5000Name].Endpoints) != 2 {
+	res.Endpoints[helloworldClusterName] = cla
+	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm || len(p.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Error("not warm with endpoints")
 	}
-	res.Endpoints[helloPort5000Name] = Resource{Serialized: []byte{}} // sent instead of a removal
-	if p, _ = c.Compile(res); !p.Clusters[helloPort5000Name].Warm || len(p.Clusters[helloPort5000Name].Endpoints) != 0 {
+	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}} // sent instead of a removal
+	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm || len(p.Clusters[helloworldClusterName].Endpoints) != 0 {
 		t.Error("an empty assignment is one")
 	}
 }
@@ -179,10 +179,10 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	c := New(fakeOptions())
 	res := loadSampleResources(t)
 	c.Compile(res)
-	delete(res.Clusters, helloPort5000Name)
+	delete(res.Clusters, helloworldClusterName)
 	delete(res.Listeners, "connect_originate")
 	p, _ := c.Compile(res)
-	if p.Clusters[helloPort5000Name] != nil || slices.Contains(c.EDSNames(), helloPort5000Name) {
+	if p.Clusters[helloworldClusterName] != nil || slices.Contains(c.EDSNames(), helloworldClusterName) {
 		t.Error("the cluster is still there")
 	}
 	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
@@ -194,7 +194,7 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	}
 }
 
-func TestSubscriptionNames(t *testing.T) {
+func TestCompilerListsResourcesToSubscribeTo(t *testing.T) {
 	c := New(fakeOptions())
 	c.Compile(loadSampleResources(t))
 	if n := c.EDSNames(); len(n) != 5 {

@@ -27,7 +27,7 @@ const (
 	filterRoleAccessControl filterRecheckRole = iota
 	// filterRoleTransformer is for a filter that changes attributes that a
 	// later policy or guard can read.
-	filterRoleTransformer
+	filterRoleChangesAttributes
 	// filterRolePassive is for a filter that observes, delays or limits
 	// traffic, or changes only bodies and responses. Changing it does not
 	// affect in-flight requests.
@@ -48,7 +48,7 @@ func recheckRoleForType(configType string) filterRecheckRole {
 		"envoy.extensions.filters.http.set_filter_state.v3.Config",
 		"envoy.extensions.filters.http.set_metadata.v3.Config",
 		"envoy.extensions.filters.network.set_filter_state.v3.Config":
-		return filterRoleTransformer
+		return filterRoleChangesAttributes
 	case "envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency",
 		"envoy.extensions.filters.http.admission_control.v3.AdmissionControl",
 		"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit",
@@ -89,7 +89,7 @@ func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntr
 	if p, ok := f.(filter.Policy); ok {
 		entry.policy, entry.filterRole = p, filterRolePassive
 		if p.WritesRequestMetadata() {
-			entry.filterRole = filterRoleTransformer
+			entry.filterRole = filterRoleChangesAttributes
 		}
 	} else if entry.filterRole == filterRolePassive {
 		return entry
@@ -111,14 +111,14 @@ func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntr
 // are compared against after a configuration change. It reports whether the
 // filter is one that can reject or modify requests, as opposed to a passive
 // one.
-func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
+func (e recheckPlanEntry) addToPlan(p *recheck.AccessFilters) (isStage bool) {
 	if e.policy != nil {
 		p.AddPolicy(e.filterConfigKey, e.policy)
 	}
 	switch e.filterRole {
 	case filterRoleAccessControl:
 		p.AddRejectingFilter(e.filterConfigKey)
-	case filterRoleTransformer:
+	case filterRoleChangesAttributes:
 		p.AddMutatingFilter(e.filterConfigKey)
 	case filterRolePassive:
 	}
@@ -138,7 +138,7 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 	if len(c.disabledFilters) == 0 && len(c.perRouteFilterNames) == 0 {
 		return
 	}
-	h.RecheckPlan, h.Filters = new(recheck.FilterPlan), slices.Clone(h.Filters)
+	h.RecheckPlan, h.Filters = new(recheck.AccessFilters), slices.Clone(h.Filters)
 	for i, entry := range c.recheckPlanEntries {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
@@ -149,7 +149,7 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 			if entry.policy != nil {
 				entry.policy, entry.filterRole = nil, filterRoleAccessControl
 			}
-			entry.filterConfigKey = recheckKeyWithRoutes(entry.filterConfigKey, name, off, rc)
+			entry.filterConfigKey = filterKeyWithPerRouteConfig(entry.filterConfigKey, name, off, rc)
 		}
 		h.Filters[i].IsRecheckStage = entry.addToPlan(h.RecheckPlan)
 	}
@@ -159,7 +159,7 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 // configuration, including its per-route settings. It extends the argument key
 // with those settings and with the route conditions under which they apply.
 // Routes that do not mention the filter leave the key unchanged.
-func recheckKeyWithRoutes(
+func filterKeyWithPerRouteConfig(
 	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
 ) recheck.FilterConfigKey {
 	h := sha256.New()

@@ -26,14 +26,14 @@ type compiledIPRange struct {
 	prefixes        []cidrPrefixMatch
 	err             error
 	// chainRefs lists the filter chains that the range's leaves name.
-	chainRefs         []chainRef
+	chainRefs         []filterChainRef
 	matcherLeafErrors []string
 	fieldUsage        *xdsFieldUsage
 }
 
 // A chainRef is a filter chain name and the chain that it resolved to, which is
 // nil if there was none.
-type chainRef struct {
+type filterChainRef struct {
 	name  string
 	chain *compiledChain
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-func TestSamplesCompileCompletely(t *testing.T) {
+func TestIstiodSamplesAreFullySupported(t *testing.T) {
 	p, rep := New(fakeOptions()).Compile(loadSampleResources(t))
 	for _, r := range rep.FailClosedResources {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)

@@ -95,7 +95,7 @@ func (g *resourceGraph) selectClusterVersion(previous, b *clusterSettings) *clus
 // those of newest. It returns false if the settings of newest could not be
 // compiled.
 func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
-	if newest.securitySettingsUnknown {
+	if newest.securitySettingsFailedToCompile {
 		return false
 	}
 	if b.securitySettingsKey() == newest.securitySettingsKey() {
@@ -109,7 +109,7 @@ func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool
 	if b.clusterTemplate.DynamicDNS != nil {
 		own := *b.clusterTemplate.DynamicDNS
 		b.clusterTemplate.DynamicDNS = &own
-		b.setDynamicDNSHops()
+		b.setDynamicDNSConnectionLayers()
 	}
 	return true
 }
@@ -168,7 +168,7 @@ func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 
 // isSecretWaitOver reports whether the cluster b was waiting for secrets and
 // they have now arrived, or the wait has timed out.
-func (g *resourceGraph) isSecretWaitOver(b *clusterSettings) bool {
+func (g *resourceGraph) secretsArrivedOrTimedOut(b *clusterSettings) bool {
 	return b.lastGoodVersionState != nil && len(b.lastGoodVersionState.awaitedSecrets) > 0 &&
 		(b.lastGoodVersionState.isSecretWaitExpired() || g.checkSecrets(b.lastGoodVersionState.awaitedSecrets) == nil)
 }

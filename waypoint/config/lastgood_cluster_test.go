@@ -36,25 +36,25 @@ func requireLastGoodVersionInUse(t *testing.T, r *Report) UnappliedResource {
 func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 	c, res := New(fakeOptions()), loadSampleResources(t)
 	good, _ := c.Compile(res)
-	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{
 			ClusterType: &clusterv3.Cluster_CustomClusterType{Name: "typo"},
 		}
 	})
-	editResource(t, res.Endpoints, helloPort5000Name, &endpointv3.ClusterLoadAssignment{},
+	editResource(t, res.Endpoints, helloworldClusterName, &endpointv3.ClusterLoadAssignment{},
 		func(m *endpointv3.ClusterLoadAssignment) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
 	p, report := c.Compile(res)
-	if x := p.Clusters[helloPort5000Name]; x.ConfigErr != nil || c.clusters[helloPort5000Name].settings.discoveryType !=
-		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloPort5000Name].Endpoints) != 2 {
+	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil || c.clusters[helloworldClusterName].settings.discoveryType !=
+		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
-	if b := requireLastGoodVersionInUse(t, report); b.TypeURL != TypeCluster || b.Name != helloPort5000Name {
+	if b := requireLastGoodVersionInUse(t, report); b.TypeURL != TypeCluster || b.Name != helloworldClusterName {
 		t.Errorf("%+v", b)
 	}
-	delete(res.Clusters, helloPort5000Name)
-	if p, report = c.Compile(res); p.Clusters[helloPort5000Name] != nil || len(report.UnappliedResources) > 0 {
+	delete(res.Clusters, helloworldClusterName)
+	if p, report = c.Compile(res); p.Clusters[helloworldClusterName] != nil || len(report.UnappliedResources) > 0 {
 		t.Error("a cluster that is deleted stays")
 	}
 }
@@ -72,7 +72,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	}
 	c, res := New(o), loadSampleResources(t)
 	c.Compile(res)
-	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		tls := &corev3.TransportSocket{Name: "tls",
 			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
 				CommonTlsContext: &tlsv3.CommonTlsContext{
@@ -82,17 +82,17 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		m.TransportSocketMatches = append(m.TransportSocketMatches,
 			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
-	p, report := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloPort5000Name}}), c.Report()
+	p, report := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloworldClusterName}}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
-		p.Clusters[helloPort5000Name].ConfigErr != nil {
+		p.Clusters[helloworldClusterName].ConfigErr != nil {
 		t.Errorf("%+v", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
 		t.Error("nobody asks for the secret")
 	}
-	held := p.Clusters[helloPort5000Name]
-	if p = c.CompileChanged(res, ResourceChanges{}); p.Clusters[helloPort5000Name] != held {
+	held := p.Clusters[helloworldClusterName]
+	if p = c.CompileChanged(res, ResourceChanges{}); p.Clusters[helloworldClusterName] != held {
 		t.Error("it is compiled again though nothing has come")
 	}
 	available = true
@@ -101,7 +101,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
 	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
-		p.Clusters[helloPort5000Name] == held {
+		p.Clusters[helloworldClusterName] == held {
 		t.Errorf("the secret has come: %+v", report.UnappliedResources)
 	}
 }
@@ -156,7 +156,7 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 				}})}}
 	})
 	trusts := func(p *compiled.Config) []string {
-		for _, h := range p.Clusters[helloPort5000Name].Endpoints[0].Hops {
+		for _, h := range p.Clusters[helloworldClusterName].Endpoints[0].Hops {
 			if h.TLS != nil {
 				return tlsSecretNames(h.TLS.Context)
 			}
@@ -176,7 +176,7 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 // setClientCertificate makes the hello5000 cluster originate TLS with the
 // client certificate in the named secret.
 func setClientCertificate(t *testing.T, res Resources, certificate string) {
-	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		inner := mustAny(t, &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{{Name: certificate}},
 			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{
@@ -200,7 +200,7 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 // innermost connection layer of the sample cluster's first endpoint needs. It
 // returns nil if that layer is not TLS.
 func innermostTLSSecretNames(p *compiled.Config) []string {
-	hops := p.Clusters[helloPort5000Name].Endpoints[0].Hops
+	hops := p.Clusters[helloworldClusterName].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
 		return tlsSecretNames(t.Context)
 	}
@@ -222,7 +222,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		c, res := New(o), loadSampleResources(t)
 		c.Compile(res)
 		push := func() *compiled.Config {
-			p := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloPort5000Name}})
+			p := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloworldClusterName}})
 			return p
 		}
 		setClientCertificate(t, res, "missing")
@@ -260,22 +260,22 @@ func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
 	c, res := New(fakeOptions()), loadSampleResources(t)
 	c.Compile(res)
 	setClientCertificate(t, res, "there")
-	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
 	})
 	p, report := c.Compile(res)
 	if requireLastGoodVersionInUse(t, report); !slices.Equal(innermostTLSSecretNames(p), []string{"there"}) ||
-		p.Clusters[helloPort5000Name].ConfigErr != nil {
-		t.Errorf("%v, refused %v", innermostTLSSecretNames(p), p.Clusters[helloPort5000Name].ConfigErr)
+		p.Clusters[helloworldClusterName].ConfigErr != nil {
+		t.Errorf("%v, refused %v", innermostTLSSecretNames(p), p.Clusters[helloworldClusterName].ConfigErr)
 	}
-	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{
 			Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{
 				TypedConfig: emptyTypedStruct(t, "example.com.Typo"),
 			},
 		}
 	})
-	if p, _ = c.Compile(res); p.Clusters[helloPort5000Name].ConfigErr == nil {
+	if p, _ = c.Compile(res); p.Clusters[helloworldClusterName].ConfigErr == nil {
 		t.Error("nobody knows what the endpoints are to be spoken to with, and yet they are")
 	}
 }

@@ -133,7 +133,7 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 			switch ok := isValidMessage(r); {
 			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && routesDifferOnlyInMatch(r, before[0])):
 				r, before = before[0], before[1:]
-			case !ok && g.routeOnlyForwards(r):
+			case !ok && g.isPlainForwardingRoute(r):
 				continue
 			case !ok || r.GetDirectResponse() == nil:
 				return nil
@@ -158,7 +158,7 @@ func routesDifferOnlyInMatch(a, b *routev3.Route) bool {
 
 // routeOnlyForwards reports whether r only forwards requests. Such a route has
 // no rate limit, no per-filter configuration and no field that fails closed.
-func (g *resourceGraph) routeOnlyForwards(r *routev3.Route) bool {
+func (g *resourceGraph) isPlainForwardingRoute(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}

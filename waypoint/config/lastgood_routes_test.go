@@ -118,7 +118,7 @@ var invalidRegexMatch = &routev3.RouteMatch{
 func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch,
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: helloPort5000Name}}}}
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: helloworldClusterName}}}}
 	for _, c := range change {
 		c(r)
 	}
@@ -130,7 +130,7 @@ func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 // filter that is not known to be harmless makes its Service fail closed, and an
 // unsupported route fails only the requests that match it. Other Services are
 // updated, and istiod is notified.
-func TestPushMatchesFreshWaypoint(t *testing.T) {
+func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 	typo := newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo"))
 	const none, some, all = "nobody is served", "a route refuses", "all are served"
 	for name, x := range map[string]struct {
@@ -164,7 +164,7 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
-			p.editHCM(helloPort5000Name, x.change)
+			p.editHCM(helloworldClusterName, x.change)
 			other := "inbound-vip|7000|http|helloworld.default.svc.cluster.local"
 			p.editHCM(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 			chains, report := p.compile()
@@ -175,7 +175,7 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 			}
 			serves := all
 			switch {
-			case chains[helloPort5000Name].ConfigErr != nil:
+			case chains[helloworldClusterName].ConfigErr != nil:
 				serves = none
 			case len(report.UnappliedResources) > 0:
 				serves = some
@@ -185,7 +185,7 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 			}
 			if serves != all {
 				if b := report.UnappliedResources; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod ||
-					!strings.Contains(b[0].Resource, helloPort5000Name) || b[0].Reason == "" {
+					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
 					t.Errorf("the report has %+v", b)
 				}
 			}
@@ -193,7 +193,7 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 				t.Error("another service is held back")
 			}
 			p.resources = loadSampleResources(t)
-			if chains, report = p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
+			if chains, report = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
 				t.Errorf("it is taken back, and still %+v", report.UnappliedResources)
 			}
@@ -273,7 +273,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
-			p.editHCM(helloPort5000Name, x.change)
+			p.editHCM(helloworldClusterName, x.change)
 			chains, report := p.compile()
 			if len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].UsesLastGood != (x.equivalent != nil) ||
@@ -281,37 +281,37 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				t.Errorf("the report has %+v", report.UnappliedResources)
 			}
 			if x.equivalent == nil {
-				if chains[helloPort5000Name].ConfigErr == nil {
+				if chains[helloworldClusterName].ConfigErr == nil {
 					t.Error("it serves")
 				}
 			} else {
 				want := newPushSimulator(t)
-				want.editHCM(helloPort5000Name, x.equivalent)
+				want.editHCM(helloworldClusterName, x.equivalent)
 				want.compile()
 				if got, want := dumpConfig(p.compiler.latestConfig),
 					dumpConfig(want.compiler.latestConfig); got != want {
 					t.Error(firstDifference(want, got))
 				}
-				held := chains[helloPort5000Name]
+				held := chains[helloworldClusterName]
 				p.editHCM("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
-				if chains, _ = p.compile(); chains[helloPort5000Name] != held {
+				if chains, _ = p.compile(); chains[helloworldClusterName] != held {
 					t.Error("a push that is about others changes it")
 				}
-				p.editHCM(helloPort5000Name, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
-				if chains, _ = p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
-					chains[helloPort5000Name].HTTP.ServerName != "newer" {
+				p.editHCM(helloworldClusterName, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
+				if chains, _ = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
+					chains[helloworldClusterName].HTTP.ServerName != "newer" {
 					t.Error("the next push with the same mistake takes it down, or is not in force")
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
-			if chains, report := fresh.compile(); chains[helloPort5000Name].ConfigErr == nil ||
+			if chains, report := fresh.compile(); chains[helloworldClusterName].ConfigErr == nil ||
 				len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].UsesLastGood {
 				t.Errorf("a new replica serves it: %+v", report.UnappliedResources)
 			}
 			p.resources = loadSampleResources(t)
-			if chains, report := p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
+			if chains, report := p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
 				t.Errorf("the mistake is taken back, and still %+v", report.UnappliedResources)
 			}
@@ -325,14 +325,14 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p := newPushSimulator(t)
 	p.compile()
-	p.editHCM(helloPort5000Name, prependRoutes(invalidRegexRoute()))
+	p.editHCM(helloworldClusterName, prependRoutes(invalidRegexRoute()))
 	broken := p.resources.Listeners["main_internal"]
-	if chains, _ := p.compile(); chains[helloPort5000Name].ConfigErr != nil {
+	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr != nil {
 		t.Fatal("nothing is held")
 	}
 	editResource(t, p.resources.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool {
-			return fc.GetName() == helloPort5000Name
+			return fc.GetName() == helloworldClusterName
 		})
 	})
 	if _, report := p.compile(); slices.ContainsFunc(report.UnappliedResources,
@@ -340,7 +340,7 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 		t.Errorf("it is still there: %+v", report.UnappliedResources)
 	}
 	p.resources.Listeners["main_internal"] = broken
-	if chains, _ := p.compile(); chains[helloPort5000Name].ConfigErr == nil {
+	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr == nil {
 		t.Error("a chain that was deleted serves again")
 	}
 }

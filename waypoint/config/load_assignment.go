@@ -193,7 +193,7 @@ func (g *resourceGraph) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
 ) (*xdsFieldUsage, error) {
 	before := c.endpointCache
-	if !g.listenerTargetsUnchanged(&c.dependencies) {
+	if !g.referencedListenersUnchanged(&c.dependencies) {
 		before = nil
 	}
 	c.endpointCache = make(map[contentDigest]compiledEndpoint, len(a.endpoints))

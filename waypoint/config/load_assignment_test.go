@@ -22,7 +22,7 @@ import (
 func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
 	tb.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{}
-	if err := proto.Unmarshal(loadSampleResources(tb).Endpoints[helloPort5000Name].Serialized, cla); err != nil {
+	if err := proto.Unmarshal(loadSampleResources(tb).Endpoints[helloworldClusterName].Serialized, cla); err != nil {
 		tb.Fatal(err)
 	}
 	one := cla.Endpoints[0].LbEndpoints[0]
@@ -89,23 +89,23 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		}, 1},
 	} {
 		res, cla := loadSampleResources(t), newLargeAssignment(t, 1000)
-		res.Endpoints[helloPort5000Name] = marshalResource(t, cla)
+		res.Endpoints[helloworldClusterName] = marshalResource(t, cla)
 		c, check := New(fakeOptions()), NewResourceValidator()
 		before, _ := c.Compile(res)
 		push.change(cla)
-		r, problems := check.ValidateUpdate(TypeEndpoint, helloPort5000Name, marshalResource(t, cla), Resource{})
+		r, problems := check.ValidateUpdate(TypeEndpoint, helloworldClusterName, marshalResource(t, cla), Resource{})
 		if len(problems) > 0 {
 			t.Fatal(push.name, problems)
 		}
-		res.Endpoints[helloPort5000Name] = r
-		now, report := c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloPort5000Name}}), c.Report()
+		res.Endpoints[helloworldClusterName] = r
+		now, report := c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloworldClusterName}}), c.Report()
 
 		old := map[*compiled.Endpoint]bool{}
-		for _, ep := range before.Clusters[helloPort5000Name].Endpoints {
+		for _, ep := range before.Clusters[helloworldClusterName].Endpoints {
 			old[ep] = true
 		}
 		recompiled := 0
-		for _, ep := range now.Clusters[helloPort5000Name].Endpoints {
+		for _, ep := range now.Clusters[helloworldClusterName].Endpoints {
 			if !old[ep] {
 				recompiled++
 			}
@@ -132,15 +132,15 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 
 // TestLargeAssignmentRecompilesOnForwarderChange verifies that cached endpoints
 // are recompiled when the tunnel forwarder that produced their hops changes.
-func TestLargeAssignmentRecompilesOnForwarderChange(t *testing.T) {
+func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	res := loadSampleResources(t)
-	res.Endpoints[helloPort5000Name] = marshalResource(t, newLargeAssignment(t, 1000))
+	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 1000))
 	c := New(fakeOptions())
 	c.Compile(res)
 	delete(res.Listeners, "connect_originate")
-	res.Endpoints[helloPort5000Name] = marshalResource(t, newLargeAssignment(t, 998))
-	p := c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloPort5000Name}, TypeListener: {"connect_originate"}})
-	for _, ep := range p.Clusters[helloPort5000Name].Endpoints {
+	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 998))
+	p := c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"}})
+	for _, ep := range p.Clusters[helloworldClusterName].Endpoints {
 		if ep.ConfigErr == nil {
 			t.Fatal("an endpoint still has its way")
 		}
@@ -161,7 +161,7 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 	}
 	check := NewResourceValidator()
 	for range 2 { // the second run hits the cache
-		problems := check.checkSerializedResource(TypeEndpoint, helloPort5000Name, marshalResource(t, cla).Serialized)
+		problems := check.checkSerializedResource(TypeEndpoint, helloworldClusterName, marshalResource(t, cla).Serialized)
 		if len(problems) != 1 ||
 			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)
@@ -181,19 +181,19 @@ func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 				versions[i] = marshalResource(b, cla)
 			}
 			c, check := New(fakeOptions()), NewResourceValidator()
-			res.Endpoints[helloPort5000Name] = versions[1]
+			res.Endpoints[helloworldClusterName] = versions[1]
 			c.Compile(res)
-			check.ValidateUpdate(TypeEndpoint, helloPort5000Name, versions[1], Resource{})
+			check.ValidateUpdate(TypeEndpoint, helloworldClusterName, versions[1], Resource{})
 			b.ReportAllocs()
 			reportCPUTime(b)
 			for i := 0; b.Loop(); i++ {
-				r, problems := check.ValidateUpdate(TypeEndpoint, helloPort5000Name, versions[i%2],
-					res.Endpoints[helloPort5000Name])
+				r, problems := check.ValidateUpdate(TypeEndpoint, helloworldClusterName, versions[i%2],
+					res.Endpoints[helloworldClusterName])
 				if len(problems) > 0 {
 					b.Fatal(problems)
 				}
-				res.Endpoints[helloPort5000Name] = r
-				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloPort5000Name}})
+				res.Endpoints[helloworldClusterName] = r
+				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloworldClusterName}})
 			}
 		})
 	}

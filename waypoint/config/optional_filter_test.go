@@ -39,7 +39,7 @@ func emptyTypedStruct(t *testing.T, name string) *anypb.Any {
 	return mustAny(t, &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})
 }
 
-func chainErrorForFilters(t *testing.T, fs ...*hcmv3.HttpFilter) error {
+func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 	t.Helper()
 	hcm := &hcmv3.HttpConnectionManager{
 		StatPrefix:     "x",
@@ -60,7 +60,7 @@ func chainErrorForFilters(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 // filter makes its chain fail closed even with is_optional, because the filter
 // might deny requests.
 func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
-	if err := chainErrorForFilters(t); err != nil {
+	if err := compileFiltersAndReturnError(t); err != nil {
 		t.Fatal(err)
 	}
 	types := []string{"example.com.unknown.Filter"}
@@ -70,7 +70,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 		}
 	}
 	for _, name := range types {
-		err := chainErrorForFilters(t, &hcmv3.HttpFilter{
+		err := compileFiltersAndReturnError(t, &hcmv3.HttpFilter{
 			Name: "f", IsOptional: true,
 			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, name)},
 		})
@@ -79,7 +79,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 		}
 	}
 	inert := "envoy.extensions.filters.http.dynamic_forward_proxy.v3.FilterConfig"
-	if err := chainErrorForFilters(t, &hcmv3.HttpFilter{Name: "f",
+	if err := compileFiltersAndReturnError(t, &hcmv3.HttpFilter{Name: "f",
 		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, inert)}}); err != nil {
 		t.Errorf("%s: %v", inert, err)
 	}
@@ -87,7 +87,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 
 // TestFailClosedTypesAreNotBuiltIn verifies that no built-in filter is listed
 // in fields.txt as an entirely unsupported type.
-func TestFailClosedTypesAreNotBuiltIn(t *testing.T) {
+func TestBuiltInFiltersAreNotListedAsUnsupported(t *testing.T) {
 	r := builtin.Registry(builtin.Dependencies{})
 	for name, line := range xdsfields.Load().ExtensionTypeRules {
 		_, http := r.HTTP[name]

@@ -18,7 +18,7 @@ type prevVersionIndex[T any] struct {
 // maxLinearScans is the number of linear searches after which a
 // [prevVersionIndex] builds a map. That many searches take about as long as
 // building the map.
-const maxLinearScans = 4
+const maxScansBeforeBuildingMap = 4
 
 // find returns an element of the previous version that has the given key, or
 // nil if there is none.
@@ -26,7 +26,7 @@ func (e *prevVersionIndex[T]) find(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
 	at := e.nextExpectedPosition
 	if at >= len(e.elements) || !has(e.elements[at]) {
-		if e.lookupMissCount++; e.lookupMissCount <= maxLinearScans {
+		if e.lookupMissCount++; e.lookupMissCount <= maxScansBeforeBuildingMap {
 			at = slices.IndexFunc(e.elements, has)
 		} else {
 			at = e.positionsByKey()[string(key)] - 1

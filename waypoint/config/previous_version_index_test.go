@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPrevIndexFindsPartsInAnyOrder(t *testing.T) {
+func TestPrevVersionIndexFindsReorderedElements(t *testing.T) {
 	const before = "abcdefghijkl"
 	for now, wantMap := range map[string]bool{
 		// Unchanged, added, removed.

@@ -37,7 +37,7 @@ type Resource struct {
 
 // serializedChunks returns the serialized message as one or more slices, each
 // of which contains whole fields.
-func (r Resource) serializedChunks() [][]byte {
+func (r Resource) serializedParts() [][]byte {
 	if r.SerializedFields != nil {
 		return r.SerializedFields
 	}

@@ -107,7 +107,7 @@ func (r Resource) takeListenerAndChains() (*listenerv3.Listener, []serializedFil
 		r.lazyListener.listener = nil
 		return l, r.lazyListener.chains, nil
 	}
-	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), nil)
+	l, chains, err := decodeListenerExceptChains(r.serializedParts(), nil)
 	if err != nil {
 		err = fmt.Errorf("not a valid Listener: %w", err)
 	}

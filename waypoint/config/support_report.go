@@ -72,7 +72,7 @@ type Note struct {
 // A FieldFinding is one use of an unsupported xDS field, together with the
 // resource and filter chain that set it. [Report.UnsupportedFields] aggregates
 // these by field.
-type FieldFinding struct {
+type UnsupportedFieldFinding struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain
 	// that contains the field, if any.
@@ -130,7 +130,7 @@ func (c *Compiler) visitSubresourceStatuses(onlyFaulty bool, visit func(subresou
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
 	forwarded := map[string]bool{}
-	for _, t := range c.prevInternalListenerTargets {
+	for _, t := range c.prevResolvedListeners {
 		if t.forwarder != nil {
 			forwarded[t.forwarder.destinationCluster.name] = true
 		}
@@ -288,10 +288,10 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 
 // UnsupportedFieldFindings returns the unsupported xDS fields of the last
 // compilation, separately for each resource and filter chain.
-func (c *Compiler) UnsupportedFieldFindings() (out []FieldFinding) {
+func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldFinding) {
 	c.visitSubresourceStatuses(false, func(s subresourceStatus) {
 		for _, f := range sumFieldUsage(s.fieldUsage).unsupportedFields {
-			out = append(out, FieldFinding{
+			out = append(out, UnsupportedFieldFinding{
 				UnsupportedField: UnsupportedField{
 					Path: f.Path, Class: f.Class, Reason: f.Reason, Count: f.count, Resource: s.String(),
 					ExampleValue: f.exampleValue,

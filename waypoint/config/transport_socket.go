@@ -34,7 +34,7 @@ type transportSocket struct {
 
 // passesMetadata reports whether endpoint metadata in namespace is passed to
 // the internal listener.
-func (t *transportSocket) passesMetadata(namespace string) bool {
+func (t *transportSocket) passesThroughMetadata(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }
 

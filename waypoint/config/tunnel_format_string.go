@@ -16,9 +16,9 @@ import (
 // authority and headers of a CONNECT request that an internal listener sends.
 // It supports only the few operators whose values can be derived from the
 // upstream endpoint.
-type formatString []formatPart
+type formatString []formatStringSegment
 
-type formatPart struct {
+type formatStringSegment struct {
 	literal  string
 	operator string   // empty for a literal
 	args     []string // the operator's arguments
@@ -31,10 +31,10 @@ func parseFormatString(s string) (formatString, error) {
 	for s != "" {
 		i := strings.IndexByte(s, '%')
 		if i < 0 {
-			return append(out, formatPart{literal: s}), nil
+			return append(out, formatStringSegment{literal: s}), nil
 		}
 		if i > 0 {
-			out = append(out, formatPart{literal: s[:i]})
+			out = append(out, formatStringSegment{literal: s[:i]})
 		}
 		end := strings.IndexByte(s[i+1:], '%')
 		if end < 0 {
@@ -43,11 +43,11 @@ func parseFormatString(s string) (formatString, error) {
 		op := s[i+1 : i+1+end]
 		s = s[i+end+2:]
 		if op == "" { // %% is a percent sign
-			out = append(out, formatPart{literal: "%"})
+			out = append(out, formatStringSegment{literal: "%"})
 			continue
 		}
 		name, args, _ := strings.Cut(strings.TrimSuffix(op, ")"), "(")
-		p := formatPart{operator: name, args: strings.Split(args, ":")}
+		p := formatStringSegment{operator: name, args: strings.Split(args, ":")}
 		switch {
 		case op == "DOWNSTREAM_LOCAL_ADDRESS":
 		case name == "DYNAMIC_METADATA" && strings.HasSuffix(op, ")"):
@@ -63,7 +63,7 @@ func parseFormatString(s string) (formatString, error) {
 
 // eval returns the value of f in the context e. ok is false if an operator has
 // no value; as in Envoy, that operator is rendered as "-".
-func (f formatString) eval(e *internalConnContext) (value string, ok bool) {
+func (f formatString) eval(e *internalListenerConnInfo) (value string, ok bool) {
 	var b strings.Builder
 	ok = true
 	for _, p := range f {
@@ -106,7 +106,7 @@ var knownFilterStateKeys = map[string]bool{
 
 // An internalConnContext holds the data that Envoy would attach to a connection
 // to an internal listener.
-type internalConnContext struct {
+type internalListenerConnInfo struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
 	// transportSocket determines which namespaces of endpointMetadata are
@@ -123,8 +123,8 @@ type filterStateValue struct {
 // lookupMetadata returns the string at path in the endpoint's metadata. It
 // returns false if there is none or the transport socket does not pass
 // namespace through.
-func (e *internalConnContext) lookupMetadata(namespace string, path ...string) (string, bool) {
-	if e.transportSocket == nil || !e.transportSocket.passesMetadata(namespace) {
+func (e *internalListenerConnInfo) lookupMetadata(namespace string, path ...string) (string, bool) {
+	if e.transportSocket == nil || !e.transportSocket.passesThroughMetadata(namespace) {
 		return "", false
 	}
 	return metadataString(e.endpointMetadata, namespace, path...)

@@ -151,9 +151,9 @@ func (g *resourceGraph) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
 		case ls.internalListener != nil:
-			g.internalListenerTargets[name] = internalListenerTarget{compiledInternalListener: ls.internalListener}
+			g.resolvedInternalListeners[name] = resolvedInternalListener{compiledInternalListener: ls.internalListener}
 		case ls.unresolvedForwarder != nil:
-			g.internalListenerTargets[name] = internalListenerTarget{forwarder: g.resolveTunnelForwarder(name, nil)}
+			g.resolvedInternalListeners[name] = resolvedInternalListener{forwarder: g.resolveTunnelForwarder(name, nil)}
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (g *resourceGraph) resolveTunnelForwarder(name string, visiting []string) *
 			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
 		}
 	}
-	if t, ok := g.internalListenerTargets[name]; ok {
+	if t, ok := g.resolvedInternalListeners[name]; ok {
 		return t.forwarder
 	}
 	p := *ls.unresolvedForwarder

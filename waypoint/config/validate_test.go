@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-func TestSamplesAreValid(t *testing.T) {
+func TestIstiodSampleResourcesAreValid(t *testing.T) {
 	res := loadSampleResources(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
 		for name, r := range res.ByType(typeURL, false) {
@@ -105,7 +105,7 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 func TestResourceNameMismatchIsRejected(t *testing.T) {
 	res := loadSampleResources(t)
 	for typeURL, name := range map[string]string{
-		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: helloPort5000Name,
+		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: helloworldClusterName,
 	} {
 		raw := res.ByType(typeURL, false)[name].Serialized
 		if got := formatErrors(NewResourceValidator().checkSerializedResource(typeURL, "other",

@@ -53,7 +53,7 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
 			continue // splitListener reads the wire format
 		}
-		dirs, err := l.fieldReaderPackages(where)
+		dirs, err := l.packagesThatMayReadField(where)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 			continue
@@ -76,7 +76,7 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 // result holds the package named there and the packages of this module that it
 // imports. Fields that end up in the compiled configuration are read by package
 // config.
-func (l *packageIndex) fieldReaderPackages(where string) ([]string, error) {
+func (l *packageIndex) packagesThatMayReadField(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
 		kind, _, _ = strings.Cut(where, ".")

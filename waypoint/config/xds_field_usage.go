@@ -36,13 +36,13 @@ type xdsFieldCounter struct {
 	rulesByPath  map[string]*xdsfields.Rule
 	// fieldUsageByCounts interns the results that have no unsupported fields,
 	// by their counts.
-	fieldUsageByCounts map[fieldSupportCounts]*xdsFieldUsage
+	internedFieldUsage map[fieldSupportCounts]*xdsFieldUsage
 }
 
 func newFieldCounter() *xdsFieldCounter {
 	return &xdsFieldCounter{
 		fieldSupportTable: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
-		rulesByPath: map[string]*xdsfields.Rule{}, fieldUsageByCounts: map[fieldSupportCounts]*xdsFieldUsage{},
+		rulesByPath: map[string]*xdsfields.Rule{}, internedFieldUsage: map[fieldSupportCounts]*xdsFieldUsage{},
 	}
 }
 
@@ -109,10 +109,10 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *xdsFi
 	}
 	t := &xdsFieldUsage{countsBySupportClass: w.countsBySupportClass}
 	if len(w.unsupportedFields) == 0 { // similar parts often have equal counts
-		if shared := c.fieldUsageByCounts[t.countsBySupportClass]; shared != nil {
+		if shared := c.internedFieldUsage[t.countsBySupportClass]; shared != nil {
 			return shared
 		}
-		c.fieldUsageByCounts[t.countsBySupportClass] = t
+		c.internedFieldUsage[t.countsBySupportClass] = t
 		return t
 	}
 	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.Rule) int {
@@ -256,7 +256,7 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 // perConnectionRuleLabel is the label under which the field support table,
 // fields.txt, lists a header list that has a value that differs for each
 // connection.
-const perConnectionRuleLabel = "(per connection)"
+const perConnectionHeaderRuleLabel = "(per connection)"
 
 // repeatedFieldRuleLabel returns the label, such as "(per connection)", that
 // selects a special rule in the field support table (fields.txt) for a repeated
@@ -269,7 +269,7 @@ func repeatedFieldRuleLabel(m proto.Message) string {
 	for _, h := range t.GetHeadersToAdd() {
 		f, err := parseFormatString(h.GetHeader().GetValue())
 		if err == nil && f.variesPerConnection() { // a parse error already fails the listener
-			return perConnectionRuleLabel
+			return perConnectionHeaderRuleLabel
 		}
 	}
 	return ""

@@ -161,7 +161,7 @@ func addTypeIdentifiers(ts *ast.TypeSpec, out map[string]bool) {
 	}
 }
 
-func TestPerConnectionHeaderIsReported(t *testing.T) {
+func TestUnsupportedTunnelHeaderIsReported(t *testing.T) {
 	const path = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy.TunnelingConfig.headers_to_add"
 	for value, want := range map[string]xdsfields.SupportClass{
 		"waypoint": xdsfields.Supported,

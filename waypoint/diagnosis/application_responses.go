@@ -12,7 +12,7 @@ import (
 
 // IsStatusOriginAmbiguous reports whether both the proxy and applications
 // commonly send status, so that a client cannot tell where it came from.
-func IsStatusOriginAmbiguous(status int) bool {
+func IsCommonToProxyAndApps(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
 

@@ -71,7 +71,7 @@ func classifyTLSError(err error) failures.Cause {
 
 // maxHostsInspected limits how many of a cluster's endpoints a diagnosis
 // examines.
-const maxHostsInspected = 100
+const maxEndpointsPerDiagnosis = 100
 
 // diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
 // If no endpoint of the cluster has ever accepted a connection, the targetPort
@@ -86,7 +86,7 @@ func (c *FailureContext) diagnoseClosedPort(f *failures.Failure) {
 		return
 	}
 	for i, h := range c.Cluster.Hosts() {
-		if i == maxHostsInspected {
+		if i == maxEndpointsPerDiagnosis {
 			return
 		}
 		if !h.LastConnected().IsZero() {

@@ -45,14 +45,14 @@ func (c *FailureContext) diagnoseProtocolMismatch(f *failures.Failure) {
 // maxHostsInspected endpoints.
 func HasClusterResponded(c *cluster.Cluster) bool {
 	hosts := c.Hosts()
-	return len(hosts) > maxHostsInspected ||
+	return len(hosts) > maxEndpointsPerDiagnosis ||
 		slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
 }
 
 // plaintextErrorMessages are the messages that the TLS servers of Go, nginx and
 // Apache send, in a plaintext 400 response, when they receive a request without
 // TLS.
-var plaintextErrorMessages = [][]byte{
+var tlsRequiredErrorMessages = [][]byte{
 	[]byte("HTTP request to an HTTPS server"), []byte("plain HTTP request was sent to HTTPS port"),
 	[]byte("speaking plain HTTP to an SSL-enabled server port"),
 }
@@ -60,5 +60,5 @@ var plaintextErrorMessages = [][]byte{
 // IsTLSRequiredResponse reports whether body, the body of a 400 response,
 // indicates that the server expects TLS.
 func IsTLSRequiredResponse(body []byte) bool {
-	return slices.ContainsFunc(plaintextErrorMessages, func(text []byte) bool { return bytes.Contains(body, text) })
+	return slices.ContainsFunc(tlsRequiredErrorMessages, func(text []byte) bool { return bytes.Contains(body, text) })
 }

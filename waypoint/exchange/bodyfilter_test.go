@@ -86,7 +86,7 @@ func (copyOnWriteUppercaseFilter) Data(p []byte, _ *header.Fields) ([]byte, erro
 // TestTakenBodyByteByByte verifies that a filter that calls TakeBody receives
 // the already buffered part of the body and then the rest, even if it reads one
 // byte at a time. The earlier body filters must have processed the data.
-func TestTakenBodyByteByByte(t *testing.T) {
+func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	e := newExchangeWithBody("hello")
 	e.AddBodyFilter(bodySuffixFilter{})
 	if _, _, err := e.ReadBody(2); err != nil {
@@ -106,7 +106,7 @@ func TestTakenBodyByteByByte(t *testing.T) {
 	if n := e.body.detached.close(); n != 3 || e.env.MemoryBudget.HeldBytes() != 0 {
 		t.Errorf("%d bytes were read by the filter, and %d are held", n, e.env.MemoryBudget.HeldBytes())
 	}
-	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errMessageEnded) {
+	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errBodyReadAfterEnd) {
 		t.Errorf("after the message's end: %d bytes, %v", n, err)
 	}
 }
@@ -114,7 +114,7 @@ func TestTakenBodyByteByByte(t *testing.T) {
 // TestTakenBodyCloseAbortsPeerOnce verifies that closing the body source
 // returned by TakeBody aborts the sender's stream exactly once, unless the body
 // is complete or has failed.
-func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
+func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		passage bodyFilterChain
 		want    int

@@ -28,7 +28,7 @@ func advanceClock(d time.Duration) {
 
 // TestPerTryTimeoutAfterAttemptEnds verifies that a late per-try timer does not
 // cancel the retry that follows its attempt.
-func TestPerTryTimeoutAfterAttemptEnds(t *testing.T) {
+func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, up := &deadlines{}, &resetCountingStream{}
 		d.attachUpstream(up)
@@ -62,7 +62,7 @@ func TestPerTryIdleTimerSparesNextAttempt(t *testing.T) {
 
 // TestTimeoutsThatSurviveTheAttempt verifies that the end of an attempt clears
 // a per-try timeout but not the route timeout, even if both have expired.
-func TestTimeoutsThatSurviveTheAttempt(t *testing.T) {
+func TestAttemptEndClearsOnlyPerTryTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
 		order []*endReason
 		want  *endReason

@@ -34,7 +34,7 @@ type ChainResolver interface {
 	// ForNewRequest returns the chain for a new request, or nil if the
 	// connection accepts no more requests. It may wait for an authorization
 	// service.
-	ForNewRequest() *compiled.Chain
+	ChainForNewRequest() *compiled.Chain
 	// Current returns the chain, or nil if there is none, and the recheck
 	// result for the connection itself. It does not block.
 	Current() (*compiled.Chain, recheck.Result)
@@ -56,8 +56,8 @@ var ErrIdleConnSuspended = errors.New("parked")
 
 // A parkableConn is a connection that can release its goroutine while it is
 // idle; see [h2.Parkable].
-type parkableConn interface {
-	AwaitOrPark(h2.Parkable) (parked bool)
+type suspendableConn interface {
+	AwaitDataOrSuspend(h2.SuspendableHandler) (parked bool)
 	// CloseIdle closes the connection once it has been idle for the given
 	// duration. Zero means never.
 	CloseIdle(after time.Duration)
@@ -67,7 +67,7 @@ type parkableConn interface {
 // connection becomes idle and releases its goroutine, ServeConn returns
 // [ErrIdleConnSuspended] early, and the connection stays open.
 func (env *Env) ServeConn(c *Connection) error {
-	chain := c.ChainResolver.ForNewRequest()
+	chain := c.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
 		c.Conn.Reset(message.ConnectError)
 		return errors.New("no HTTP filter chain matches the connection")
@@ -79,7 +79,7 @@ func (env *Env) ServeConn(c *Connection) error {
 	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
 		used.expiresAt = time.Now().Add(age)
 	}
-	if p, ok := c.Conn.(parkableConn); ok && chain.HTTP.IdleTimeout > 0 {
+	if p, ok := c.Conn.(suspendableConn); ok && chain.HTTP.IdleTimeout > 0 {
 		// As in Envoy, where an idle connection drains before it is closed.
 		p.CloseIdle(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
@@ -103,17 +103,17 @@ func (env *Env) serveHTTP1(c *Connection, o h1.Options, used connLifetimeUsage) 
 	l := http1LoopPool.Get().(*http1Loop)
 	l.env, l.c, l.connLifetimeUsage = env, c, used
 	l.codec.Reset(c.Conn, o)
-	l.parkable, _ = c.Conn.(parkableConn)
+	l.suspendableConn, _ = c.Conn.(suspendableConn)
 	return l.run()
 }
 
 // An http1Loop serves the requests of an HTTP/1.1 connection in sequence. It is
 // pooled and reused for other connections.
 type http1Loop struct {
-	env      *Env
-	c        *Connection
-	codec    h1.ServerConn
-	parkable parkableConn // nil if parking is unsupported
+	env             *Env
+	c               *Connection
+	codec           h1.ServerConn
+	suspendableConn suspendableConn // nil if parking is unsupported
 	connLifetimeUsage
 }
 
@@ -130,7 +130,7 @@ var http1LoopPool = sync.Pool{New: func() any { return new(http1Loop) }}
 // exchange has ended by then, so no goroutine still refers to the stream.
 func (l *http1Loop) release() {
 	l.codec.Reset(nil, h1.Options{})
-	l.env, l.c, l.parkable = nil, nil, nil
+	l.env, l.c, l.suspendableConn = nil, nil, nil
 	http1LoopPool.Put(l)
 }
 
@@ -139,7 +139,7 @@ func (l *http1Loop) release() {
 // goroutine when run returns.
 func (l *http1Loop) run() error {
 	for {
-		if l.parkable != nil && l.awaitNextRequest() {
+		if l.suspendableConn != nil && l.awaitNextRequest() {
 			return ErrIdleConnSuspended
 		}
 		if keepAlive, err := l.serveOneRequest(); !keepAlive {
@@ -158,7 +158,7 @@ func (l *http1Loop) awaitNextRequest() (parked bool) {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
 			return false
 		}
-		if l.parkable.AwaitOrPark(l) {
+		if l.suspendableConn.AwaitDataOrSuspend(l) {
 			return true
 		}
 		if !l.codec.ReadMoreHeaders() {
@@ -173,7 +173,7 @@ func (l *http1Loop) awaitNextRequest() (parked bool) {
 // memory. Park therefore leaves it to the garbage collector, and resume uses a
 // new one. The final error of a resumed connection is discarded, because no
 // caller waits for it.
-func (l *http1Loop) Park() (resume func()) {
+func (l *http1Loop) Suspend() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }
 	}
@@ -185,7 +185,7 @@ func (l *http1Loop) Park() (resume func()) {
 // hasHeadersTimeout reports whether partially received headers are subject to
 // request_headers_timeout, which readHeadWithTimeout enforces.
 func (l *http1Loop) hasHeadersTimeout() bool {
-	chain := l.c.ChainResolver.ForNewRequest()
+	chain := l.c.ChainResolver.ChainForNewRequest()
 	return chain == nil || chain.HTTP == nil || chain.HTTP.RequestHeadersTimeout > 0
 }
 
@@ -196,7 +196,7 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	chain := l.c.ChainResolver.ForNewRequest()
+	chain := l.c.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
 		s.Reset(message.ConnectError)
 		return false, errors.New("no filter chain matches the connection after a configuration update")
@@ -223,7 +223,7 @@ func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
 	o.EnableConnectProtocol = http.HTTP2.AllowConnect
 	var conn *h2.Conn
 	conn = h2.NewServer(c.Conn, o, func(s *h2.Stream) {
-		chain := c.ChainResolver.ForNewRequest()
+		chain := c.ChainResolver.ChainForNewRequest()
 		if env.isDraining(c) {
 			// The client sends its next request in a new tunnel, to another
 			// replica if it knows one.

@@ -40,7 +40,7 @@ func TestReleaseClearsRequestData(t *testing.T) {
 
 // TestLateTimerSparesNextRequest verifies that a timer that fires after its
 // request has ended does not abort the next request.
-func TestLateTimerSparesNextRequest(t *testing.T) {
+func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 	for name, begin := range map[string]func(d *deadlines){
 		"a timer": func(d *deadlines) { d.startTimer(time.Hour, endReasonMaxStreamDuration).Stop() },
 		"the route's": func(d *deadlines) {

@@ -12,12 +12,12 @@ import (
 // although no reset has been reported yet.
 type failingStream struct {
 	*h2.Stream
-	scriptRunner *stepScriptRunner
+	scriptRunner *testScriptRunner
 }
 
-func (s failingStream) failOrRunWrite(operation string, do func() error) error {
+func (s failingStream) writeUnlessScriptedToFail(operation string, do func() error) error {
 	s.scriptRunner.mu.Lock()
-	fails := s.scriptRunner.failingWriteKind == operation
+	fails := s.scriptRunner.writeOperationToFail == operation
 	s.scriptRunner.mu.Unlock()
 	if fails {
 		return io.ErrClosedPipe
@@ -26,11 +26,11 @@ func (s failingStream) failOrRunWrite(operation string, do func() error) error {
 }
 
 func (s failingStream) WriteHead(h *message.Head, end bool) error {
-	return s.failOrRunWrite("heads", func() error { return s.Stream.WriteHead(h, end) })
+	return s.writeUnlessScriptedToFail("heads", func() error { return s.Stream.WriteHead(h, end) })
 }
 
 func (s failingStream) Write(p []byte) (n int, err error) {
-	err = s.failOrRunWrite("bodies", func() error { n, err = s.Stream.Write(p); return err })
+	err = s.writeUnlessScriptedToFail("bodies", func() error { n, err = s.Stream.Write(p); return err })
 	return n, err
 }
 
@@ -40,8 +40,8 @@ func (s failingStream) WriteBlock(b message.Block) error {
 	return err
 }
 
-func (s failingStream) Flush() error { return s.failOrRunWrite("flushes", s.Stream.Flush) }
+func (s failingStream) Flush() error { return s.writeUnlessScriptedToFail("flushes", s.Stream.Flush) }
 
 func (s failingStream) CloseWrite(trailer *header.Fields) error {
-	return s.failOrRunWrite("ends", func() error { return s.Stream.CloseWrite(trailer) })
+	return s.writeUnlessScriptedToFail("ends", func() error { return s.Stream.CloseWrite(trailer) })
 }

@@ -121,7 +121,7 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTP{
 			return filter.Continue
 		})
 	},
-	"reports": func(string) filter.HTTP { return finishMarkingFilter{} },
+	"reports": func(string) filter.HTTP { return finishCallRecordingFilter{} },
 	"looks": func(string) filter.HTTP { // replies with the route and trailers
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
@@ -384,7 +384,9 @@ func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 
 // finishMarkingFilter is a [filter.Finisher] that appends a marker to the
 // response code details.
-type finishMarkingFilter struct{ testFilterBase }
+type finishCallRecordingFilter struct{ testFilterBase }
 
-func (finishMarkingFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (finishMarkingFilter) Finish(x *filter.Exchange)              { x.Record.ResponseCodeDetails += ",reported" }
+func (finishCallRecordingFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (finishCallRecordingFilter) Finish(x *filter.Exchange) {
+	x.Record.ResponseCodeDetails += ",reported"
+}

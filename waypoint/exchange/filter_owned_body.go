@@ -41,7 +41,7 @@ type filterOwnedBodySource struct {
 
 // errMessageEnded is returned when a filter reads a body after its message has
 // ended.
-var errMessageEnded = errors.New("message has already ended")
+var errBodyReadAfterEnd = errors.New("message has already ended")
 
 // takeBody moves the buffered part of the body and its body filters from p to a
 // new filterOwnedBodySource. The first argument is the client's or upstream's
@@ -80,7 +80,7 @@ func (t *filterOwnedBodySource) Read(p []byte) (_ int, readErr error) {
 	for {
 		switch {
 		case t.closed.Load():
-			return 0, errMessageEnded
+			return 0, errBodyReadAfterEnd
 		case t.readErr != nil:
 			return 0, t.readErr
 		case len(t.buffered) > 0:

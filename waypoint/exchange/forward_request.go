@@ -49,7 +49,7 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 		e.sendRedirectOrDirectResponse(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
 			r.Direct.Location(&e.req))
 	case e.routeForbidsUpgrade(r.Forward):
-		e.sendLocalReply(endReasonUpgradeRejected.replyWithReason(e.req.Upgrade))
+		e.sendLocalReply(endReasonUpgradeRejected.localReplyWithExplanation(e.req.Upgrade))
 	default:
 		return false
 	}
@@ -312,7 +312,7 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
 		// retries.
-		e.retry.retryOn, e.retry.maxRetries, e.retry.resentOutsidePolicy = 0, 0, true
+		e.retry.retryOn, e.retry.maxRetries, e.retry.automaticResendUsed = 0, 0, true
 	}
 	if f != nil {
 		return f
@@ -320,7 +320,7 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 	e.recordResponse()
 	e.hasLoadReport = e.lease.Host.RecordLoadReport(&e.resp.Fields)
 	if e.shouldRetryResponse(&e.resp) {
-		e.retry.requestedDelay = e.retry.policy.ResetDelay(&e.resp, time.Now())
+		e.retry.retryAfterDelay = e.retry.policy.ResetDelay(&e.resp, time.Now())
 		if !end {
 			up.Reset(message.Cancel)
 		}
@@ -335,7 +335,7 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext {
 	p := cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}
 	if f.Retry != nil {
-		p.SkipAttempts = f.Retry.MaxHostPicks
+		p.MaxHostSelectionRetries = f.Retry.MaxHostPicks
 	}
 	if len(f.HashPolicies) > 0 {
 		p.Hash, p.HasHash = f.Hash(&e.req, e.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
@@ -357,7 +357,7 @@ func (e *exchange) rejectInvalidEnvoyHeader() bool {
 		if !ok || isValidEnvoyHeader(name, v) {
 			continue
 		}
-		r := endReasonStrictHeaderCheck.replyWithReason("a filter set header " + name + " to an invalid value")
+		r := endReasonStrictHeaderCheck.localReplyWithExplanation("a filter set header " + name + " to an invalid value")
 		r.Body, r.ResponseCodeDetails = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
 			r.ResponseCodeDetails+"{"+name+"}"
 		e.sendLocalReply(r)

@@ -295,7 +295,7 @@ func (e *exchange) switchProtocols(up message.Stream) {
 		// short.
 		if up.Version() != message.HTTP2 {
 			e.recordFlagAndDetails(endReasonConnTerminated.responseFlag,
-				endReasonConnTerminated.detailsForResetAfterResponse())
+				endReasonConnTerminated.midResponseResetDetails())
 		}
 		// The endpoint may still be reading, because a WebSocket server closes
 		// its side first (RFC 6455, 7.1.1).

@@ -15,7 +15,7 @@ import (
 // TestDisconnectAfterLastByteIsComplete verifies that a response counts as
 // complete, without the DC flag, if the client resets its tunnel after the last
 // byte. Clients without keep-alive do that.
-func TestDisconnectAfterLastByteIsComplete(t *testing.T) {
+func TestDisconnectAfterFullResponseIsNotFailure(t *testing.T) {
 	for _, c := range []struct {
 		name, length string
 		sent         uint64

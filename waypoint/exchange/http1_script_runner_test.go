@@ -67,7 +67,7 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 //
 // The -update flag rewrites the lines that start with "<", "=" and "~". Time is
 // simulated.
-func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runHTTP1Script) }
+func TestScriptedHTTP1Connections(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runHTTP1Script) }
 
 // runScriptFiles calls the function play for each section of the script files
 // that match pattern, and verifies that its output equals the section.
@@ -237,7 +237,7 @@ func (w *testEnv) compileRoute(action, host string) {
 	}
 }
 
-func (w *testEnv) ForNewRequest() *compiled.Chain { return &w.chain }
+func (w *testEnv) ChainForNewRequest() *compiled.Chain { return &w.chain }
 
 func (w *testEnv) Current() (*compiled.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
 

@@ -172,9 +172,9 @@ type TunnelRecheckState struct {
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
 	// NetworkFilterPlan describes the network filters that Conn has passed.
-	NetworkFilterPlan *recheck.FilterPlan
+	NetworkFilterPlan *recheck.AccessFilters
 
-	httpFilterPlan   *recheck.FilterPlan
+	httpFilterPlan   *recheck.AccessFilters
 	requestSnapshots *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
 }
 
@@ -185,7 +185,7 @@ func (e *exchange) newTunnelRecheckState() *TunnelRecheckState {
 	a := &TunnelRecheckState{
 		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkFilterPlan: e.chain.NetworkPlan,
 		httpFilterPlan:   e.http.RecheckPlan,
-		requestSnapshots: e.env.connectRequestSnapshotCache.Clone(e.x.Conn.ID, &e.requestSnapshots),
+		requestSnapshots: e.env.connectSnapshotCache.Clone(e.x.Conn.ID, &e.requestSnapshots),
 	}
 	if a.Conn == &e.connCopy {
 		a.Conn = e.sharedConn

@@ -21,7 +21,7 @@ import (
 // as passive, and all others as access control filters.
 func addFilter(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
-		h.RecheckPlan = new(recheck.FilterPlan)
+		h.RecheckPlan = new(recheck.AccessFilters)
 	}
 	sum := sha256.Sum256([]byte(spec))
 	key := recheck.FilterConfigKey(sum[:])
@@ -87,7 +87,7 @@ func (s stubStream) Reset(code message.ResetCode) {
 // requests after a configuration change does not reset the wrong request.
 // Request structs are pooled, so by the time the check reaches one it may hold
 // another request.
-func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
+func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		generation  uint64
@@ -112,7 +112,7 @@ func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 	}
 }
 
-func TestPinRequestNeedsUpstream(t *testing.T) {
+func TestPolicyRecheckRequiresUpstreamStream(t *testing.T) {
 	e := newExchange()
 	e.chainResolver, e.generation = newTestEnv(t), 5
 	if _, chains := e.generationAndChainResolver(); chains != nil || e.hasTimers {

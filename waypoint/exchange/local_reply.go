@@ -202,5 +202,5 @@ type http1Stream interface {
 // unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
 	e.env.Stats.Refused.Add(1)
-	e.sendLocalReply(endReasonUnsupportedConfig.replyWithReason(err.Error()))
+	e.sendLocalReply(endReasonUnsupportedConfig.localReplyWithExplanation(err.Error()))
 }

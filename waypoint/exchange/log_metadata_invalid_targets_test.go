@@ -38,7 +38,7 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 // TestRecordExposesMetadataAndHeaders verifies that an access log can read the
 // metadata of the request, route, virtual host, cluster and endpoint, and can
 // list all headers with the pseudo-headers first.
-func TestRecordExposesMetadataAndHeaders(t *testing.T) {
+func TestAccessLogCanReadMetadataAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
 		w.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`,

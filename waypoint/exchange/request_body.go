@@ -351,7 +351,7 @@ func (b *requestBody) detachUpstream(upstream message.Stream) {
 // nil. It must be called before the upstream stream is reset, because the
 // goroutine that sees the reset looks up its cause.
 func (b *requestBody) recordReadError(err error) {
-	if err == nil || errors.Is(err, errMessageEnded) || b.errorReply.Load() != nil {
+	if err == nil || errors.Is(err, errBodyReadAfterEnd) || b.errorReply.Load() != nil {
 		return
 	}
 	if m := message.AsMalformed(err); m != nil {
@@ -359,7 +359,7 @@ func (b *requestBody) recordReadError(err error) {
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
 	} else if b.filterFailed {
-		b.errorReply.Store(new(endReasonFilterError.replyWithReason(err.Error())))
+		b.errorReply.Store(new(endReasonFilterError.localReplyWithExplanation(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
 		// A timeout also interrupts the read, but is not a client reset.
 		b.e.expiredTimeoutReason() == nil {

@@ -70,7 +70,7 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 // within alwaysBufferedBodyBytes is sent together with the headers and can be
 // resent for a retry. A larger body is sent once by a separate goroutine (the
 // pump), and its memory is then released.
-func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
+func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
 			0: "(end)", 1: "x(end)", alwaysBufferedBodyBytes: "x*65536(end)",
@@ -110,7 +110,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 
 // TestBodyWriteErrorOmitsEnd verifies that the end of the body is not sent
 // after a failed write.
-func TestBodyWriteErrorOmitsEnd(t *testing.T) {
+func TestNoEndOfStreamAfterBodyWriteError(t *testing.T) {
 	up := &recordingStream{writeErr: io.ErrClosedPipe}
 	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
 		t.Errorf("error %v after %q", err, up.String())

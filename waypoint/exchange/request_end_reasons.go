@@ -41,10 +41,10 @@ type endReason struct {
 type endReasonProperties uint8
 
 const (
-	reasonIsTimeout       endReasonProperties = 1 << iota // a timer ended the request or attempt
-	reasonIsPerTryTimeout                                 // a per-try timeout; a retry may follow
-	reasonIsStreamLevel                                   // a timeout of the whole stream
-	classEndpoint                                         // attributable to the attempt's endpoint
+	reasonIsTimeout          endReasonProperties = 1 << iota // a timer ended the request or attempt
+	reasonIsPerTryTimeout                                    // a per-try timeout; a retry may follow
+	reasonIsStreamTimeout                                    // a timeout of the whole stream
+	reasonIsCausedByEndpoint                                 // attributable to the attempt's endpoint
 )
 
 // retryOnAnyReset holds the retry conditions that match every attempt that ends
@@ -68,18 +68,18 @@ var (
 	endReasonRouteTimeout = newEndReason(504, "UT", "response_timeout", "upstream request timeout",
 		failures.RouteTimeout, "timeout", reasonIsTimeout, 0)
 	endReasonStreamIdleTimeout = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout,
-		"stream_idle_timeout", reasonIsTimeout|reasonIsStreamLevel, 0)
+		"stream_idle_timeout", reasonIsTimeout|reasonIsStreamTimeout, 0)
 	endReasonMaxStreamDuration = newEndReason(408, "", "max_duration_timeout", "downstream duration timeout",
-		failures.DurationLimit, "max_stream_duration", reasonIsTimeout|reasonIsStreamLevel, 0)
+		failures.DurationLimit, "max_stream_duration", reasonIsTimeout|reasonIsStreamTimeout, 0)
 	endReasonUpstreamMaxDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached",
 		"upstream max stream duration reached", failures.DurationLimit, "max_stream_duration",
-		reasonIsTimeout|reasonIsStreamLevel, 0)
+		reasonIsTimeout|reasonIsStreamTimeout, 0)
 	endReasonRequestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
-		"request_timeout", reasonIsTimeout|reasonIsStreamLevel, 0)
+		"request_timeout", reasonIsTimeout|reasonIsStreamTimeout, 0)
 	// endReasonFilterTimeout means that a filter called Interrupt.
 	endReasonFilterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout",
 		failures.RouteTimeout,
-		"a timeout set by an extension", reasonIsTimeout|reasonIsStreamLevel, 0)
+		"a timeout set by an extension", reasonIsTimeout|reasonIsStreamTimeout, 0)
 
 	// endReasonConfigChanged means that a push ended the request. See
 	// inflight_recheck.go.
@@ -90,18 +90,18 @@ var (
 	// receives the reply only if there is no retry.
 	endReasonConnectFailure = newEndReason(503, "UF", "{}", "remote connection failure",
 		failures.EndpointUnreachable, "",
-		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+		reasonIsCausedByEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
 	endReasonConnectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
-		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+		reasonIsCausedByEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
 	endReasonRefusedStream = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "",
-		classEndpoint, retryOnAnyReset|route.RetryRefusedStream)
-	endReasonRemoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", classEndpoint,
+		reasonIsCausedByEndpoint, retryOnAnyReset|route.RetryRefusedStream)
+	endReasonRemoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", reasonIsCausedByEndpoint,
 		retryOnAnyReset)
-	endReasonLocalReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", classEndpoint,
+	endReasonLocalReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", reasonIsCausedByEndpoint,
 		retryOnAnyReset)
 	endReasonConnTerminated = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "",
-		classEndpoint, retryOnAnyReset)
-	endReasonProtocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
+		reasonIsCausedByEndpoint, retryOnAnyReset)
+	endReasonProtocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", reasonIsCausedByEndpoint,
 		retryOnAnyReset)
 	endReasonUnsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
 	// endReasonRetriableResponse means that the retry policy matches the
@@ -204,7 +204,7 @@ func (k *endReason) localReply() filter.Reply {
 // replyWithReason returns the local reply for a request that ends for the
 // reason k. The argument reason replaces the default explanation in the failure
 // log.
-func (k *endReason) replyWithReason(reason string) filter.Reply {
+func (k *endReason) localReplyWithExplanation(reason string) filter.Reply {
 	r := k.localReply()
 	r.Reason = reason
 	return r
@@ -230,7 +230,7 @@ func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) f
 
 // detailsForResetAfterResponse returns the response code details for an attempt
 // that was reset after its response had started.
-func (k *endReason) detailsForResetAfterResponse() string {
+func (k *endReason) midResponseResetDetails() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
 	}
@@ -266,7 +266,7 @@ func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply
 func (e *exchange) timeoutReply(k *endReason) filter.Reply {
 	e.ensureRarelyUsedState().expiredTimeout = k
 	r := k.localReply()
-	if k.hasProperty(reasonIsStreamLevel) && k != endReasonRequestTimeout && e.requestDuration() > 0 {
+	if k.hasProperty(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
 	return r
@@ -310,8 +310,8 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
 	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
-		!s.resentOutsidePolicy:
-		s.resentOutsidePolicy = true
+		!s.automaticResendUsed:
+		s.automaticResendUsed = true
 		e.env.Stats.Retries.Add(1)
 		return true
 	case s.retryOn&f.retryOn == 0 || !e.acquireRetrySlot():
@@ -411,7 +411,7 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 	t := e.ensureRarelyUsedState()
 	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.exceededPoolLimitName
 	// Two in a row are not a race.
-	t.reusedConnection = f.reusedConnWasClosed && !e.retry.resentOutsidePolicy
+	t.reusedConnection = f.reusedConnWasClosed && !e.retry.automaticResendUsed
 	var r filter.Reply
 	switch {
 	case f.endReason == endReasonConfigChanged:
@@ -459,7 +459,7 @@ func (e *exchange) abortResponse(err error) {
 		if reason == endReasonConnTerminated && e.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}
-		e.recordFlagAndDetails(reason.responseFlag, reason.detailsForResetAfterResponse())
+		e.recordFlagAndDetails(reason.responseFlag, reason.midResponseResetDetails())
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
@@ -468,7 +468,7 @@ func (e *exchange) abortResponse(err error) {
 // recordBodyFilterError records why the response body could not be passed
 // through the filters.
 func (e *exchange) recordBodyFilterError(err error) {
-	r := endReasonFilterError.replyWithReason("a filter failed to process the response body: " + err.Error())
+	r := endReasonFilterError.localReplyWithExplanation("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoMemory) {
 		r = endReasonOverloaded.localReply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {

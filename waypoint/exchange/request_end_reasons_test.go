@@ -35,11 +35,11 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 			"remote connection failure" {
 		t.Errorf("%+v", r)
 	}
-	if got := endReasonConnTerminated.detailsForResetAfterResponse(); got !=
+	if got := endReasonConnTerminated.midResponseResetDetails(); got !=
 		"upstream_reset_after_response_started{connection_termination}" {
 		t.Error(got)
 	}
-	if got := endReasonStreamIdleTimeout.detailsForResetAfterResponse(); got != "stream_idle_timeout" {
+	if got := endReasonStreamIdleTimeout.midResponseResetDetails(); got != "stream_idle_timeout" {
 		t.Error(got)
 	}
 	if got := endReasonConnPoolOverflow.localReply().Body; got !=

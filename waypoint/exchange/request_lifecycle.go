@@ -235,7 +235,7 @@ func (e *exchange) abandonRequest() {
 		return
 	}
 	switch expired := e.expiredTimeoutReason(); {
-	case expired.hasProperty(reasonIsStreamLevel):
+	case expired.hasProperty(reasonIsStreamTimeout):
 		e.sendLocalReply(e.timeoutReply(expired))
 	case e.body.outOfMemory:
 		e.sendLocalReply(endReasonOverloaded.localReply())

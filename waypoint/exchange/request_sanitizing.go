@@ -117,7 +117,7 @@ func (e *exchange) checkUpgrade() bool {
 	if r := e.matchRoute(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
 		return true // the route allows it
 	}
-	e.sendLocalReply(endReasonUpgradeRejected.replyWithReason(token))
+	e.sendLocalReply(endReasonUpgradeRejected.localReplyWithExplanation(token))
 	return false
 }
 
@@ -191,7 +191,7 @@ var internalHeaderNames = [...]string{
 // meshOnlyHeaderNames are headers that identify the calling service. They are
 // removed if use_remote_address is set, because the client is then outside the
 // mesh.
-var meshOnlyHeaderNames = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
+var downstreamServiceHeaderNames = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
 // sanitizeHeaders removes the headers that a client must not set, and sets
 // x-forwarded-proto, x-forwarded-port and the scheme.
@@ -203,7 +203,7 @@ func (e *exchange) sanitizeHeaders() {
 	h.Fields.DelFunc(func(f *header.Field) bool {
 		if f.ID == header.Other {
 			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
-				e.http.UseRemoteAddress && slices.Contains(meshOnlyHeaderNames[:], f.Name)
+				e.http.UseRemoteAddress && slices.Contains(downstreamServiceHeaderNames[:], f.Name)
 		}
 		return internalHeaders.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
 	})

@@ -62,9 +62,9 @@ type Env struct {
 	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
-	dateHeaderCache             dateHeaderCache
-	exchangePool                exchangePool
-	connectRequestSnapshotCache recheck.SnapshotCache
+	dateHeaderCache      dateHeaderCache
+	exchangePool         exchangePool
+	connectSnapshotCache recheck.SnapshotCache
 }
 
 // A TunnelHandler serves the traffic inside a CONNECT tunnel.

@@ -127,7 +127,7 @@ func (e *exchange) emitTelemetry() {
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
 		e.diagnoseFailure()
-	} else if diagnosis.IsStatusOriginAmbiguous(r.ResponseCode) && r.FromApplication() {
+	} else if diagnosis.IsCommonToProxyAndApps(r.ResponseCode) && r.FromApplication() {
 		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailureContext{
 			TelemetryRecord: r, Route: e.route, Cluster: e.cluster,
 		})

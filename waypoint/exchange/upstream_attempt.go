@@ -242,7 +242,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 	}
 	f.host = h
 	switch {
-	case f.hasProperty(reasonIsStreamLevel) && a.requestDuration() == 0:
+	case f.hasProperty(reasonIsStreamTimeout) && a.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
 	case f.hasProperty(reasonIsTimeout):
@@ -251,7 +251,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 		if f.endReason == endReasonRouteTimeout {
 			h.Cluster().Stats.Timeouts.Add(1)
 		}
-	case f.hasProperty(classEndpoint):
+	case f.hasProperty(reasonIsCausedByEndpoint):
 		// This excludes client disconnects, which are not the endpoint's fault.
 		h.MarkAlive()
 		h.ReportOutcome(cluster.OutcomeConnectFailed)

@@ -17,7 +17,7 @@ import (
 // TestRecordListsEarlierConnections verifies that the telemetry record of a
 // retried request lists each earlier attempt that had an upstream connection
 // exactly once.
-func TestRecordListsEarlierConnections(t *testing.T) {
+func TestTelemetryListsEarlierAttempts(t *testing.T) {
 	a := &attempt{
 		attemptState: attemptState{
 			env: &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
@@ -73,7 +73,7 @@ func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, i
 
 // TestMissingResponseNamesEndpoint verifies that a stream without a response is
 // reset, and that the failure identifies the endpoint.
-func TestMissingResponseNamesEndpoint(t *testing.T) {
+func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
 	a, up, host := &attempt{}, &noResponseStream{}, &cluster.Host{}
 	a.lease.Stream, a.lease.Host = up, host
 	a.onDownstreamReset(&message.ResetError{})

@@ -91,7 +91,7 @@ type Conn struct {
 	PassedNetworkFilters bool
 	// filtersThatCountedConn lists the filters that have called
 	// MarkCountedByFilter.
-	filtersThatCountedConn []Network
+	countedByFilters []Network
 }
 
 // Clone returns a copy that network filters can modify without affecting c. The
@@ -99,8 +99,8 @@ type Conn struct {
 func (c *Conn) Clone() *Conn {
 	clone := *c
 	clone.State, clone.Metadata = c.State.Clone(), Metadata{}
-	clone.PassedExternalCheckKeys, clone.filtersThatCountedConn = slices.Clip(c.PassedExternalCheckKeys),
-		slices.Clip(c.filtersThatCountedConn)
+	clone.PassedExternalCheckKeys, clone.countedByFilters = slices.Clip(c.PassedExternalCheckKeys),
+		slices.Clip(c.countedByFilters)
 	return &clone
 }
 
@@ -110,10 +110,10 @@ func (c *Conn) Clone() *Conn {
 // each filter. It never returns true after the connection has passed all
 // network filters.
 func (c *Conn) MarkCountedByFilter(f Network) bool {
-	if c.PassedNetworkFilters || slices.Contains(c.filtersThatCountedConn, f) {
+	if c.PassedNetworkFilters || slices.Contains(c.countedByFilters, f) {
 		return false
 	}
-	c.filtersThatCountedConn = append(c.filtersThatCountedConn, f)
+	c.countedByFilters = append(c.countedByFilters, f)
 	return true
 }
 
@@ -255,11 +255,11 @@ func (s *State) CopySharedWithUpstream(overlay, dst *State) {
 	}
 	for i := range s.entries {
 		if e := &s.entries[i]; !overlay.has(e.key) {
-			dst.inheritEntry(e)
+			dst.copyEntryIfShared(e)
 		}
 	}
 	for i := range overlay.entries {
-		dst.inheritEntry(&overlay.entries[i])
+		dst.copyEntryIfShared(&overlay.entries[i])
 	}
 }
 
@@ -268,7 +268,7 @@ func (s *State) has(key string) bool {
 	return ok
 }
 
-func (s *State) inheritEntry(e *filterStateEntry) {
+func (s *State) copyEntryIfShared(e *filterStateEntry) {
 	switch e.upstreamSharingMode {
 	case SharedWithUpstreamOnce:
 		s.entries = append(s.entries, filterStateEntry{e.key, e.value, NotSharedWithUpstream})

@@ -16,7 +16,7 @@ import (
 // are therefore stored in a flat list, and structs are built on demand.
 type Metadata struct {
 	values      []metadataEntry
-	structCache []namespaceStruct // built from values on demand
+	structCache []cachedNamespaceStruct // built from values on demand
 }
 
 type metadataEntry struct {
@@ -24,7 +24,7 @@ type metadataEntry struct {
 	value          *structpb.Value
 }
 
-type namespaceStruct struct {
+type cachedNamespaceStruct struct {
 	namespace string
 	contents  *structpb.Struct
 }
@@ -98,7 +98,7 @@ func (m *Metadata) Struct(namespace string) *structpb.Struct {
 		s.Fields[e.key] = e.value
 	}
 	if s != nil {
-		m.structCache = append(m.structCache, namespaceStruct{namespace, s})
+		m.structCache = append(m.structCache, cachedNamespaceStruct{namespace, s})
 	}
 	return s
 }

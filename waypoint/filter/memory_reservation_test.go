@@ -7,7 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-func TestReservation(t *testing.T) {
+func TestMemoryReservationStaysWithinBudget(t *testing.T) {
 	const kib = 1 << 10
 	budget := h2.NewBudget(200 * kib) // Half of it can be held.
 	r := filter.NewReservation(budget)

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func TestCopySharedFollowsSharingMode(t *testing.T) {
+func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 	var outer, inner, next State
 	outer.Set("none", "1", NotSharedWithUpstream)
 	outer.Set("once", "2", NotSharedWithUpstream)
@@ -127,7 +127,7 @@ func TestMetadataStructReflectsUpdates(t *testing.T) {
 	}
 }
 
-func TestSetLocalKeepsValuePerFilter(t *testing.T) {
+func TestPerFilterValuesAreIndependent(t *testing.T) {
 	type owner struct{ name string }
 	a, b := &owner{"a"}, &owner{"b"}
 	var x Exchange
@@ -156,7 +156,7 @@ func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
 // TestDenialWaitDelay verifies that Denial.WaitCloseDelay blocks for the whole
 // delay before a denied connection is closed, but returns early if the peer
 // resets the connection.
-func TestDenialWaitDelay(t *testing.T) {
+func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 	p := &fakeConn{}
 	start := time.Now()
 	(&Denial{CloseDelay: 30 * time.Millisecond}).WaitCloseDelay(p)
@@ -182,7 +182,7 @@ type resetCallbackChan chan func(*message.ResetError)
 
 func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }
 
-func TestReplyIsTakenOnce(t *testing.T) {
+func TestTakeReplyClearsLocalReply(t *testing.T) {
 	var x Exchange
 	if x.Reply(Reply{Status: 403}) != Stop || x.TakeReply().Status != 403 || x.TakeReply().Status != 0 {
 		t.Error("a reply must end the request, once")

@@ -24,7 +24,7 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 
 // A repeatedExchange proxies the same request and response over and over
 // between a downstream and an upstream connection.
-type repeatedExchange struct {
+type proxyBenchmark struct {
 	server         *ServerConn
 	client         *ClientConn
 	downstreamConn *pollableConn
@@ -43,15 +43,15 @@ func (p *pollableConn) Readable() bool { return len(p.unreadInput) > 0 }
 // Write discards b, because the recorded output would grow without limit.
 func (p *pollableConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
 
-func newExchangeLoop() *repeatedExchange {
-	l := &repeatedExchange{downstreamConn: &pollableConn{}, upstreamConn: &pollableConn{}}
+func newProxyBenchmark() *proxyBenchmark {
+	l := &proxyBenchmark{downstreamConn: &pollableConn{}, upstreamConn: &pollableConn{}}
 	l.server, l.client = newServerConn(l.downstreamConn, Options{}), NewClientConn(l.upstreamConn, Options{})
 	l.requestBytes = []byte(sampleRequest)
 	l.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
 	return l
 }
 
-func (l *repeatedExchange) runExchange(t testing.TB) {
+func (l *proxyBenchmark) runExchange(t testing.TB) {
 	fail := func(err error) {
 		if err != nil {
 			t.Fatal(err)
@@ -87,8 +87,8 @@ func (l *repeatedExchange) runExchange(t testing.TB) {
 // TestExchangeAllocatesLessThanOnce verifies that proxying a request and its
 // response averages less than one allocation. Only the header strings are
 // allocated, and several messages share one buffer for them.
-func TestExchangeAllocatesLessThanOnce(t *testing.T) {
-	l := newExchangeLoop()
+func TestRequestAveragesUnderOneAllocation(t *testing.T) {
+	l := newProxyBenchmark()
 	// AllocsPerRun rounds down.
 	if n := testing.AllocsPerRun(1000, func() { l.runExchange(t) }); n > 0 {
 		t.Errorf("%v allocations for an exchange, want less than one", n)
@@ -101,7 +101,7 @@ func TestExchangeAllocatesLessThanOnce(t *testing.T) {
 // BenchmarkExchange measures a GET through both codecs: two header blocks are
 // parsed, two are written, and a 100-byte body is copied.
 func BenchmarkExchange(b *testing.B) {
-	l := newExchangeLoop()
+	l := newProxyBenchmark()
 	b.ReportAllocs()
 	for b.Loop() {
 		l.runExchange(b)

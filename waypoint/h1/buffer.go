@@ -45,7 +45,7 @@ func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 // nextFillAllocationBytes returns the number of additional bytes that the next
 // call of [buffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
-func (b *buffer) nextFillAllocationBytes() int64 {
+func (b *buffer) growthBytesForNextRead() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
 	}

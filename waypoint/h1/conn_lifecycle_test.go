@@ -112,7 +112,7 @@ func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 	}
 }
 
-func TestPrefixIsReadFirst(t *testing.T) {
+func TestAlreadyReadBytesAreParsedFirst(t *testing.T) {
 	local, peer := newTCPPair(t)
 	ended := startServer(local, Options{AlreadyReadBytes: []byte("GET /sniffed HT")},
 		func(s message.Stream, h *message.Head, _ bool) {
@@ -216,7 +216,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(newBufferedCountVerifier(s), make([]byte, c.read)); err != nil {
+		if _, err := io.ReadFull(newBufferedCheckingStream(s), make([]byte, c.read)); err != nil {
 			t.Fatal(err)
 		}
 		respondOK(s, h, true)
@@ -231,7 +231,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 	wire := &memConn{unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
 	sc, s, h := startExchange(t, wire, Options{})
-	if _, err := io.Copy(io.Discard, newBufferedCountVerifier(s)); err != nil {
+	if _, err := io.Copy(io.Discard, newBufferedCheckingStream(s)); err != nil {
 		t.Fatal(err)
 	}
 	if sc.currentStream.reader.buf != nil {
@@ -313,7 +313,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	}
 }
 
-func TestOnReset(t *testing.T) {
+func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	resetErr := &message.ResetError{Code: message.Cancel, ResetByPeer: true}
 	local, peer := newTCPPair(t)
 	sc := newServerConn(local, Options{})
@@ -364,7 +364,7 @@ func TestOnReset(t *testing.T) {
 	}
 }
 
-func TestIdleConnectionReusable(t *testing.T) {
+func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 	exchange := func(c *ClientConn, peer net.Conn) {
 		s := c.NewStream()
 		if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
@@ -379,7 +379,7 @@ func TestIdleConnectionReusable(t *testing.T) {
 		if c.Reusable() {
 			t.Error("usable before the body was read")
 		}
-		if b, err := io.ReadAll(newBufferedCountVerifier(s)); string(b) != "ok" || err != nil {
+		if b, err := io.ReadAll(newBufferedCheckingStream(s)); string(b) != "ok" || err != nil {
 			t.Fatal(b, err)
 		}
 	}

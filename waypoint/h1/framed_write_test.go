@@ -50,9 +50,9 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 	if _, err := s.Write([]byte(long)); err != nil {
 		t.Fatal(err)
 	}
-	f.unfreedBlocks = 1
-	if err := message.WriteBlock(s, &testBlock{[]byte(long), &f.zeroCopyMemConn}); err != nil || f.unfreedBlocks != 0 {
-		t.Fatal(err, f.unfreedBlocks)
+	f.unfreedBufferCount = 1
+	if err := message.WriteBlock(s, &testZeroCopyBuffer{[]byte(long), &f.zeroCopyMemConn}); err != nil || f.unfreedBufferCount != 0 {
+		t.Fatal(err, f.unfreedBufferCount)
 	}
 	if _, err := s.Write([]byte("short")); err != nil {
 		t.Fatal(err)

@@ -57,7 +57,7 @@ func describeRequests(in []byte, step int, o Options) string {
 		}
 		fmt.Fprintf(&out, "%s %q %q %q %q %v", h.Method, h.Scheme, h.Authority, h.Path, h.Upgrade, end)
 		describeFields(&out, &h)
-		body, err := io.ReadAll(newBufferedCountVerifier(s))
+		body, err := io.ReadAll(newBufferedCheckingStream(s))
 		fmt.Fprintf(&out, "%q", body)
 		if err != nil {
 			out.WriteString("broken\n")
@@ -110,8 +110,8 @@ func FuzzRequests(f *testing.F) {
 		} else if end && !isBodilessMethod(h.Method) {
 			h.Fields.Set(header.ContentLength, "0") // added by the writer
 		}
-		slices.SortStableFunc(h.Fields.All(), compareByName)
-		slices.SortStableFunc(again.Fields.All(), compareByName)
+		slices.SortStableFunc(h.Fields.All(), compareHeaderNames)
+		slices.SortStableFunc(again.Fields.All(), compareHeaderNames)
 		var a, b strings.Builder
 		describeFields(&a, &h)
 		describeFields(&b, &again)
@@ -122,7 +122,7 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-func compareByName(a, b header.Field) int { return strings.Compare(a.Name, b.Name) }
+func compareHeaderNames(a, b header.Field) int { return strings.Compare(a.Name, b.Name) }
 
 // FuzzAgainstNetHTTP verifies that net/http accepts every request that this
 // package accepts, with the same meaning. The reverse is not true, because
@@ -145,7 +145,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			if err != nil || h.Method == "CONNECT" {
 				return
 			}
-			if mayBeInvalidURL(h.Path) {
+			if goURLParserMayReject(h.Path) {
 				// net/http requires a valid URL, while this package, like
 				// Envoy, requires only visible ASCII.
 				return
@@ -165,7 +165,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
-			body, err := io.ReadAll(newBufferedCountVerifier(s))
+			body, err := io.ReadAll(newBufferedCheckingStream(s))
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
@@ -191,7 +191,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 
 // mayBeInvalidURL reports whether Go's URL parser may reject the path p, which
 // this package accepts.
-func mayBeInvalidURL(p string) bool {
+func goURLParserMayReject(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }
 
@@ -218,7 +218,7 @@ func FuzzResponses(f *testing.F) {
 				if end {
 					return h, "", nil
 				}
-				body, err := io.ReadAll(newBufferedCountVerifier(s))
+				body, err := io.ReadAll(newBufferedCheckingStream(s))
 				return h, string(body), err
 			}
 		}

@@ -11,7 +11,7 @@ import (
 
 // TestHeaderNameCase verifies that a proxied request and response use the
 // header name case that each connection is configured with.
-func TestHeaderNameCase(t *testing.T) {
+func TestHeaderNamesUseConfiguredCase(t *testing.T) {
 	const (
 		request  = "GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nx-foo: 2\r\nAccept: b\r\n\r\n"
 		response = "HTTP/1.1 200 OK\r\nX-Bar: 1\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"

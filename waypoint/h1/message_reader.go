@@ -26,12 +26,12 @@ type messageReader struct {
 	headerScanPos      int   // scan position in the next header block
 	err                error // sticky error for Read, including io.EOF
 
-	bodyStarted     lazyAtomicBool // a body byte has been returned
-	messageComplete lazyAtomicBool // the message is complete
+	bodyStarted     storeOnChangeBool // a body byte has been returned
+	messageComplete storeOnChangeBool // the message is complete
 	// bodyFailed is true if the body was malformed or truncated, so that later
 	// bytes on the connection are meaningless.
-	bodyFailed lazyAtomicBool
-	upgraded   lazyAtomicBool // read returns raw bytes
+	bodyFailed storeOnChangeBool
+	upgraded   storeOnChangeBool // read returns raw bytes
 }
 
 // buffer returns the read buffer, and takes one from the pool if r has none.
@@ -68,7 +68,7 @@ func (r *messageReader) awaitAndFillBuffer() error {
 // [Options.Budget].
 func (r *messageReader) fillBuffer() error {
 	b := r.buffer()
-	if more := b.nextFillAllocationBytes(); more > 0 && r.opts.Budget != nil {
+	if more := b.growthBytesForNextRead(); more > 0 && r.opts.Budget != nil {
 		if !r.opts.Budget.Hold(more) {
 			return newMalformedError(http.StatusServiceUnavailable, detailOverload,
 				"not enough memory for large headers")

@@ -26,7 +26,7 @@ type messageWriter struct {
 	headersWritten     bool  // the final headers have been written
 	err                error
 
-	messageComplete lazyAtomicBool // the message is complete
+	messageComplete storeOnChangeBool // the message is complete
 }
 
 // beginMessage prepares w for the next message.

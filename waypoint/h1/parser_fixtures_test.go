@@ -237,7 +237,7 @@ func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, en
 	if end {
 		return
 	}
-	body, err := io.ReadAll(newBufferedCountVerifier(s))
+	body, err := io.ReadAll(newBufferedCheckingStream(s))
 	fmt.Fprintf(out, "  body %q\n", body)
 	if err != nil {
 		describeError(out, err)
@@ -260,11 +260,11 @@ func describeError(out *strings.Builder, err error) {
 	}
 }
 
-type bufferedCountVerifier struct{ message.Stream }
+type bufferedCheckingStream struct{ message.Stream }
 
 // Read returns an error if the stream's Buffered result does not match the data
 // that it reads.
-func (r bufferedCountVerifier) Read(p []byte) (int, error) {
+func (r bufferedCheckingStream) Read(p []byte) (int, error) {
 	want, complete := r.Buffered()
 	n, err := r.Stream.Read(p)
 	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
@@ -276,4 +276,4 @@ func (r bufferedCountVerifier) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func newBufferedCountVerifier(s message.Stream) io.Reader { return bufferedCountVerifier{s} }
+func newBufferedCheckingStream(s message.Stream) io.Reader { return bufferedCheckingStream{s} }

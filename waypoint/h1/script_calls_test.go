@@ -77,7 +77,7 @@ func (sc *scriptRunner) callStreamMethod(verb, arg string) any {
 		}
 		return formatError(err)
 	case "write-block":
-		return formatError(sc.streamUnderTest.WriteBlock(sc.newBlock(sc.parseBytes(arg))))
+		return formatError(sc.streamUnderTest.WriteBlock(sc.newZeroCopyBuffer(sc.parseBytes(arg))))
 	case "flush":
 		return formatError(s.Flush())
 	case "end":

@@ -177,7 +177,7 @@ func (c scriptTunnel) ReadBlock(limit int64) (b message.Block, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err = c.awaitInputLocked(); err == nil && int64(len(c.unreadInput)) <= limit {
-		b, c.unreadInput = c.runner.newBlock(c.unreadInput), nil
+		b, c.unreadInput = c.runner.newZeroCopyBuffer(c.unreadInput), nil
 	}
 	return b, err
 }
@@ -201,7 +201,7 @@ type scriptZeroCopyBuffer struct {
 	data   []byte
 }
 
-func (sc *scriptRunner) newBlock(p []byte) message.Block {
+func (sc *scriptRunner) newZeroCopyBuffer(p []byte) message.Block {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	sc.unfreedBufferCount++

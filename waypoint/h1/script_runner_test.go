@@ -33,7 +33,7 @@ import (
 //	  ~ …               the memory that is held, if it has changed
 //
 // The -update flag rewrites the indented lines.
-func TestScenes(t *testing.T) {
+func TestScriptedConnections(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenes/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scenes", err)
@@ -97,14 +97,14 @@ func runScript(t *testing.T, text string) string {
 }
 
 type scriptRunner struct {
-	t                *testing.T
-	conn             *scriptConn
-	server           *ServerConn // either server or client is set
-	client           *ClientConn
-	streamUnderTest  *stream
-	budget           fakeBudget
-	budgetSize       int64 // initial size of budget
-	lastMemoryReport string
+	t                     *testing.T
+	conn                  *scriptConn
+	server                *ServerConn // either server or client is set
+	client                *ClientConn
+	streamUnderTest       *stream
+	budget                fakeBudget
+	budgetSize            int64 // initial size of budget
+	lastReportedMemoryUse string
 
 	mu                 sync.Mutex
 	lineStartTime      time.Time // when the current line started
@@ -113,7 +113,7 @@ type scriptRunner struct {
 }
 
 func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner {
-	sc := &scriptRunner{t: t, lineStartTime: time.Now(), budgetSize: 1 << 20, lastMemoryReport: "nothing"}
+	sc := &scriptRunner{t: t, lineStartTime: time.Now(), budgetSize: 1 << 20, lastReportedMemoryUse: "nothing"}
 	sc.conn = newScriptConn(sc)
 	var conn message.Conn = sc.conn
 	o := Options{Budget: &sc.budget}
@@ -237,8 +237,8 @@ func (sc *scriptRunner) takeOutput() []string {
 		}
 	}
 	slices.Sort(held)
-	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.lastMemoryReport {
-		sc.lastMemoryReport = memory
+	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.lastReportedMemoryUse {
+		sc.lastReportedMemoryUse = memory
 		lines = append(lines, "  ~ "+memory)
 	}
 	return lines
@@ -251,8 +251,8 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	synctest.Wait()
 	if sc.server != nil {
 		sc.server.Close()
-		if sc.takeOutput(); sc.lastMemoryReport != "nothing" || sc.conn.onReset != nil {
-			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryReport,
+		if sc.takeOutput(); sc.lastReportedMemoryUse != "nothing" || sc.conn.onReset != nil {
+			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastReportedMemoryUse,
 				sc.conn.onReset != nil)
 		}
 		return

@@ -25,15 +25,15 @@ type ServerConn struct {
 // reused for the connection's next request.
 type ServerStream struct {
 	stream
-	serverConn         *ServerConn
-	reqFraming         framing
-	method             string
-	wantsUpgrade       bool           // CONNECT or an upgrade request
-	upgradeProtocol    string         // the value of the Upgrade header
-	clientAborted      bool           // disconnected in the middle of the headers
-	closingForOverload bool           // see CloseForOverload
-	closeAfterResponse bool           // see CloseAfter
-	awaitingContinue   lazyAtomicBool // the client is waiting for a 100
+	serverConn          *ServerConn
+	reqFraming          framing
+	method              string
+	wantsUpgrade        bool              // CONNECT or an upgrade request
+	upgradeProtocol     string            // the value of the Upgrade header
+	clientAborted       bool              // disconnected in the middle of the headers
+	closingForOverload  bool              // see CloseForOverload
+	closeAfterResponse  bool              // see CloseAfter
+	awaiting100Continue storeOnChangeBool // the client is waiting for a 100
 }
 
 // Reset makes c serve conn, starting with the bytes in o.Prefix. conn may be
@@ -64,7 +64,7 @@ func (c *ServerConn) Next() (message.Stream, error) {
 	s.clientAborted, s.closeAfterResponse, s.closingForOverload, s.wantsUpgrade, s.method, s.reqFraming = false,
 		false, false,
 		false, "", framing{}
-	s.awaitingContinue.Store(false)
+	s.awaiting100Continue.Store(false)
 	c.restorePartialHeaders()
 	if s.reader.buf == nil {
 		if err := s.reader.awaitAndFillBuffer(); err != nil {
@@ -98,7 +98,7 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	// Only well-formed headers show where the next request starts.
 	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version
 	end = s.reader.beginBody(&s.reqFraming)
-	s.awaitingContinue.Store(s.reqFraming.expectsContinue && !end)
+	s.awaiting100Continue.Store(s.reqFraming.expectsContinue && !end)
 	s.upgradeProtocol, s.wantsUpgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
 	return end && !s.wantsUpgrade, nil
 }
@@ -162,7 +162,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	hw.addFields(&h.Fields)
 
 	if h.IsInformational() {
-		s.awaitingContinue.Store(s.awaitingContinue.Load() && h.Status != 100)
+		s.awaiting100Continue.Store(s.awaiting100Continue.Load() && h.Status != 100)
 		return s.preferResetError(w.finishHeaders(&hw, -1, true))
 	}
 	w.headersWritten = true
@@ -222,7 +222,7 @@ func (s *ServerStream) mustClose() bool {
 		// that before it sends its next request. Envoy always closes in this
 		// case.
 		return !s.reader.messageComplete.Load()
-	case s.awaitingContinue.Load():
+	case s.awaiting100Continue.Load():
 		// Without a 100 response, it is unknown whether the client will send
 		// the body (RFC 9110, 10.1.1).
 		return true

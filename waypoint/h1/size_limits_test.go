@@ -114,7 +114,7 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		for _, step := range []int{0, 1000} {
 			wire := &memConn{unreadInput: []byte(post + c.body), maxReadBytes: step}
 			_, s, _ := startExchange(t, wire, Options{})
-			_, err := io.Copy(io.Discard, newBufferedCountVerifier(s))
+			_, err := io.Copy(io.Discard, newBufferedCheckingStream(s))
 			checkStatus(t, c.name, err, c.status, c.details)
 		}
 	}
@@ -136,7 +136,7 @@ func (r *fakeBudget) Release(n int64) { r.available += n }
 // TestLargeHeadersUseBudget verifies that large headers reserve memory for the
 // duration of their exchange, and are rejected if the budget is exhausted. An
 // idle connection must reserve nothing.
-func TestLargeHeadersUseBudget(t *testing.T) {
+func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 	const size = 60 << 10
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
 	r := &fakeBudget{available: size}

@@ -222,11 +222,11 @@ func (s *stream) StopReading() bool {
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.
-type lazyAtomicBool struct{ value atomic.Bool }
+type storeOnChangeBool struct{ value atomic.Bool }
 
-func (f *lazyAtomicBool) Load() bool { return f.value.Load() }
+func (f *storeOnChangeBool) Load() bool { return f.value.Load() }
 
-func (f *lazyAtomicBool) Store(v bool) {
+func (f *storeOnChangeBool) Store(v bool) {
 	if f.value.Load() != v {
 		f.value.Store(v)
 	}

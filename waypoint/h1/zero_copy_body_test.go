@@ -15,19 +15,19 @@ import (
 // writing [message.Block] buffers without copying.
 type zeroCopyMemConn struct {
 	memConn
-	rng           *rand.Rand
-	blocksRead    int
-	blocksWritten int
-	unfreedBlocks int
+	rng                *rand.Rand
+	zeroCopyReadCount  int
+	zeroCopyWriteCount int
+	unfreedBufferCount int
 }
 
-type testBlock struct {
+type testZeroCopyBuffer struct {
 	data []byte
 	conn *zeroCopyMemConn
 }
 
-func (b *testBlock) Bytes() []byte { return b.data }
-func (b *testBlock) Free()         { b.conn.unfreedBlocks-- }
+func (b *testZeroCopyBuffer) Bytes() []byte { return b.data }
+func (b *testZeroCopyBuffer) Free()         { b.conn.unfreedBufferCount-- }
 
 func (t *zeroCopyMemConn) ReadBlock(limit int64) (message.Block, error) {
 	n := min(len(t.unreadInput), 1+t.rng.IntN(9000))
@@ -37,23 +37,23 @@ func (t *zeroCopyMemConn) ReadBlock(limit int64) (message.Block, error) {
 	if int64(n) > limit {
 		return nil, nil //nolint:nilnil // the caller falls back to Read
 	}
-	b := &testBlock{t.unreadInput[:n], t}
+	b := &testZeroCopyBuffer{t.unreadInput[:n], t}
 	t.unreadInput = t.unreadInput[n:]
-	t.blocksRead++
-	t.unfreedBlocks++
+	t.zeroCopyReadCount++
+	t.unfreedBufferCount++
 	return b, nil
 }
 
 func (t *zeroCopyMemConn) WriteBlock(b message.Block) error {
 	t.writtenOutput = append(t.writtenOutput, b.Bytes()...)
-	t.blocksWritten++
+	t.zeroCopyWriteCount++
 	b.Free()
 	return nil
 }
 
 // TestBodyInBlocksIsUnchanged verifies that a body arrives intact when it is
 // forwarded without copying, however the end of the body is delimited.
-func TestBodyInBlocksIsUnchanged(t *testing.T) {
+func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 	body := make([]byte, 100_000)
 	for i := range body {
 		body[i] = byte(i * 31 >> 3)
@@ -91,13 +91,13 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 				t.Fatal(err)
 			}
 			down.writtenOutput = nil
-			copyBlocks(t, ss, cs)
+			copyBodyZeroCopy(t, ss, cs)
 			if err := ss.CloseWrite(nil); err != nil {
 				t.Fatal(err)
 			}
-			if up.blocksRead < 5 || down.blocksWritten < 5 || up.unfreedBlocks != 0 {
-				t.Errorf("%d blocks were given, %d taken, %d never freed", up.blocksRead, down.blocksWritten,
-					up.unfreedBlocks)
+			if up.zeroCopyReadCount < 5 || down.zeroCopyWriteCount < 5 || up.unfreedBufferCount != 0 {
+				t.Errorf("%d blocks were given, %d taken, %d never freed", up.zeroCopyReadCount, down.zeroCopyWriteCount,
+					up.unfreedBufferCount)
 			}
 			// Parse the output to verify its framing.
 			again := NewClientConn(&memConn{unreadInput: down.writtenOutput}, Options{}).NewStream()
@@ -115,7 +115,7 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 	}
 }
 
-func copyBlocks(t *testing.T, dst, src message.Stream) {
+func copyBodyZeroCopy(t *testing.T, dst, src message.Stream) {
 	buf := make([]byte, 700)
 	for {
 		b, err := src.(message.BlockReader).ReadBlock(math.MaxInt64)
@@ -143,7 +143,7 @@ func copyBlocks(t *testing.T, dst, src message.Stream) {
 
 // TestBlockBeyondContentLengthFails verifies that WriteBlock, like Write, fails
 // if it would exceed content-length.
-func TestBlockBeyondContentLengthFails(t *testing.T) {
+func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
 	c := &zeroCopyMemConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
 	s := NewClientConn(c, Options{}).NewStream()
 	h := message.Head{Method: "POST", Path: "/", Authority: "a"}
@@ -151,9 +151,9 @@ func TestBlockBeyondContentLengthFails(t *testing.T) {
 	if err := s.WriteHead(&h, false); err != nil {
 		t.Fatal(err)
 	}
-	c.unfreedBlocks = 1
-	if err := message.WriteBlock(s, &testBlock{make([]byte, 10_001), c}); err == nil || !c.wasReset ||
-		c.unfreedBlocks != 0 {
-		t.Errorf("%v, reset %v, %d blocks never freed", err, c.wasReset, c.unfreedBlocks)
+	c.unfreedBufferCount = 1
+	if err := message.WriteBlock(s, &testZeroCopyBuffer{make([]byte, 10_001), c}); err == nil || !c.wasReset ||
+		c.unfreedBufferCount != 0 {
+		t.Errorf("%v, reset %v, %d blocks never freed", err, c.wasReset, c.unfreedBufferCount)
 	}
 }

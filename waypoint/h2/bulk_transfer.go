@@ -90,7 +90,7 @@ func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 func (c *Conn) readDataPayloadZeroCopy() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
-	if r.bytesSinceYield+r.batchQueuedBytes+r.zeroCopyBytesNotEnqueued >= queuedBytesBeforeYield {
+	if r.queuedBytesSinceYield+r.batchQueuedBytes+r.pendingZeroCopyBytes >= queuedBytesBeforeYield {
 		c.finishReadBatch()
 	}
 	space := c.zeroCopyReadBuffer()
@@ -103,11 +103,11 @@ func (c *Conn) readDataPayloadZeroCopy() error {
 	if n > 0 {
 		c.stats.bytesRead.Add(int64(n))
 		v.zeroCopyReadChunk.writePos += n
-		r.zeroCopyBytesNotEnqueued += int64(n)
+		r.pendingZeroCopyBytes += int64(n)
 		d.remainingPayloadBytes -= n
 		r.scheduleStreamWakeup(d.stream)
 		if len(v.zeroCopyReadChunk.freeSpace()) == 0 {
-			c.enqueuePendingChunk(d.stream)
+			c.enqueueZeroCopyBuffer(d.stream)
 		}
 		c.finishDataFrame()
 	}
@@ -128,7 +128,7 @@ func (c *Conn) zeroCopyReadBuffer() []byte {
 
 // enqueuePendingChunk makes the buffer that readDataPayloadZeroCopy has filled
 // readable by the stream s, by adding it to the stream's receive queue.
-func (c *Conn) enqueuePendingChunk(s *Stream) {
+func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 	v := &s.recv
 	b := v.zeroCopyReadChunk
 	if b == nil {
@@ -136,7 +136,7 @@ func (c *Conn) enqueuePendingChunk(s *Stream) {
 	}
 	v.zeroCopyReadChunk = nil
 	n := b.len()
-	c.reader.zeroCopyBytesNotEnqueued -= int64(n)
+	c.reader.pendingZeroCopyBytes -= int64(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
@@ -159,7 +159,7 @@ func (c *Conn) enqueuePendingChunk(s *Stream) {
 func (c *Conn) finishReadBatch() {
 	r := &c.reader
 	for _, s := range r.streamsToWake {
-		c.enqueuePendingChunk(s)
+		c.enqueueZeroCopyBuffer(s)
 	}
 	c.opts.Budget.addQueuedBytes(r.batchQueuedBytes)
 	if r.settingsAcked && r.initialWindow != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
@@ -167,7 +167,7 @@ func (c *Conn) finishReadBatch() {
 		c.announceInitialWindow()
 		c.writer.mu.Unlock()
 	}
-	r.bytesSinceYield += r.batchQueuedBytes
+	r.queuedBytesSinceYield += r.batchQueuedBytes
 	r.batchQueuedBytes = 0
 	if r.pendingConnWindowUpdate >= int64(c.opts.ConnWindow)/4 {
 		// Return connection credit whether or not the streams are being read,
@@ -179,7 +179,7 @@ func (c *Conn) finishReadBatch() {
 	for i, s := range r.streamsToWake {
 		r.streamsToWake[i] = nil
 		s.recv.wakePending = false
-		if s.recv.handlerNotStarted || s.recv.parked.Load() {
+		if s.recv.handlerNotStarted || s.recv.handlerSuspended.Load() {
 			if r.startedHandlerGoroutines++; r.startedHandlerGoroutines%goroutineStartsBeforeYield == 0 {
 				runtime.Gosched()
 			}
@@ -192,8 +192,8 @@ func (c *Conn) finishReadBatch() {
 		}
 	}
 	r.streamsToWake = r.streamsToWake[:0]
-	if r.bytesSinceYield >= queuedBytesBeforeYield {
-		r.bytesSinceYield = 0
+	if r.queuedBytesSinceYield >= queuedBytesBeforeYield {
+		r.queuedBytesSinceYield = 0
 		runtime.Gosched()
 	}
 }

@@ -75,7 +75,7 @@ func TestKeepaliveTimeoutClosesConnection(t *testing.T) {
 	}
 }
 
-func TestPrefaceTimeout(t *testing.T) {
+func TestSilentClientHitsPrefaceTimeout(t *testing.T) {
 	done := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
 		done <- NewServer(nc, Options{PrefaceTimeout: 20 * time.Millisecond}, echoHandler).Serve()
@@ -296,7 +296,7 @@ func TestTunnelClose(t *testing.T) {
 }
 
 func TestCloseEndsABlockedWrite(t *testing.T) {
-	withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
+	withFakeClockConns(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
 		_ = s.WriteHead(okResponse(), false)
 		<-s.conn.Done()

@@ -159,7 +159,7 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		return c.resetForPeerError(s, message.ProtocolError, "WINDOW_UPDATE of 0")
 	}
 	o.mu.Lock()
-	s.addSendCredit(n)
+	s.increaseSendWindow(n)
 	overflow := s.send.window > maxWindow
 	o.mu.Unlock()
 	if overflow {

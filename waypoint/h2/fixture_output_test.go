@@ -18,15 +18,15 @@ import (
 // This file collects the output of a fixture: the frames that the connection
 // under test sends, and the results that its caller sees.
 
-var syncMarkerPing = [8]byte{'m', 'a', 'r', 'k'}
+var syncPingPayload = [8]byte{'m', 'a', 'r', 'k'}
 
 // awaitSentFrames gives the streams time to act, and then returns the frames
 // that the connection under test has sent since the last call.
 func (f *frameFixture) awaitSentFrames() []string {
 	var lines []string
 	for round := range 2 {
-		syncMarkerPing[7] = byte(round)
-		if err := f.framer.WritePing(false, syncMarkerPing); err != nil {
+		syncPingPayload[7] = byte(round)
+		if err := f.framer.WritePing(false, syncPingPayload); err != nil {
 			// The connection may be closed. Its earlier frames are still read
 			// below.
 			_ = err
@@ -45,7 +45,7 @@ func (f *frameFixture) awaitSentFrames() []string {
 					}
 					return append(lines, "< closed")
 				}
-				if line == fmt.Sprintf("< PING ack %x", syncMarkerPing) {
+				if line == fmt.Sprintf("< PING ack %x", syncPingPayload) {
 					break reading
 				}
 				lines = append(lines, line)

@@ -26,9 +26,9 @@ type frameReader struct {
 
 	streamsToWake            []*Stream // woken at the end of the batch
 	batchQueuedBytes         int64     // queued during the current batch
-	bytesSinceYield          int64     // queued since the reader last yielded
+	queuedBytesSinceYield    int64     // queued since the reader last yielded
 	startedHandlerGoroutines int       // for new and parked streams
-	zeroCopyBytesNotEnqueued int64     // read directly; see enqueuePendingChunk
+	pendingZeroCopyBytes     int64     // read directly; see enqueuePendingChunk
 	settingsAcked            bool      // the peer acknowledged local SETTINGS
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
@@ -353,7 +353,7 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 	avail, overflow := v.window.availableBytes, v.window.isExceeded()
 	credit := uint32(0)
 	if frame > data && !overflow && !end {
-		credit = v.window.creditAfterRead(v.bodyQueue.queuedBytes+data, c) // padding is never read
+		credit = v.window.windowUpdateAfterRead(v.bodyQueue.queuedBytes+data, c) // padding is never read
 	}
 	v.mu.Unlock()
 	if v.bodyBytes += int64(data); data > 0 {
@@ -414,7 +414,7 @@ func (c *Conn) finishDataFrame() {
 	s, end := d.stream, d.endStream
 	*d = dataFrame{}
 	if s != nil && end {
-		c.enqueuePendingChunk(s) // queue the data before END_STREAM
+		c.enqueueZeroCopyBuffer(s) // queue the data before END_STREAM
 		c.onEndStream(s)
 	}
 }

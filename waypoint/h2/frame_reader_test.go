@@ -73,7 +73,7 @@ func pauseOffsets(first, end, every int) (at []int) {
 
 // observedState holds the observable effects of the frames that a connection
 // has received.
-type observedState struct {
+type observedConnState struct {
 	pingAcks, settingsAcks int // acknowledgments sent to the peer
 	streams                [6]observedStream
 }
@@ -93,15 +93,15 @@ type peerScript struct {
 	testsClient     bool // the connection under test is a client
 	wireBytes       []byte
 	frameEndOffsets []int // offsets in wire
-	expectedEvents  []scriptEvent
+	expectedEvents  []expectedFrameEffect
 }
 
 // A scriptEvent is an effect that must be observed once the first offset bytes
 // of the script have arrived. If bytes is positive, that many body bytes
 // follow, and each must be observed as it arrives.
-type scriptEvent struct {
+type expectedFrameEffect struct {
 	offset              int
-	updateExpectedState func(*observedState)
+	updateExpectedState func(*observedConnState)
 	bodyBytes           int
 	streamIndex         int // the stream that receives the body
 }
@@ -124,13 +124,13 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	} else {
 		b.WriteString(http2.ClientPreface)
 	}
-	add := func(err error, see func(*observedState)) {
+	add := func(err error, see func(*observedConnState)) {
 		if err != nil {
 			panic(err)
 		}
 		s.frameEndOffsets = append(s.frameEndOffsets, b.Len())
 		if see != nil {
-			s.expectedEvents = append(s.expectedEvents, scriptEvent{offset: b.Len(), updateExpectedState: see})
+			s.expectedEvents = append(s.expectedEvents, expectedFrameEffect{offset: b.Len(), updateExpectedState: see})
 		}
 	}
 	data := func(index, size, pad int, end bool) {
@@ -140,8 +140,8 @@ func newPeerScript(client bool, long, other int) *peerScript {
 			first++
 			padding = make([]byte, pad)
 		}
-		s.expectedEvents = append(s.expectedEvents, scriptEvent{offset: first, bodyBytes: size, streamIndex: index})
-		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *observedState) {
+		s.expectedEvents = append(s.expectedEvents, expectedFrameEffect{offset: first, bodyBytes: size, streamIndex: index})
+		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *observedConnState) {
 			if end {
 				v.streams[index].endStreamCount++
 			}
@@ -151,19 +151,19 @@ func newPeerScript(client bool, long, other int) *peerScript {
 		add(fr.WriteHeaders(http2.HeadersFrameParam{
 			StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end,
 		}),
-			func(v *observedState) {
+			func(v *observedConnState) {
 				v.streams[index].headerBlockCount++
 				if end {
 					v.streams[index].endStreamCount++
 				}
 			})
 	}
-	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *observedState) { v.pingAcks++ }) }
+	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *observedConnState) { v.pingAcks++ }) }
 	settings := func(list ...http2.Setting) {
-		add(fr.WriteSettings(list...), func(v *observedState) { v.settingsAcks++ })
+		add(fr.WriteSettings(list...), func(v *observedConnState) { v.settingsAcks++ })
 	}
 	credit := func(index int, n uint32) {
-		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedState) {
+		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedConnState) {
 			v.streams[index].sentBytes += int(n)
 		})
 	}
@@ -180,7 +180,7 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	// trailers.
 	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: head[:1]}), nil)
 	add(fr.WriteContinuation(streamIDForIndex(1), false, head[1:3]), nil)
-	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedState) {
+	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedConnState) {
 		v.streams[1].headerBlockCount++
 	})
 	credit(1, 100)
@@ -193,12 +193,12 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	add(fr.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true,
 	}),
-		func(v *observedState) { v.streams[1].endStreamCount++; v.streams[1].trailerCount++ })
+		func(v *observedConnState) { v.streams[1].endStreamCount++; v.streams[1].trailerCount++ })
 
 	headers(2, false)
 	data(2, other, 0, false)
 	add(fr.WriteRSTStream(streamIDForIndex(2), http2.ErrCodeCancel),
-		func(v *observedState) { v.streams[2].recordReset() })
+		func(v *observedConnState) { v.streams[2].recordReset() })
 
 	headers(3, false)
 	data(3, other, 0, false)
@@ -215,7 +215,7 @@ func newPeerScript(client bool, long, other int) *peerScript {
 
 // expectedStateAt returns the state that must be observed once the script's
 // bytes up to the given offset have arrived.
-func (s *peerScript) expectedStateAt(at int) (v observedState) {
+func (s *peerScript) expectedStateAt(at int) (v observedConnState) {
 	for _, e := range s.expectedEvents {
 		if e.bodyBytes > 0 {
 			v.streams[e.streamIndex].bodyBytes += min(max(at-e.offset, 0), e.bodyBytes)
@@ -242,7 +242,7 @@ func (s *peerScript) sendAndVerify(t *testing.T, bulk bool, pauses []int, record
 	var c *Conn
 	if s.testsClient {
 		c = NewClient(p, o)
-		for i := range len(observedState{}.streams) {
+		for i := range len(observedConnState{}.streams) {
 			st := openStream(t, c, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
 			go p.consumeStream(st, i)
 		}
@@ -269,11 +269,11 @@ type scriptTransport struct {
 
 	mu                   sync.Mutex
 	observedChanged      sync.Cond
-	observed             observedState
+	observed             observedConnState
 	partialOutgoingFrame []byte // an incomplete outgoing frame
 }
 
-func (p *scriptTransport) updateObservedState(change func(*observedState)) {
+func (p *scriptTransport) updateObservedState(change func(*observedConnState)) {
 	p.mu.Lock()
 	change(&p.observed)
 	p.mu.Unlock()
@@ -284,7 +284,7 @@ func (p *scriptTransport) updateObservedState(change func(*observedState)) {
 // trailers and resets that it receives.
 func (p *scriptTransport) consumeStream(s *Stream, index int) {
 	note := func(change func(*observedStream)) {
-		p.updateObservedState(func(v *observedState) { change(&v.streams[index]) })
+		p.updateObservedState(func(v *observedConnState) { change(&v.streams[index]) })
 	}
 	defer func() { <-p.done }() // returning early would reset the stream
 	if !p.testsClient && s.WriteHead(okResponse(), false) != nil {
@@ -350,7 +350,7 @@ func (p *scriptTransport) readNext(b []byte) int {
 func (p *scriptTransport) waitForExpected() bool {
 	want := p.expectedStateAt(p.offset)
 	late := time.AfterFunc(5*time.Second, func() {
-		p.updateObservedState(func(*observedState) { p.failure = "late" })
+		p.updateObservedState(func(*observedConnState) { p.failure = "late" })
 	})
 	defer late.Stop()
 	p.mu.Lock()
@@ -393,7 +393,7 @@ func (p *scriptTransport) Write(b []byte) (int, error) {
 			break
 		}
 		p.partialOutgoingFrame = p.partialOutgoingFrame[frameHeaderLen+h.length:]
-		p.updateObservedState(func(v *observedState) {
+		p.updateObservedState(func(v *observedConnState) {
 			switch {
 			case h.typ == framePing && h.has(flagAck):
 				v.pingAcks++

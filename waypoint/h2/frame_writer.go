@@ -24,11 +24,11 @@ type frameWriter struct {
 	// stream can check whether its last frame is still in buf.
 	bufGeneration uint64
 
-	bulkTransport        BulkTransport   // nil if the transport cannot write blocks
-	queuedZeroCopyChunks []zeroCopyChunk // sorted by offset in buf
-	reusableChunkList    []zeroCopyChunk // reusable backing array for blocks
-	queuedZeroCopyBytes  int             // total size of blocks
-	vectoredWriteBufs    [][]byte        // scratch space of the writer
+	bulkTransport           BulkTransport   // nil if the transport cannot write blocks
+	queuedZeroCopyChunks    []zeroCopyChunk // sorted by offset in buf
+	spareZeroCopyChunkSlice []zeroCopyChunk // reusable backing array for blocks
+	queuedZeroCopyBytes     int             // total size of blocks
+	vectoredWriteBufs       [][]byte        // scratch space of the writer
 
 	recentWriteBytes    int               // in bytes; sizes the next buffer
 	queuedControlFrames int               // control frames in buf
@@ -217,7 +217,7 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 
 		buf, blocks := o.buf, o.queuedZeroCopyChunks
 		o.buf, o.queuedControlFrames = nil, 0
-		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.reusableChunkList = o.reusableChunkList, 0, nil
+		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.spareZeroCopyChunkSlice = o.spareZeroCopyChunkSlice, 0, nil
 		o.bufGeneration++
 		o.direct.recordBatch()
 		o.wakeNextWaiter()
@@ -232,7 +232,7 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		// Remember the batch size, so that the next buffer starts large enough.
 		// The value decays slowly, because batch sizes vary.
 		o.recentWriteBytes = max(size, o.recentWriteBytes-o.recentWriteBytes/8)
-		o.reusableChunkList = blocks[:0]
+		o.spareZeroCopyChunkSlice = blocks[:0]
 		if err != nil {
 			return o.fail(err)
 		}
@@ -286,7 +286,7 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyChunk) 
 		n, err := w.Write(b)
 		return int64(n), err
 	}
-	o.vectoredWriteBufs = gatherBuffers(o.vectoredWriteBufs[:0], b, blocks)
+	o.vectoredWriteBufs = buildVectoredWriteBuffers(o.vectoredWriteBufs[:0], b, blocks)
 	n, err := o.bulkTransport.WriteBuffers(o.vectoredWriteBufs)
 	clear(o.vectoredWriteBufs)
 	for _, p := range blocks {
@@ -306,7 +306,7 @@ const tlsRecordSize = 16 << 10
 // that, it copies two things into the free space in front of a block: the
 // previous block's partial record, and the frame header and short frames
 // between the two blocks.
-func gatherBuffers(bufs [][]byte, b []byte, blocks []zeroCopyChunk) [][]byte {
+func buildVectoredWriteBuffers(bufs [][]byte, b []byte, blocks []zeroCopyChunk) [][]byte {
 	from := 0
 	var rest []byte // partial record of the previous block
 	for _, p := range blocks {

@@ -42,7 +42,7 @@ func TestGoAwayIsFollowedByEOF(t *testing.T) {
 		wantGoAwayThenEOF(t, c)
 	})
 	t.Run("tunnel", func(t *testing.T) {
-		withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
+		withFakeClockConns(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
 			_ = s.WriteHead(okResponse(), false)
 			time.Sleep(20 * time.Millisecond)

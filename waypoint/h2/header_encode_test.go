@@ -68,7 +68,7 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 
 // TestIndexCacheIsUsed verifies that repeated headers are encoded as one index
 // each, and that sensitive headers are marked as never indexed.
-func TestIndexCacheIsUsed(t *testing.T) {
+func TestHPACKIndexCacheIsUsed(t *testing.T) {
 	var o frameWriter
 	o.init(nil)
 	h := message.Head{Method: "POST", Path: "/hello.World/Hi", Authority: "hello:80"}

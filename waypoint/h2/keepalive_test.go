@@ -13,7 +13,7 @@ import (
 
 // withFakeClockPair calls f with a connected server and client inside a
 // synctest bubble, where time advances whenever all goroutines are blocked.
-func withFakeClockPair(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
+func withFakeClockConns(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := net.Pipe()
@@ -29,7 +29,7 @@ func withFakeClockPair(t *testing.T, server, client Options, handler func(*Strea
 
 func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 	o := Options{KeepaliveInterval: 10 * time.Second, KeepaliveTimeout: 20 * time.Second}
-	withFakeClockPair(t, o, o, echoHandler, func(server, client *Conn) {
+	withFakeClockConns(t, o, o, echoHandler, func(server, client *Conn) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
@@ -43,7 +43,7 @@ func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 // TestIdleConnectionCloses verifies that the idle timeout starts when the last
 // stream ends.
 func TestIdleConnectionCloses(t *testing.T) {
-	withFakeClockPair(t, Options{}, Options{IdleTimeout: time.Minute}, echoHandler, func(server, client *Conn) {
+	withFakeClockConns(t, Options{}, Options{IdleTimeout: time.Minute}, echoHandler, func(server, client *Conn) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
@@ -68,7 +68,7 @@ func TestIdleConnectionCloses(t *testing.T) {
 // TestHalfCloseIsNotACancel verifies that a client that has finished sending
 // its request can wait indefinitely for the response.
 func TestHalfCloseIsNotACancel(t *testing.T) {
-	withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
+	withFakeClockConns(t, Options{}, Options{}, func(s *Stream) {
 		s.OnReset(func(e *message.ResetError) { t.Error("reset: ", e) })
 		readHead(t, s)
 		if _, err := io.ReadAll(s); err != nil {
@@ -88,13 +88,13 @@ func TestHalfCloseIsNotACancel(t *testing.T) {
 // TestMaxAge verifies that a connection accepts no new streams after
 // MaxConnectionAge, whether it is set on the server or the client, while an
 // open stream continues indefinitely.
-func TestMaxAge(t *testing.T) {
+func TestMaxConnectionAgeStopsNewStreams(t *testing.T) {
 	for name, o := range map[string]struct{ server, client Options }{
 		"server": {server: Options{MaxConnectionAge: time.Minute}},
 		"client": {client: Options{MaxConnectionAge: time.Minute}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFakeClockPair(t, o.server, o.client, echoHandler, func(server, client *Conn) {
+			withFakeClockConns(t, o.server, o.client, echoHandler, func(server, client *Conn) {
 				s := openStream(t, client, connectHead(), false)
 				readHead(t, s)
 				time.Sleep(50 * time.Second)

@@ -44,7 +44,7 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		idle := s.recv.parkState.awaitingData || s.recv.parkState.resumeHandler != nil
+		idle := s.recv.suspendState.awaitingData || s.recv.suspendState.resumeHandler != nil
 		s.recv.mu.Unlock()
 		if idle {
 			continue

@@ -7,7 +7,7 @@ import (
 
 // TestShedStreamOrder verifies that ShedStream resets stalled streams first,
 // oldest first, and then the remaining streams, newest first.
-func TestShedStreamOrder(t *testing.T) {
+func TestStalledStreamsAreShedFirst(t *testing.T) {
 	const head = " :method=POST :scheme=http :authority=a :path="
 	for _, c := range []struct {
 		streams [3]string // paths of streams 1, 3 and 5

@@ -200,7 +200,7 @@ type tokenBucket struct {
 	// spent first. They are not capped by burst, because a client that reads a
 	// large download in small reads may respond to one window of DATA with
 	// thousands of WINDOW_UPDATEs before it receives more.
-	tokensEarnedByData int
+	bonusTokensFromSentData int
 }
 
 func newTokenBucket(burst, perSecond int) tokenBucket {
@@ -208,8 +208,8 @@ func newTokenBucket(burst, perSecond int) tokenBucket {
 }
 
 func (b *tokenBucket) take(n int) bool {
-	if b.tokensEarnedByData >= n {
-		b.tokensEarnedByData -= n
+	if b.bonusTokensFromSentData >= n {
+		b.bonusTokensFromSentData -= n
 		return true
 	}
 	b.tokens -= n
@@ -239,7 +239,7 @@ const controlFramesPerDataFrame = 20
 // cause unlimited work by reading a large response byte by byte: each
 // WINDOW_UPDATE of 1 would trigger a frame that permits more updates
 // (CVE-2019-9511).
-const minDataFrameSizeForTokens = 1 << 10
+const minDataBytesToEarnTokens = 1 << 10
 
 // maxExtraControlFrames caps the additional control frames that a peer may send
 // in return for the DATA frames that it has been sent. It is enough for a
@@ -251,7 +251,7 @@ const maxExtraControlFrames = 1 << 20
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.tokensEarnedByData = int(min(int64(c.controlFrameLimiter.tokensEarnedByData)+
+		c.controlFrameLimiter.bonusTokensFromSentData = int(min(int64(c.controlFrameLimiter.bonusTokensFromSentData)+
 			sent*controlFramesPerDataFrame,
 			maxExtraControlFrames))
 	}

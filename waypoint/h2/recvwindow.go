@@ -57,7 +57,7 @@ const maxBytesBeforeWindowUpdate = 256 << 10
 // read. The argument queued is the number of bytes that remain in the receive
 // queue. It returns 0 until the credit reaches half the window or
 // maxBytesBeforeWindowUpdate.
-func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
+func (w *recvWindow) windowUpdateAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
 		return 0
@@ -176,13 +176,13 @@ type initialWindowSetting struct {
 	deltaFromPrevious int64 // size minus the previous value
 	// firstNewStreamID is, on a client, the ID of the first stream opened with
 	// the new size. Streams with lower IDs started with the previous size.
-	firstNewStreamID uint32
+	firstStreamIDWithNewSize uint32
 }
 
 // affectsStream reports whether the stream with the given ID started with the
 // previous initial window, so that the pending change must be applied to it.
 func (f *initialWindowSetting) affectsStream(c *Conn, id uint32) bool {
-	return !c.isClient || id < f.firstNewStreamID
+	return !c.isClient || id < f.firstStreamIDWithNewSize
 }
 
 // minInitialWindow is the smallest initial stream window, in bytes. It fits the
@@ -203,7 +203,7 @@ func (c *Conn) announceInitialWindow() {
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = initialWindowSetting{size: size, awaitingAck: true, deltaFromPrevious: size - f.size, firstNewStreamID: below}
+	*f = initialWindowSetting{size: size, awaitingAck: true, deltaFromPrevious: size - f.size, firstStreamIDWithNewSize: below}
 	b := o.pendingBuffer()
 	b.b = appendSettings(b.b, setting{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()

@@ -64,7 +64,7 @@ func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
 	case "rtt":
 		return fmt.Sprintf("shortest %v, now %v", c.RTT(), c.currentRTT(int64(time.Since(c.startTime))))
 	case "park-idle":
-		parked, _ := c.ParkIdle()
+		parked, _ := c.SuspendIdleHandlers()
 		return parked
 	case "at-work":
 		n, stalled := c.BusyStreams()
@@ -101,7 +101,7 @@ func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
 // under test. A call that succeeds immediately and has no result produces no
 // output.
 type streamDriver struct {
-	shouldBlockWhenParking  bool // until the "go-on" command
+	shouldBlockInSuspend    bool // until the "go-on" command
 	runner                  *scriptRunner
 	id                      uint32
 	stream                  *Stream
@@ -165,8 +165,8 @@ func (u *streamDriver) runCommands() {
 		case "panic":
 			panic("as asked")
 		}
-		u.shouldBlockWhenParking = order == "park-slowly"
-		if (tunnel{u.stream}).AwaitOrPark(u) {
+		u.shouldBlockInSuspend = order == "park-slowly"
+		if (tunnel{u.stream}).AwaitDataOrSuspend(u) {
 			u.runner.recordf(u.id, "= %d is parked", u.id)
 			return
 		}
@@ -174,8 +174,8 @@ func (u *streamDriver) runCommands() {
 	}
 }
 
-func (u *streamDriver) Park() func() {
-	if u.shouldBlockWhenParking {
+func (u *streamDriver) Suspend() func() {
+	if u.shouldBlockInSuspend {
 		<-u.commands
 	}
 	return func() {
@@ -231,13 +231,13 @@ func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 		}
 		return formatError(err)
 	case "write-block":
-		return formatError(s.WriteBlock(u.nextBodyBlock(n(0))))
+		return formatError(s.WriteBlock(u.nextPooledBodyBuffer(n(0))))
 	case "write-other-block":
-		return formatError(s.WriteBlock(externallyAllocatedBlock{u, u.nextBodyBytes(n(0))}))
+		return formatError(s.WriteBlock(externalBodyBuffer{u, u.nextBodyBytes(n(0))}))
 	case "write-framed":
 		return formatError(t.WriteFramed(u.nextBodyBytes(n(0)), u.nextBodyBytes(n(1)), nil, u.nextBodyBytes(n(2))))
 	case "write-framed-block":
-		before, b := u.nextBodyBytes(n(0)), u.nextBodyBlock(n(1))
+		before, b := u.nextBodyBytes(n(0)), u.nextPooledBodyBuffer(n(1))
 		return formatError(t.WriteFramed(before, b.Bytes(), b, u.nextBodyBytes(n(2))))
 	case "flush":
 		return formatError(s.Flush())
@@ -317,7 +317,7 @@ func (u *streamDriver) nextBodyBytes(n int) []byte {
 
 // nextBodyBlock returns the next n bytes of the test body in a pooled [chunk],
 // the buffer type that a stream can send without copying.
-func (u *streamDriver) nextBodyBlock(n int) message.Block {
+func (u *streamDriver) nextPooledBodyBuffer(n int) message.Block {
 	c := newChunk(largeChunkSize)
 	c.writePos += copy(c.freeSpace(), u.nextBodyBytes(n))
 	return c
@@ -325,14 +325,14 @@ func (u *streamDriver) nextBodyBlock(n int) message.Block {
 
 // An externallyAllocatedBlock is a [message.Block] that was not allocated by
 // this package.
-type externallyAllocatedBlock struct {
+type externalBodyBuffer struct {
 	driver *streamDriver
 	data   []byte
 }
 
-func (b externallyAllocatedBlock) Bytes() []byte { return b.data }
+func (b externalBodyBuffer) Bytes() []byte { return b.data }
 
-func (b externallyAllocatedBlock) Free() {
+func (b externalBodyBuffer) Free() {
 	b.driver.runner.recordf(b.driver.id, "= %d: the block is given back", b.driver.id)
 }
 

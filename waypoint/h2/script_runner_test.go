@@ -33,7 +33,7 @@ import (
 // Bodies are specified by length, and every byte is checked. Every scene must
 // end with the connection closed and all counters at zero. With -update, the
 // indented lines are rewritten.
-func TestScenes(t *testing.T) {
+func TestScriptedConnections(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenes/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scenes", err)

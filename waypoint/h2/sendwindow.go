@@ -119,8 +119,8 @@ func (s *Stream) estimatePeerReadBytes() {
 	}
 	w.dataFramesAtLastReply = frames
 	w.estimatedPeerReadBytes = max(w.estimatedPeerReadBytes,
-		min(w.uncreditedBytesAtLastReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
-	w.uncreditedBytesAtLastReply = w.peakWindow - w.window
+		min(w.inFlightBytesAtLastReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
+	w.inFlightBytesAtLastReply = w.peakWindow - w.window
 }
 
 // initWindow sets the stream's initial send window.
@@ -128,12 +128,12 @@ func (w *sendState) initWindow(window int64) { w.window, w.peakWindow = window, 
 
 // addSendCredit adds n bytes from the peer's WINDOW_UPDATE to the stream's send
 // window and wakes its writer. The caller must hold out.mu.
-func (s *Stream) addSendCredit(n int64) {
+func (s *Stream) increaseSendWindow(n int64) {
 	w, h := &s.send, &s.conn.writer.windowSharing
 	w.window += n
 	w.peakWindow = max(w.peakWindow, w.window)
 	w.windowUpdateReceived = true
-	w.uncreditedBytesAtLastReply, w.estimatedPeerReadBytes = max(w.uncreditedBytesAtLastReply-n, 0),
+	w.inFlightBytesAtLastReply, w.estimatedPeerReadBytes = max(w.inFlightBytesAtLastReply-n, 0),
 		max(w.estimatedPeerReadBytes-n, 0)
 	h.maxWindowUpdate = max(h.maxWindowUpdate, n)
 	w.sendWindowCond.Signal()

@@ -19,7 +19,7 @@ import (
 
 // A manualCreditClient is an HTTP/2 client that sends WINDOW_UPDATE frames only
 // when the test requests them.
-type manualCreditClient struct {
+type manualFlowControlClient struct {
 	t                    *testing.T
 	server               *Conn
 	framer               *http2.Framer
@@ -35,7 +35,7 @@ type manualCreditClient struct {
 // stream and connection windows. The server responds to "/N" with N bytes and
 // to "/endless" with an infinite body. For "/talk/N", it sends N bytes for each
 // byte that the client sends.
-func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCreditClient {
+func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manualFlowControlClient {
 	t.Helper()
 	ready := make(chan *Conn, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
@@ -68,7 +68,7 @@ func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCredi
 		_ = c.Serve()
 	})
 	fr, nc := dialRawClient(t, addr)
-	c := &manualCreditClient{
+	c := &manualFlowControlClient{
 		t: t, server: <-ready, framer: fr, nextStreamID: 1, dataFrames: make(chan *http2.DataFrame),
 	}
 	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
@@ -96,14 +96,14 @@ func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCredi
 	return c
 }
 
-func (c *manualCreditClient) must(err error) {
+func (c *manualFlowControlClient) must(err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *manualCreditClient) sendRequest(path string) uint32 {
+func (c *manualFlowControlClient) sendRequest(path string) uint32 {
 	c.t.Helper()
 	c.headerBlockBuf.Reset()
 	for _, f := range []hpack.HeaderField{
@@ -123,7 +123,7 @@ func (c *manualCreditClient) sendRequest(path string) uint32 {
 
 // startStalledDownloads starts n downloads that are never read, and waits until
 // all of them are blocked.
-func (c *manualCreditClient) startStalledDownloads(n int) {
+func (c *manualFlowControlClient) startStalledDownloads(n int) {
 	c.t.Helper()
 	for range n {
 		c.sendRequest("/endless")
@@ -133,7 +133,7 @@ func (c *manualCreditClient) startStalledDownloads(n int) {
 }
 
 // nextDataFrame waits for the next DATA frame on a stream that is not stalled.
-func (c *manualCreditClient) nextDataFrame(description string) *http2.DataFrame {
+func (c *manualFlowControlClient) nextDataFrame(description string) *http2.DataFrame {
 	c.t.Helper()
 	select {
 	case d, ok := <-c.dataFrames:
@@ -150,7 +150,7 @@ func (c *manualCreditClient) nextDataFrame(description string) *http2.DataFrame 
 // stream or connection credit for downloads that its application does not read.
 // It verifies that small responses still get through however many downloads are
 // stalled, and that a download resumes when it is read.
-func TestStalledStreamsLeaveRoom(t *testing.T) {
+func TestStalledStreamsLeaveConnWindowForOthers(t *testing.T) {
 	const stalled, response = 90, 2000
 	for _, windows := range []struct {
 		name               string
@@ -160,7 +160,7 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 		{"Go's", 1 << 20, 1 << 20},
 	} {
 		t.Run(windows.name, func(t *testing.T) {
-			c := newManualCreditClient(t, windows.stream, windows.connection)
+			c := newManualFlowControlClient(t, windows.stream, windows.connection)
 			c.startStalledDownloads(stalled)
 			for i := range 100 {
 				c.sendRequest(fmt.Sprint("/", response))
@@ -181,8 +181,8 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 // An autoCreditClient returns credit as Rust's h2, and therefore ztunnel, does.
 // It sends a WINDOW_UPDATE for a stream or the connection once it has read half
 // as much as the server may still send.
-type autoCreditClient struct {
-	*manualCreditClient
+type autoFlowControlClient struct {
+	*manualFlowControlClient
 	windowLeft, pendingWindowUpdateBytes map[uint32]int // by stream ID; 0 is the connection
 	unreadStreams                        map[uint32]bool
 }
@@ -190,9 +190,9 @@ type autoCreditClient struct {
 // startReading returns a client that reads new streams and sends WINDOW_UPDATE
 // frames for them automatically. Downloads that were started earlier stay
 // unread, and must already have used their part of the connection window.
-func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
-	r := &autoCreditClient{
-		manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
+func (c *manualFlowControlClient) startReading(stream uint32) *autoFlowControlClient {
+	r := &autoFlowControlClient{
+		manualFlowControlClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
 		pendingWindowUpdateBytes: map[uint32]int{}, unreadStreams: map[uint32]bool{},
 	}
 	for id := c.nextStreamID; id < c.nextStreamID+200; id += 2 {
@@ -201,9 +201,9 @@ func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
 	return r
 }
 
-func (r *autoCreditClient) nextDataFrame(description string) *http2.DataFrame {
+func (r *autoFlowControlClient) nextDataFrame(description string) *http2.DataFrame {
 	r.t.Helper()
-	f := r.manualCreditClient.nextDataFrame(description)
+	f := r.manualFlowControlClient.nextDataFrame(description)
 	for _, on := range []uint32{0, f.StreamID} {
 		if r.windowLeft[on] -= int(f.Length); r.unreadStreams[f.StreamID] {
 			continue
@@ -219,7 +219,7 @@ func (r *autoCreditClient) nextDataFrame(description string) *http2.DataFrame {
 
 func TestDownloadCompletesDespiteStalledStreams(t *testing.T) {
 	const stream, connection, size = 4 << 20, 16 << 20, 32 << 20
-	c := newManualCreditClient(t, stream, connection)
+	c := newManualFlowControlClient(t, stream, connection)
 	c.startStalledDownloads(2)
 	r := c.startReading(stream)
 	c.sendRequest(fmt.Sprint("/", size))
@@ -243,7 +243,7 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d, and %d that only ask; answers of %d bytes", of.stalled, of.nonReading, of.response),
 			func(t *testing.T) {
-				c := newManualCreditClient(t, stream, connection)
+				c := newManualFlowControlClient(t, stream, connection)
 				testutil.WaitFor(t, "the server knows the window", func() bool {
 					return connSendWindow(c.server) > connection-defaultWindow
 				})

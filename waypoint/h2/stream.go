@@ -72,8 +72,8 @@ type recvState struct {
 	window              recvWindow
 	reservedHeaderBytes int64 // budget for large headers or trailers
 
-	parkState parkState
-	parked    atomic.Bool // park.resume is set
+	suspendState     suspendState
+	handlerSuspended atomic.Bool // park.resume is set
 
 	headEndsStream  bool // no body follows head
 	responseStarted bool // client only; headers have arrived
@@ -110,7 +110,7 @@ type sendState struct {
 	estimatedPeerReadBytes int64
 	// uncreditedBytesAtLastReply is the number of uncredited bytes that had
 	// been sent when the latest reply to the peer began.
-	uncreditedBytesAtLastReply int64
+	inFlightBytesAtLastReply int64
 	// dataFramesAtLastReply is the value of Stream.dataFramesReceived when the
 	// latest reply began.
 	dataFramesAtLastReply uint32
@@ -154,7 +154,7 @@ func (s *Stream) Conn() *Conn { return s.conn }
 // result of [Stream.Tunnel] can retrieve the value with that tunnel's Note
 // method. SetNote must be called before the tunnel is shared with another
 // goroutine.
-func (s *Stream) SetNote(v any) { s.userData = v }
+func (s *Stream) SetUserData(v any) { s.userData = v }
 
 // Version returns [message.HTTP2].
 func (s *Stream) Version() message.Version { return message.HTTP2 }
@@ -203,18 +203,18 @@ func (s *Stream) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n := r.bodyQueue.pop(p)
-	s.returnCreditAndUnlock(n)
+	s.replenishWindowAndUnlock(n)
 	return n, nil
 }
 
 // returnCreditAndUnlock accounts for n bytes that were read, and sends a
 // WINDOW_UPDATE if enough credit has accumulated. The caller must hold
 // s.recv.mu, which this method unlocks.
-func (s *Stream) returnCreditAndUnlock(n int) {
+func (s *Stream) replenishWindowAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
 	if !r.endStream && r.err == nil {
-		credit = r.window.creditAfterRead(r.bodyQueue.queuedBytes, s.conn)
+		credit = r.window.windowUpdateAfterRead(r.bodyQueue.queuedBytes, s.conn)
 	}
 	r.mu.Unlock()
 	s.conn.opts.Budget.addQueuedBytes(-int64(n))
@@ -237,7 +237,7 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 		r.mu.Unlock()
 		return nil, nil //nolint:nilnil // specified by message.BlockReader
 	}
-	s.returnCreditAndUnlock(b.len())
+	s.replenishWindowAndUnlock(b.len())
 	return b, nil
 }
 
@@ -389,7 +389,7 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 		s.send.sentData = s.send.sentData || k > 0
 		o.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minDataFrameSizeForTokens {
+		if left -= int(k); left == 0 || k >= minDataBytesToEarnTokens {
 			o.dataFramesSent.Add(1)
 		}
 		if left == 0 && o.canWriteDirectly() {

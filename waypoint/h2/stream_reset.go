@@ -113,12 +113,12 @@ func (s *Stream) fail(e *message.ResetError) {
 	keep := keepNoDataAfterReset
 	switch {
 	case recvComplete:
-		keep = keepAllAfterReset
+		keep = keepWholeMessageAfterReset
 	case s.conn.isClient && s.isConnect:
 		// An endpoint that responds early and closes with unread data causes a
 		// reset right after its response. The tunnel represents a TCP
 		// connection, on which Linux would also let the response be read.
-		keep = keepBytesAfterReset
+		keep = keepBufferedDataAfterReset
 	}
 	s.conn.removeStream(s, causePeerReset)
 	s.failReadsAndWrites(e, false, keep)
@@ -133,9 +133,9 @@ func (s *Stream) fail(e *message.ResetError) {
 type dataRetentionOnReset uint8
 
 const (
-	keepNoDataAfterReset dataRetentionOnReset = iota
-	keepBytesAfterReset                       // buffered data, then the error
-	keepAllAfterReset                         // the complete message, with no error
+	keepNoDataAfterReset       dataRetentionOnReset = iota
+	keepBufferedDataAfterReset                      // buffered data, then the error
+	keepWholeMessageAfterReset                      // the complete message, with no error
 )
 
 // failReadsAndWrites makes reads and writes on s fail with the error e. The
@@ -144,7 +144,7 @@ const (
 func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataRetentionOnReset) {
 	r := &s.recv
 	r.mu.Lock()
-	if keep != keepAllAfterReset && r.err == nil {
+	if keep != keepWholeMessageAfterReset && r.err == nil {
 		r.err = e
 	}
 	if keep == keepNoDataAfterReset {

@@ -43,7 +43,7 @@ func (t tunnel) WindowGrowthBytes() int64 {
 }
 
 // Note returns the value set by [Stream.SetNote].
-func (t tunnel) Note() any { return t.userData }
+func (t tunnel) UserData() any { return t.userData }
 
 // AwaitFor waits until Read would not block and returns true. If d elapses
 // first, it returns false and leaves the stream unchanged.

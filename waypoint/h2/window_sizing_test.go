@@ -15,7 +15,7 @@ const (
 	mib = 1 << 20
 )
 
-func TestWindowShareMarks(t *testing.T) {
+func TestSendWindowSharingThresholds(t *testing.T) {
 	for _, want := range []sendWindowSharing{
 		{
 			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
@@ -48,7 +48,7 @@ func TestWindowShareMarks(t *testing.T) {
 
 // TestSendAllowance verifies how much a stream may send with ztunnel's windows
 // of 16 MiB per connection and 4 MiB per stream.
-func TestSendAllowance(t *testing.T) {
+func TestUsableConnWindowPerStream(t *testing.T) {
 	const last = 2796202
 	for _, c := range []struct {
 		name             string
@@ -93,7 +93,7 @@ func TestSendAllowance(t *testing.T) {
 // a third of the flow-control window. If the peer has sent a larger
 // WINDOW_UPDATE than that, the cap is the size of that update, up to half the
 // window.
-func TestInferPeerReads(t *testing.T) {
+func TestEstimateOfBytesReadByPeer(t *testing.T) {
 	s := newStream(newConn(nil, Options{}, false), 1)
 	s.send.initWindow(1200)
 	for i, step := range []struct {
@@ -114,7 +114,7 @@ func TestInferPeerReads(t *testing.T) {
 		{peerSends: true, read: 650, most: 1300},
 	} {
 		if s.send.window -= step.sent; step.credit > 0 {
-			s.addSendCredit(step.credit)
+			s.increaseSendWindow(step.credit)
 		}
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
@@ -130,7 +130,7 @@ func TestInferPeerReads(t *testing.T) {
 	}
 }
 
-func TestBudgetScalesWindows(t *testing.T) {
+func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 	for _, c := range []struct {
 		requests, window, upTo, growth int64
 	}{

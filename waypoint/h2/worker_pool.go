@@ -19,10 +19,10 @@ type WorkerPool struct {
 	mu sync.Mutex
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
 	// stay grown than are needed.
-	idleWorkers      []chan handlerJob
-	minIdleSinceTrim int  // lowest len(idle) since the last trim
-	trimScheduled    bool // a call to trimIdle is pending
-	closed           bool
+	idleWorkers                []chan handlerJob
+	fewestIdleWorkersSinceTrim int  // lowest len(idle) since the last trim
+	trimScheduled              bool // a call to trimIdle is pending
+	closed                     bool
 }
 
 const (
@@ -59,7 +59,7 @@ func (w *WorkerPool) start(j handlerJob) {
 	next := w.idleWorkers[n]
 	w.idleWorkers[n] = nil
 	w.idleWorkers = w.idleWorkers[:n]
-	w.minIdleSinceTrim = min(w.minIdleSinceTrim, n)
+	w.fewestIdleWorkersSinceTrim = min(w.fewestIdleWorkersSinceTrim, n)
 	w.mu.Unlock()
 	next <- j
 }
@@ -76,7 +76,7 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 		}
 		w.idleWorkers = append(w.idleWorkers, self)
 		if !w.trimScheduled {
-			w.trimScheduled, w.minIdleSinceTrim = true, 0
+			w.trimScheduled, w.fewestIdleWorkersSinceTrim = true, 0
 			time.AfterFunc(workerTrimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
@@ -87,12 +87,12 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 // reschedules itself while other idle workers remain.
 func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
-	n := min(w.minIdleSinceTrim, len(w.idleWorkers))
+	n := min(w.fewestIdleWorkersSinceTrim, len(w.idleWorkers))
 	unused := slices.Clone(w.idleWorkers[:n])
 	rest := copy(w.idleWorkers, w.idleWorkers[n:])
 	clear(w.idleWorkers[rest:])
 	w.idleWorkers = w.idleWorkers[:rest]
-	w.minIdleSinceTrim = rest
+	w.fewestIdleWorkersSinceTrim = rest
 	if w.trimScheduled = rest > 0; w.trimScheduled {
 		time.AfterFunc(workerTrimInterval, w.trimIdle)
 	}

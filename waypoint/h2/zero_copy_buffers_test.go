@@ -37,7 +37,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 			blocks = append(blocks, zeroCopyChunk{len(b), c})
 		}
 		between(r.IntN(2) * 17)
-		if got := bytes.Join(gatherBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
+		if got := bytes.Join(buildVectoredWriteBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
 			t.Fatalf("%d blocks: the bytes have changed", len(blocks))
 		}
 	}
@@ -50,7 +50,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 		b = appendFrameHeader(b, c.len(), frameData, 0, 1)
 		blocks = append(blocks, zeroCopyChunk{len(b), c})
 	}
-	bufs := gatherBuffers(nil, b, blocks)
+	bufs := buildVectoredWriteBuffers(nil, b, blocks)
 	for i, p := range bufs {
 		if whole := len(p)%tlsRecordSize == 0; whole == (i == len(bufs)-1) {
 			t.Errorf("piece %d of %d has %d bytes", i+1, len(bufs), len(p))
@@ -102,7 +102,7 @@ func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 		first, second := newChunk(largeChunkSize), newChunk(largeChunkSize)
 		first.writePos, second.writePos = len(first.buf), len(second.buf)
 		var got []int
-		for _, p := range gatherBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
+		for _, p := range buildVectoredWriteBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
 			[]zeroCopyChunk{{c.beyond, first}, {c.beyond + c.between, second}}) {
 			got = append(got, len(p))
 		}
@@ -131,7 +131,7 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 // TestOutputDropsWrittenBlocks verifies that the frame writer keeps no
 // reference to a zero-copy buffer after sending it, because another connection
 // may reuse that buffer.
-func TestOutputDropsWrittenBlocks(t *testing.T) {
+func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	w := newMemoryTransport(func([]byte) {}, nil)
 	var o frameWriter
 	o.init(w)
@@ -148,7 +148,7 @@ func TestOutputDropsWrittenBlocks(t *testing.T) {
 
 // TestNotReadyIsTemporary verifies that ErrWouldBlock is a temporary timeout,
 // because crypto/tls can continue reading only after such an error.
-func TestNotReadyIsTemporary(t *testing.T) {
+func TestErrWouldBlockIsTemporary(t *testing.T) {
 	if e := (wouldBlockError{}); !e.Timeout() || !e.Temporary() {
 		t.Error(e)
 	}

@@ -39,7 +39,7 @@ type Acceptor struct {
 	// OnTunnelsParked, if non-nil, is called with the number of tunnels that
 	// have just released resources: their goroutines because they are idle, or
 	// all of their memory because the client disconnected.
-	OnTunnelsParked func(n int)
+	OnTunnelResourcesReleased func(n int)
 	// ConnLimit caps the open connections of all acceptors that share it. If it
 	// is nil, there is no limit.
 	ConnLimit *ConnLimit
@@ -225,10 +225,10 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 	if err := conn.h2.Serve(); err != nil {
 		a.Logger.Debug("HBONE connection closed", "remote", raw.RemoteAddr().String(), "error", err)
 	}
-	if a.OnTunnelsParked != nil {
+	if a.OnTunnelResourcesReleased != nil {
 		// Count the connection too, because it uses at least as much memory as
 		// a tunnel.
-		a.OnTunnelsParked(1 + int(conn.h2.Stats().StreamsOpenAtClose))
+		a.OnTunnelResourcesReleased(1 + int(conn.h2.Stats().StreamsOpenAtClose))
 	}
 }
 

@@ -70,7 +70,9 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 			ConnLimit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(interface{ AwaitOrPark(h2.Parkable) bool }).AwaitOrPark(nopParkable{})
+				s.Tunnel().(interface {
+					AwaitDataOrSuspend(h2.SuspendableHandler) bool
+				}).AwaitDataOrSuspend(nopSuspendableHandler{})
 			},
 		}
 		set(p)
@@ -251,7 +253,7 @@ func TestServeReturnsWhenListenerCloses(t *testing.T) {
 	})
 }
 
-func TestLimitCountsFromAcceptToClose(t *testing.T) {
+func TestConnLimitCountsFromAcceptToClose(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) { p.ConnLimit.Max = 2 }, func(p *testAcceptor) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
@@ -297,7 +299,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 	}
 }
 
-func TestShouldShedDecidesUnderOverload(t *testing.T) {
+func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		// Exhausted from the start.
 		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} }
@@ -314,9 +316,9 @@ func TestShouldShedDecidesUnderOverload(t *testing.T) {
 // TestIdleTunnelsAreParked verifies that an idle tunnel releases its goroutine
 // after one to two seconds. OnTunnelsParked must be called for that, and for
 // the tunnels of a closed connection.
-func TestIdleTunnelsAreParked(t *testing.T) {
+func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelsParked = func(n int) { p.recordEvent(n) }
+		p.OnTunnelResourcesReleased = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.mustOpenTunnel(first)
@@ -334,9 +336,9 @@ func TestIdleTunnelsAreParked(t *testing.T) {
 	})
 }
 
-func TestManyGoroutinesSpeedUpParking(t *testing.T) {
+func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelsParked = func(n int) { p.recordEvent(n) }
+		p.OnTunnelResourcesReleased = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		for range highLoadGoroutineThreshold {
 			go time.Sleep(time.Second)
@@ -350,7 +352,7 @@ func TestManyGoroutinesSpeedUpParking(t *testing.T) {
 // TestDrainTiming verifies that a connection with a stream gets a GOAWAY
 // immediately, and that others get it after NewConnGoAwayDelay. The
 // StreamGracePeriod period starts with the GOAWAY.
-func TestDrainTiming(t *testing.T) {
+func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		used, unused := p.newClient(), p.newClient()
 		tunnels := []message.Conn{p.mustOpenTunnel(used)}
@@ -371,6 +373,6 @@ func TestDrainTiming(t *testing.T) {
 }
 
 // nopParkable is an [h2.Parkable] that does nothing when its tunnel is resumed.
-type nopParkable struct{}
+type nopSuspendableHandler struct{}
 
-func (nopParkable) Park() func() { return func() {} }
+func (nopSuspendableHandler) Suspend() func() { return func() {} }

@@ -17,7 +17,7 @@ import (
 // TestBlockAndItsFramingAreOneFrame verifies that body data and the HTTP/1.1
 // chunk framing around it are sent in a single HTTP/2 DATA frame if the peer's
 // maximum frame size allows it. Otherwise they must still arrive intact.
-func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
+func TestFramedWriteSendsOneDataFrame(t *testing.T) {
 	data := bytes.Repeat([]byte("x"), 16<<10)
 	for _, longest := range []uint32{1 << 20, 16 << 10} {
 		server, client := newTLSPair(t)

@@ -16,7 +16,7 @@ import (
 // tunnels can be opened within one idleTunnelScanInterval.
 const (
 	idleTunnelScanInterval     = time.Second
-	parkScanIntervalUnderLoad  = idleTunnelScanInterval / 4
+	idleScanIntervalUnderLoad  = idleTunnelScanInterval / 4
 	highLoadGoroutineThreshold = 1000
 )
 
@@ -59,11 +59,11 @@ func (s *idleTunnelScanner) run(done <-chan struct{}) {
 // waitForScanInterval sleeps for idleTunnelScanInterval, or less if there are
 // many goroutines. It returns false if done is closed first.
 func waitForScanInterval(done <-chan struct{}) bool {
-	for range idleTunnelScanInterval / parkScanIntervalUnderLoad {
+	for range idleTunnelScanInterval / idleScanIntervalUnderLoad {
 		select {
 		case <-done:
 			return false
-		case <-time.After(parkScanIntervalUnderLoad):
+		case <-time.After(idleScanIntervalUnderLoad):
 		}
 		if runtime.NumGoroutine() >= highLoadGoroutineThreshold {
 			break
@@ -77,14 +77,14 @@ func waitForScanInterval(done <-chan struct{}) bool {
 func (s *idleTunnelScanner) scan() (nextTimeout time.Duration) {
 	total := 0
 	for _, c := range s.acceptor.Conns() {
-		parked, next := c.h2.ParkIdle()
+		parked, next := c.h2.SuspendIdleHandlers()
 		total += parked
 		if next > 0 && (nextTimeout == 0 || next < nextTimeout) {
 			nextTimeout = next
 		}
 	}
-	if total > 0 && s.acceptor.OnTunnelsParked != nil {
-		s.acceptor.OnTunnelsParked(total)
+	if total > 0 && s.acceptor.OnTunnelResourcesReleased != nil {
+		s.acceptor.OnTunnelResourcesReleased(total)
 	}
 	return nextTimeout
 }

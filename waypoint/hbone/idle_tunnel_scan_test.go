@@ -12,14 +12,14 @@ import (
 
 // An idleTunnel is the part of an HTTP/2 tunnel that an idle handler uses.
 type idleTunnel interface {
-	AwaitOrPark(h2.Parkable) bool
+	AwaitDataOrSuspend(h2.SuspendableHandler) bool
 	CloseIdle(time.Duration)
 }
 
 // A resumeFunc is an [h2.Parkable] that is called when its tunnel resumes.
 type resumeFunc func()
 
-func (f resumeFunc) Park() func() { return f }
+func (f resumeFunc) Suspend() func() { return f }
 
 // TestIdleTimeoutsExpireAfterScansStop verifies that each tunnel's idle timeout
 // expires on time, although no scan runs while all tunnels are suspended.
@@ -31,7 +31,7 @@ func TestIdleTimeoutsExpireAfterScansStop(t *testing.T) {
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
 			tunnel := s.Tunnel().(idleTunnel)
 			tunnel.CloseIdle(timeout)
-			tunnel.AwaitOrPark(resumeFunc(func() { p.recordEvent(timeout) }))
+			tunnel.AwaitDataOrSuspend(resumeFunc(func() { p.recordEvent(timeout) }))
 		}
 		timeouts[1], timeouts[2], timeouts[3] = time.Hour, time.Minute, 0
 	}, func(p *testAcceptor) {
@@ -57,7 +57,7 @@ func TestSuspendedTunnelRequestsNoScan(t *testing.T) {
 		server := h2.NewServer(local, h2.Options{OnIdleScanNeeded: func() { requests <- struct{}{} }},
 			func(s *h2.Stream) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(idleTunnel).AwaitOrPark(resumeFunc(func() {}))
+				s.Tunnel().(idleTunnel).AwaitDataOrSuspend(resumeFunc(func() {}))
 			})
 		client := h2.NewClient(remote, h2.Options{})
 		for _, c := range []*h2.Conn{server, client} {
@@ -75,7 +75,7 @@ func TestSuspendedTunnelRequestsNoScan(t *testing.T) {
 			if synctest.Wait(); len(requests) != want {
 				t.Errorf("after %d scans: %d requests, want %d", scans, len(requests), want)
 			}
-			server.ParkIdle()
+			server.SuspendIdleHandlers()
 		}
 	})
 }

@@ -17,19 +17,19 @@ import (
 
 // A resetTimingConn is a tunnel that accepts all writes and records when it is
 // first reset.
-type resetTimingConn struct {
+type resetTimeRecorder struct {
 	message.Conn
 	startTime         time.Time
 	secondsUntilReset atomic.Int64 // in seconds; -1 if it was never reset
 }
 
-func (r *resetTimingConn) Write(p []byte) (int, error) { return len(p), nil }
+func (r *resetTimeRecorder) Write(p []byte) (int, error) { return len(p), nil }
 
-func (r *resetTimingConn) Reset(message.ResetCode) {
+func (r *resetTimeRecorder) Reset(message.ResetCode) {
 	r.secondsUntilReset.CompareAndSwap(-1, int64(time.Since(r.startTime)/time.Second))
 }
 
-func TestTunnelDeadlines(t *testing.T) {
+func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 	in := func(seconds time.Duration) time.Time { return time.Now().Add(seconds * time.Second) }
 	for _, c := range []struct {
 		name    string
@@ -64,7 +64,7 @@ func TestTunnelDeadlines(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			tunnel := &resetTimingConn{startTime: time.Now()}
+			tunnel := &resetTimeRecorder{startTime: time.Now()}
 			tunnel.secondsUntilReset.Store(-1)
 			conn := ToNetConn(tunnel)
 			if err := c.set(conn); err != nil {
@@ -131,7 +131,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	c := TLSClient(local, &tls.Config{})
 	if !c.Readable() || c.SupportsBulkIO() || c.RoundTrip() != 0 || c.NetConn() != local ||
 		ToNetConn(c) != net.Conn(c) ||
-		LocalAddr(&resetTimingConn{}).IsValid() {
+		LocalAddr(&resetTimeRecorder{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")
 	}
 }

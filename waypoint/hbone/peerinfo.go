@@ -26,7 +26,7 @@ func ConnectWithPeerInfo(
 	var head message.Head
 	conn, err := sendConnect(ctx, s, &head, authority, headers, usePost)
 	if baggage := head.Fields.Value(header.Baggage); err == nil && baggage != "" {
-		s.SetNote(&PeerInfo{Baggage: strings.Clone(baggage), Identity: peerIdentity(s.Conn().Transport())})
+		s.SetUserData(&PeerInfo{Baggage: strings.Clone(baggage), Identity: peerIdentity(s.Conn().Transport())})
 	}
 	return conn, err
 }
@@ -54,8 +54,8 @@ func PeerInfoOf(c any) *PeerInfo {
 		}
 		return PeerInfoOf(tunnel.Conn)
 	}
-	if t, ok := c.(interface{ Note() any }); ok {
-		info, _ := t.Note().(*PeerInfo)
+	if t, ok := c.(interface{ UserData() any }); ok {
+		info, _ := t.UserData().(*PeerInfo)
 		return info
 	}
 	return nil

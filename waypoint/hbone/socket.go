@@ -23,7 +23,7 @@ import (
 // behaves like a net.TCPConn.
 type socket struct {
 	*net.TCPConn
-	readState, writeState ioState
+	readState, writeState socketIOCall
 	// These are nil unless LimitBuffers was called.
 	receiveBuffer, sendBuffer *sockbuf.Buffer
 }

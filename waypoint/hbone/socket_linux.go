@@ -15,7 +15,7 @@ import (
 
 // An ioState holds the arguments and results of the current read or write on a
 // socket, so that a call does not allocate a closure.
-type ioState struct {
+type socketIOCall struct {
 	raw         syscall.RawConn // nil if the connection is closed
 	tryIO       func(fd uintptr) bool
 	tryIONoWait func(fd uintptr) bool // like tryIO, but never waits for the poller
@@ -44,7 +44,7 @@ func (s *socket) Read(p []byte) (int, error) {
 }
 
 // readReady is like Read, but returns [h2.ErrWouldBlock] instead of blocking.
-func (s *socket) readReady(p []byte) (int, error) {
+func (s *socket) readNonBlocking(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
@@ -99,7 +99,7 @@ func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 
 // read reads the available data from fd. It returns false if there is none,
 // which makes the poller wait.
-func (t *ioState) read(fd uintptr) bool {
+func (t *socketIOCall) read(fd uintptr) bool {
 	for {
 		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&t.buf[0])), uintptr(len(t.buf)))
 		switch {
@@ -120,7 +120,7 @@ func (t *ioState) read(fd uintptr) bool {
 
 // write writes as much as the kernel accepts to fd. It returns false if data
 // remains, which makes the poller wait.
-func (t *ioState) write(fd uintptr) bool {
+func (t *socketIOCall) write(fd uintptr) bool {
 	for t.n < len(t.buf) {
 		rest := t.buf[t.n:]
 		n, _, e := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)))

@@ -16,7 +16,7 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	s, peer := newSocketPair(t)
 	_ = s.SetReadDeadline(time.Now().Add(30 * time.Second))
 	p := make([]byte, 1)
-	if n, err := s.readReady(nil); n != 0 || err != nil {
+	if n, err := s.readNonBlocking(nil); n != 0 || err != nil {
 		t.Errorf("a read of nothing: %d, %v", n, err)
 	}
 	if n, err := s.Write(nil); n != 0 || err != nil {
@@ -26,14 +26,14 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	if n, err := s.Read(p); n != 1 || err != nil {
 		t.Fatal(n, err)
 	}
-	if n, err := s.readReady(p); n != 1 || p[0] != 'b' || err != nil {
+	if n, err := s.readNonBlocking(p); n != 1 || p[0] != 'b' || err != nil {
 		t.Errorf("%q, %v", p[:n], err)
 	}
-	if n, err := s.readReady(p); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
+	if n, err := s.readNonBlocking(p); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
 		t.Errorf("nothing has come: %d, %v", n, err)
 	}
 	_ = peer.Close()
-	for _, read := range []func([]byte) (int, error){s.Read, s.readReady} {
+	for _, read := range []func([]byte) (int, error){s.Read, s.readNonBlocking} {
 		if n, err := read(p); n != 0 || err != io.EOF {
 			t.Errorf("at the end: %d, %v", n, err)
 		}

@@ -15,7 +15,7 @@ func (s *socket) init() {}
 
 // readReady always returns [h2.ErrWouldBlock], because this platform cannot
 // check for data without blocking.
-func (s *socket) readReady([]byte) (int, error) { return 0, h2.ErrWouldBlock }
+func (s *socket) readNonBlocking([]byte) (int, error) { return 0, h2.ErrWouldBlock }
 
 // writeReady writes nothing, because this platform cannot write without
 // blocking.

@@ -179,7 +179,7 @@ type recordBatcher struct {
 
 func (c *recordBatcher) Read(p []byte) (int, error) {
 	if c.nonBlockingReads {
-		return c.socket.readReady(p)
+		return c.socket.readNonBlocking(p)
 	}
 	return c.socket.Read(p)
 }

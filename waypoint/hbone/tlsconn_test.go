@@ -54,7 +54,7 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 
 // TestRecordsArriveInOrder verifies that writes of various sizes arrive
 // complete and in order, in both directions concurrently.
-func TestRecordsArriveInOrder(t *testing.T) {
+func TestTLSRecordsArriveInOrder(t *testing.T) {
 	server, client := newTLSPair(t)
 	sizes := []int{
 		1, maxRecordSize, maxRecordSize + 1, 3 * maxRecordSize, maxRecordBatchBytes - 1, maxRecordBatchBytes,

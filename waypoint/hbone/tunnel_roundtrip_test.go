@@ -86,7 +86,7 @@ func serveEcho(s *h2.Stream) {
 	_ = t.CloseWrite()
 }
 
-func TestConnect(t *testing.T) {
+func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 	t.Parallel()
 	addr, a := startAcceptor(t, func(s *h2.Stream, h *message.Head) {
 		switch {
@@ -243,7 +243,7 @@ func TestConnLimitRejectsExtraConnection(t *testing.T) {
 // TestTCPReadable verifies that a TCP connection reports itself as readable
 // after it receives unsolicited data or EOF. A connection pool must not reuse
 // such a connection.
-func TestTCPReadable(t *testing.T) {
+func TestTCPConnIsReadableAfterDataOrEOF(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -336,10 +336,10 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 // callback, which reports tunnels that have released their goroutines, also
 // counts the tunnels of a client that disconnects. Their memory can then be
 // returned to the operating system.
-func TestOnParkedCountsAbandonedTunnels(t *testing.T) {
+func TestAbandonedTunnelsCountAsReleased(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
-		a.OnTunnelsParked = func(n int) { free <- n }
+		a.OnTunnelResourcesReleased = func(n int) { free <- n }
 	})
 	c := dialHTTP2(t, addr)
 	for range 3 {

@@ -66,8 +66,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 			return
 		}
 		var both sync.WaitGroup
-		both.Go(func() { copyBlocksAndReads(up.Tunnel(), down.Tunnel()) })
-		copyBlocksAndReads(down.Tunnel(), up.Tunnel())
+		both.Go(func() { copyWithMixedReadMethods(up.Tunnel(), down.Tunnel()) })
+		copyWithMixedReadMethods(down.Tunnel(), up.Tunnel())
 		both.Wait()
 	}))
 	return run(h2.NewClient(clientEnd, o)), budget
@@ -75,7 +75,7 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 
 // copyBlocksAndReads copies data from src to dst. It mostly uses the zero-copy
 // ReadBlock method, and occasionally Read.
-func copyBlocksAndReads(dst, src message.Conn) {
+func copyWithMixedReadMethods(dst, src message.Conn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
 		if i%7 != 0 {
@@ -110,7 +110,7 @@ func copyBlocksAndReads(dst, src message.Conn) {
 // TestRelayedBlocksArriveIntact verifies that bodies arrive intact through a
 // proxy that forwards them without copying. It covers writes of all sizes,
 // while other streams are being reset.
-func TestRelayedBlocksArriveIntact(t *testing.T) {
+func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
 	client, budget := startRelay(t, h2.Options{MaxFrameSize: 1 << 20})
 	const streams, size = 12, 3 << 20
 	var all sync.WaitGroup
@@ -183,7 +183,7 @@ func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 
 // TestReadReady verifies that ReadReady does not block, and loses no data for
 // the next Read.
-func TestReadReady(t *testing.T) {
+func TestNonBlockingReadLosesNoData(t *testing.T) {
 	server, client := newTLSPair(t)
 	buf := make([]byte, 100)
 	if n, err := client.ReadNonBlocking(buf); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {

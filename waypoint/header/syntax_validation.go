@@ -4,7 +4,7 @@ import "encoding/binary"
 
 // tokenToLower maps each byte that is valid in a header name (RFC 9110, 5.6.2:
 // token) to its lower-case form, and every other byte to 0.
-var tokenToLower = func() (t [256]byte) {
+var lowercaseTokenByteTable = func() (t [256]byte) {
 	for c := byte('a'); c <= 'z'; c++ {
 		t[c], t[c-'a'+'A'] = c, c
 	}
@@ -15,12 +15,12 @@ var tokenToLower = func() (t [256]byte) {
 }()
 
 // ToLower returns c in lower case, or 0 if c is not valid in a header name.
-func ToLower(c byte) byte { return tokenToLower[c] }
+func ToLower(c byte) byte { return lowercaseTokenByteTable[c] }
 
 // ValidName reports whether name is a valid lower-case header name.
 func ValidName(name string) bool {
 	for i := 0; i < len(name); i++ {
-		if c := name[i]; tokenToLower[c] != c || c == 0 {
+		if c := name[i]; lowercaseTokenByteTable[c] != c || c == 0 {
 			return false
 		}
 	}
@@ -31,7 +31,7 @@ func ValidName(name string) bool {
 // [ValidName], it allows upper-case letters.
 func ValidToken(s string) bool {
 	for i := 0; i < len(s); i++ {
-		if tokenToLower[s[i]] == 0 {
+		if lowercaseTokenByteTable[s[i]] == 0 {
 			return false
 		}
 	}

@@ -127,7 +127,7 @@ var namesByID = [idCount]string{
 // probed linearly. Three quarters of the slots are empty, so one probe usually
 // shows that a name is not well known. The table has only 256 bytes and is used
 // by every request, so it stays in the CPU cache.
-var idTable = func() (t [256]ID) {
+var idHashTable = func() (t [256]ID) {
 	for id, name := range namesByID {
 		if name == "" {
 			continue
@@ -157,7 +157,7 @@ func hashName(name string) uint8 {
 // not well known.
 func Lookup(name string) ID {
 	for i := hashName(name); ; i++ {
-		if id := idTable[i]; id == Other || namesByID[id] == name {
+		if id := idHashTable[i]; id == Other || namesByID[id] == name {
 			return id
 		}
 	}

@@ -12,8 +12,8 @@ import (
 // The latency histogram has four buckets per power of two, from 1 µs to 71
 // minutes.
 const (
-	bucketsPerOctave  = 4
-	numLatencyBuckets = 31 * bucketsPerOctave
+	latencyBucketsPerDoubling = 4
+	numLatencyBuckets         = 31 * latencyBucketsPerDoubling
 )
 
 // A ServiceHandle caches the counters of a filter chain's Service, which saves
@@ -34,7 +34,7 @@ type serviceCounters struct {
 	tcpSessionCounts      [2]atomic.Uint32
 	deniedCount           atomic.Uint32
 
-	pointRing         [PointsPerSeries]Point
+	pointRingBuffer   [PointsPerSeries]Point
 	sampleCount       int // points appended so far
 	idleSampleCount   int // consecutive points without traffic
 	configChangeTimes []time.Time
@@ -61,13 +61,13 @@ func (s *serviceCounters) countRecord(r *telemetry.Record) {
 // duration in microseconds.
 func latencyBucketOf(micros uint32) int {
 	shift := max(bits.Len32(micros)-3, 0)
-	return shift*bucketsPerOctave + int(micros>>shift)
+	return shift*latencyBucketsPerDoubling + int(micros>>shift)
 }
 
 // bucketUpperBound returns the longest duration in a bucket, in microseconds.
 func bucketUpperBound(bucket int) uint32 {
-	shift := max(bucket/bucketsPerOctave-1, 0)
-	return uint32(uint64(bucket-shift*bucketsPerOctave+1)<<shift - 1)
+	shift := max(bucket/latencyBucketsPerDoubling-1, 0)
+	return uint32(uint64(bucket-shift*latencyBucketsPerDoubling+1)<<shift - 1)
 }
 
 // appendPointAndReset appends a [Point] with the current counts to the
@@ -93,7 +93,7 @@ func (s *serviceCounters) appendPointAndReset() {
 		}
 	}
 
-	s.pointRing[s.sampleCount%PointsPerSeries] = p
+	s.pointRingBuffer[s.sampleCount%PointsPerSeries] = p
 	s.sampleCount++
 	if s.idleSampleCount++; p.Requests > 0 {
 		s.idleSampleCount = 0
@@ -104,7 +104,7 @@ func (s *serviceCounters) appendPointAndReset() {
 func (s *serviceCounters) points() []Point {
 	points := make([]Point, 0, min(s.sampleCount, PointsPerSeries))
 	for i := max(s.sampleCount-PointsPerSeries, 0); i < s.sampleCount; i++ {
-		points = append(points, s.pointRing[i%PointsPerSeries])
+		points = append(points, s.pointRingBuffer[i%PointsPerSeries])
 	}
 	return points
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-const cartChain = "inbound-vip|80|http|cart"
+const cartFilterChainName = "inbound-vip|80|http|cart"
 
 func newRequestRecord(chain string, status int, duration time.Duration) *telemetry.Record {
 	return &telemetry.Record{
@@ -19,24 +19,24 @@ func newRequestRecord(chain string, status int, duration time.Duration) *telemet
 	}
 }
 
-func TestPointsSummarizeEachStep(t *testing.T) {
+func TestEachPointSummarizesOneSampleInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
 		var handle ServiceHandle
 		for range 98 {
-			h.Observe(&handle, newRequestRecord(cartChain, 200, time.Millisecond))
+			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Millisecond))
 		}
-		h.Observe(&handle, newRequestRecord(cartChain, 503, 100*time.Millisecond))
-		h.Observe(&handle, newRequestRecord(cartChain, 200, time.Minute))
-		denied := newRequestRecord(cartChain, 403, time.Hour)
+		h.Observe(&handle, newRequestRecord(cartFilterChainName, 503, 100*time.Millisecond))
+		h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Minute))
+		denied := newRequestRecord(cartFilterChainName, 403, time.Hour)
 		denied.Authz.Verdict = &telemetry.Verdict{}
 		h.Observe(&handle, denied)
 		// TCP.
-		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.MillisOf(time.Hour)})
+		h.Observe(&handle, &telemetry.Record{FilterChain: cartFilterChainName, Duration: telemetry.MillisOf(time.Hour)})
 		time.Sleep(SampleInterval + time.Second)
 		h.RecordConfigChange("inbound-vip|80|http/v2|cart")
-		h.RecordConfigChange(cartChain)
+		h.RecordConfigChange(cartFilterChainName)
 		changed := time.Now()
 		time.Sleep(SampleInterval)
 		h.RecordConfigChange("inbound-vip|80|http|catalog")
@@ -58,7 +58,7 @@ func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 		defer h.Close()
 		var handle ServiceHandle
 		for range 2 * PointsPerSeries {
-			h.Observe(&handle, newRequestRecord(cartChain, 200, 0))
+			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
 			time.Sleep(SampleInterval)
 			synctest.Wait()
 		}
@@ -69,7 +69,7 @@ func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 		if !h.IsEmpty() {
 			t.Fatal("an idle Service was kept")
 		}
-		h.Observe(&handle, newRequestRecord(cartChain, 200, 0))
+		h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
 		time.Sleep(SampleInterval + time.Second)
 		if got := h.Report([]string{"cart"}).Services["cart"].Points; len(got) != 1 || got[0].Requests != 1 {
 			t.Errorf("points = %+v, want one with one request", got)
@@ -93,13 +93,13 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 func TestObserveDoesNotAllocate(t *testing.T) {
 	var h Recorder
 	defer h.Close()
-	handle, r := &ServiceHandle{}, newRequestRecord(cartChain, 200, time.Millisecond)
+	handle, r := &ServiceHandle{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
 	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-func TestBucketBoundsAreWithinAQuarter(t *testing.T) {
+func TestLatencyBucketErrorIsAtMost25Percent(t *testing.T) {
 	for micros := uint64(0); micros <= math.MaxUint32; micros += micros/9 + 1 {
 		if bound := uint64(bucketUpperBound(latencyBucketOf(uint32(micros)))); bound < micros ||
 			bound > micros+micros/4 {

@@ -57,7 +57,7 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 // TestMountedCertificates verifies that files mounted in ./etc/certs are used
 // regardless of FILE_MOUNTED_CERTS, and that the CA provides the remaining
 // credentials.
-func TestMountedCertificates(t *testing.T) {
+func TestMountedCertificatesAreAlwaysUsed(t *testing.T) {
 	t.Parallel()
 	other := newTestCA(t, "other", nil)
 	chain, key := other.issue(t, leafSpec{uris: []string{waypointID}})

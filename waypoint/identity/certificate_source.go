@@ -91,11 +91,11 @@ func NewSource(c SourceConfig) (Source, error) {
 		return newFileSource(c, credentialDir, allCredentials), nil
 	}
 	mounted := filepath.Join(c.RootDir, fileMountedDir)
-	var mountedParts credentialParts
+	var mountedParts credentialSelection
 	// Files that this process wrote itself must not be treated as mounted,
 	// because they would never be renewed.
 	if !isSameDir(resolveOutputDir(c), mounted) {
-		mountedParts = credentialParts{
+		mountedParts = credentialSelection{
 			includesKeyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile),
 			includesRoots:   hasNonEmptyFiles(mounted, rootCertFile),
 		}
@@ -104,10 +104,10 @@ func NewSource(c SourceConfig) (Source, error) {
 		return newFileSource(c, fileMountedDir, allCredentials), nil
 	}
 	ca, err := newCSRSource(c)
-	if err != nil || mountedParts == (credentialParts{}) {
+	if err != nil || mountedParts == (credentialSelection{}) {
 		return ca, err
 	}
-	ca.providedCredentials = credentialParts{
+	ca.providedCredentials = credentialSelection{
 		includesKeyPair: !mountedParts.includesKeyPair, includesRoots: !mountedParts.includesRoots,
 	}
 	return &fileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), ca: ca}, nil
@@ -115,9 +115,9 @@ func NewSource(c SourceConfig) (Source, error) {
 
 // credentialParts selects the credentials that a source provides: the workload
 // certificate with its key, the roots of the mesh, or both.
-type credentialParts struct{ includesKeyPair, includesRoots bool }
+type credentialSelection struct{ includesKeyPair, includesRoots bool }
 
-var allCredentials = credentialParts{includesKeyPair: true, includesRoots: true}
+var allCredentials = credentialSelection{includesKeyPair: true, includesRoots: true}
 
 // A fileAndCASource is a [Source] that reads the mounted credentials from files
 // and obtains the rest from the CA.

@@ -20,7 +20,7 @@ type commonTLSContext struct {
 	// certificateSecrets holds the local certificates. An inline certificate
 	// gets an entry that belongs to no store.
 	certificateSecrets []*secretEntry
-	peerVerifierSource *verifierSource // nil if peers are not verified
+	peerVerifierSource *peerVerifierProvider // nil if peers are not verified
 }
 
 func (e *secretEntry) certificate() (*tls.Certificate, error) {
@@ -38,7 +38,7 @@ func (e *secretEntry) certificate() (*tls.Certificate, error) {
 // certificates in a TLS context. If the context refers to an SDS secret, its
 // default validation context is merged with the secret's current version. As in
 // Envoy, the secret's scalar fields take precedence and lists are concatenated.
-type verifierSource struct {
+type peerVerifierProvider struct {
 	rootDir                  string
 	fieldPath                string
 	defaultValidationContext *tlsv3.CertificateValidationContext
@@ -53,7 +53,7 @@ type cachedPeerVerifier struct {
 	err          error
 }
 
-func (r *verifierSource) currentVerifier() (*peerVerifier, error) {
+func (r *peerVerifierProvider) currentVerifier() (*peerVerifier, error) {
 	if r.secretEntry == nil {
 		return r.staticVerifier, nil
 	}
@@ -72,7 +72,7 @@ func (r *verifierSource) currentVerifier() (*peerVerifier, error) {
 	return m.verifier, m.err
 }
 
-func (r *verifierSource) buildVerifierFromSecret(sec *secret) (*peerVerifier, error) {
+func (r *peerVerifierProvider) buildVerifierFromSecret(sec *secret) (*peerVerifier, error) {
 	if sec.validationContext == nil {
 		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
@@ -141,8 +141,8 @@ func (c *commonTLSContext) requireSecret(path string, sds *tlsv3.SdsSecretConfig
 	return c.store.getOrCreateEntry(sds.GetName(), true), nil
 }
 
-func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*verifierSource, error) {
-	ref := &verifierSource{rootDir: c.store.rootDir}
+func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*peerVerifierProvider, error) {
+	ref := &peerVerifierProvider{rootDir: c.store.rootDir}
 	var sds *tlsv3.SdsSecretConfig
 	switch t := ctx.GetValidationContextType().(type) {
 	case nil:
@@ -171,7 +171,7 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*veri
 			return nil, err
 		}
 		ref.secretEntry = e
-		return ref, ref.checkDefaultContext()
+		return ref, ref.checkDefaultValidationContext()
 	}
 	var err error
 	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaultValidationContext); err != nil {
@@ -187,7 +187,7 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*veri
 // secret, so that an invalid matcher is rejected when the configuration arrives
 // instead of at the first handshake. Only the trusted CA may be missing at this
 // point.
-func (r *verifierSource) checkDefaultContext() error {
+func (r *peerVerifierProvider) checkDefaultValidationContext() error {
 	if r.defaultValidationContext == nil {
 		return nil
 	}

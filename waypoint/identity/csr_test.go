@@ -173,7 +173,7 @@ func workloadCertSerialNumber(s *Store) string {
 	return ""
 }
 
-func TestCSRAndRotation(t *testing.T) {
+func TestCertificateIsIssuedAndRotated(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		ca, root := s.ca, s.source.rootDir
 		ca.withLock(func() { ca.ttl = 3 * time.Second })
@@ -430,7 +430,7 @@ func TestCSRKeyTypes(t *testing.T) {
 	wantError(t, err, "invalid WORKLOAD_RSA_KEY_SIZE 1024")
 }
 
-func TestSourceSelection(t *testing.T) {
+func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	base := func(t *testing.T) SourceConfig {
 		return SourceConfig{
 			RootDir: t.TempDir(), CSR: CSRConfig{

@@ -145,13 +145,13 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	files := issueCredentialFiles(t, newTestCA(t, "mesh", nil))
 	for name, c := range map[string]struct {
 		output, obstacle string // obstacle is a file created beforehand
-		parts            credentialParts
+		parts            credentialSelection
 		written          bool
 		err              string
 	}{
 		"all three":            {output: "out", parts: allCredentials, written: true},
 		"not asked for":        {parts: allCredentials},
-		"the CA has the rest":  {output: "out", parts: credentialParts{includesRoots: true}},
+		"the CA has the rest":  {output: "out", parts: credentialSelection{includesRoots: true}},
 		"the folder is a file": {output: "out", obstacle: "out", parts: allCredentials, err: "OUTPUT_CERTS: mkdir "},
 		"no room for a draft": {
 			output: "out", obstacle: "out/key.pem.tmp/a", parts: allCredentials, err: "OUTPUT_CERTS: open ",
@@ -215,7 +215,7 @@ func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 		list := ca.issueCRL(t)
 		wantActive := func(when string) {
 			t.Helper()
-			if got := findListedSecretStatus(s,
+			if got := findSecretStatus(s,
 				TrustBundleSecretName).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) !=
 				string(list) {
 				t.Errorf("%s the list is %q", when, got)

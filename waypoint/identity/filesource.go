@@ -11,13 +11,13 @@ import (
 // Another process renews the files.
 type fileSource struct {
 	dir                 string // absolute, or relative to the working directory
-	providedCredentials credentialParts
+	providedCredentials credentialSelection
 	log                 *slog.Logger
 	outputDir           string
 	rootDir             string
 }
 
-func newFileSource(c SourceConfig, dir string, p credentialParts) *fileSource {
+func newFileSource(c SourceConfig, dir string, p credentialSelection) *fileSource {
 	return &fileSource{
 		dir: filepath.Join(c.RootDir, dir), providedCredentials: p, log: c.Log, outputDir: resolveOutputDir(c),
 		rootDir: c.RootDir,

@@ -20,7 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func TestVerifierConstraints(t *testing.T) {
+func TestPeerVerifierEnforcesValidationContext(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
 	pem, _ := inter.issue(t, leafSpec{uris: []string{clientID}, dns: []string{"a.example.com"}})
@@ -147,7 +147,7 @@ func TestDNSNameMatch(t *testing.T) {
 
 // TestURISANsAreRaw verifies that identities keep their exact bytes, which can
 // differ from the form that net/url prints.
-func TestURISANsAreRaw(t *testing.T) {
+func TestURISANsAreNotNormalized(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const odd = "spiffe://cluster.local/ns/a%2Fb/sa/x%41"
 	pem, _ := ca.issue(t, leafSpec{uris: []string{odd}})

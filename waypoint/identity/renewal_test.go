@@ -84,7 +84,7 @@ func (s *csrSimulation) renew(ctx context.Context) error {
 // TestSlowCA simulates an external signer that waits for manual approval. It
 // verifies that the source keeps waiting, logs that it does, and sends only one
 // request.
-func TestSlowCA(t *testing.T) {
+func TestSourceKeepsWaitingForSlowCA(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.responseDelay = 70 * time.Second })
 		runSourceUntilTestEnds(t, s.source, s.store)
@@ -245,7 +245,7 @@ func TestCertificateRequestLogging(t *testing.T) {
 		s.log.wantLines(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you",
 			"failed to get a workload certificate…failures=2",
 			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID,
-				findListedSecretStatus(s.store, WorkloadCertSecretName).Chain[0].SerialNumber))
+				findSecretStatus(s.store, WorkloadCertSecretName).Chain[0].SerialNumber))
 	})
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.identityOverride = clientID })

@@ -119,7 +119,7 @@ func TestSDSReconnectDelays(t *testing.T) {
 
 // A scriptedStream is a fake SDS client and its only stream. The stream returns
 // the scripted responses and then an error.
-type scriptedStream struct {
+type fakeSDSStream struct {
 	secretv3.SecretDiscoveryServiceClient
 	grpc.ClientStream
 	closed       bool // opening or reading the stream fails
@@ -128,7 +128,7 @@ type scriptedStream struct {
 	sentRequests []string
 }
 
-func (s *scriptedStream) StreamSecrets(
+func (s *fakeSDSStream) StreamSecrets(
 	context.Context, ...grpc.CallOption,
 ) (secretv3.SecretDiscoveryService_StreamSecretsClient, error) {
 	if s.closed {
@@ -137,7 +137,7 @@ func (s *scriptedStream) StreamSecrets(
 	return s, nil
 }
 
-func (s *scriptedStream) Send(r *discoveryv3.DiscoveryRequest) error {
+func (s *fakeSDSStream) Send(r *discoveryv3.DiscoveryRequest) error {
 	if len(s.sentRequests) == s.maxSends {
 		return io.EOF
 	}
@@ -147,7 +147,7 @@ func (s *scriptedStream) Send(r *discoveryv3.DiscoveryRequest) error {
 	return nil
 }
 
-func (s *scriptedStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
+func (s *fakeSDSStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
 	if s.closed {
 		return nil, errors.New("read after its end")
 	}
@@ -169,23 +169,23 @@ func TestSDSAckAndNack(t *testing.T) {
 	const subscribe, ack, nack, gone = "//OK/", "1/n1/OK/",
 		`/n2/InvalidArgument/the response does not contain secret "a"`, "the server has gone"
 	for name, c := range map[string]struct {
-		stream scriptedStream
+		stream fakeSDSStream
 		sent   []string // version/nonce/code/reason
 		got    bool
 		err    string
 	}{
-		"no stream":                  {scriptedStream{closed: true}, nil, false, "no connection"},
-		"it ends before the request": {scriptedStream{}, nil, false, gone},
-		"it ends without an answer":  {scriptedStream{maxSends: 9}, []string{subscribe}, false, gone},
+		"no stream":                  {fakeSDSStream{closed: true}, nil, false, "no connection"},
+		"it ends before the request": {fakeSDSStream{}, nil, false, gone},
+		"it ends without an answer":  {fakeSDSStream{maxSends: 9}, []string{subscribe}, false, gone},
 		"a bad secret": {
-			scriptedStream{maxSends: 9, responses: answers{bad}}, []string{subscribe, nack}, false, gone,
+			fakeSDSStream{maxSends: 9, responses: answers{bad}}, []string{subscribe, nack}, false, gone,
 		},
 		"a good one, then a bad one": {
-			scriptedStream{maxSends: 9, responses: answers{good, bad}},
+			fakeSDSStream{maxSends: 9, responses: answers{good, bad}},
 			[]string{subscribe, ack, "1" + nack}, true, gone,
 		},
 		"it ends before the confirmation": {
-			scriptedStream{maxSends: 1, responses: answers{good}}, []string{subscribe}, true, gone,
+			fakeSDSStream{maxSends: 1, responses: answers{good}}, []string{subscribe}, true, gone,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -207,7 +207,7 @@ func TestSDSAckAndNack(t *testing.T) {
 // TestSDSSocketTimeout verifies that the socket is polled ten times per second
 // until WORKLOAD_IDENTITY_SOCKET_TIMEOUT expires, and that the CA is used after
 // that. The check must leave no file behind.
-func TestSDSSocketTimeout(t *testing.T) {
+func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 	for _, c := range []struct {
 		appearsAfter, waits time.Duration
 		source              string

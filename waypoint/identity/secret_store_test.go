@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func TestXDSSecrets(t *testing.T) {
+func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})
 	var changes atomic.Int64
@@ -90,7 +90,7 @@ func TestPrivateKeyIsNotKeptInDump(t *testing.T) {
 	}
 }
 
-func TestTrustBundleMerges(t *testing.T) {
+func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
 	if s.SetExtraTrustAnchors([]string{"rubbish"}) == nil || s.SetCRL([]byte("rubbish")) == nil {
@@ -154,7 +154,7 @@ func TestFileSecretsReload(t *testing.T) {
 	wantError(t, s.SecretError("file-cert:only"), "invalid secret name: expected file-cert")
 }
 
-func TestSystemRoots(t *testing.T) {
+func TestSystemRootsLoadIfBundleExists(t *testing.T) {
 	var present bool
 	for _, p := range systemBundlePaths {
 		if _, err := os.Stat(p); err == nil {

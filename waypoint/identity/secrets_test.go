@@ -85,7 +85,7 @@ func TestSecretChangeDetection(t *testing.T) {
 		writeFile(t, c.ca.pem, s.rootDir, "ca.pem")
 		wantError(t, s.SetXDSSecret("roots", c.version,
 			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
-		if st := findListedSecretStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
+		if st := findSecretStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
 			st.Version != c.version || st.Warming {
 			t.Errorf("%s: %+v", c.what, st)
 		}
@@ -98,7 +98,7 @@ func TestSecretChangeDetection(t *testing.T) {
 
 // TestSecretRemoval verifies that xDS can remove only xDS secrets, and that a
 // secret is listed only while it is present or required.
-func TestSecretRemoval(t *testing.T) {
+func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	var log logBuffer
 	s := NewStore(StoreOptions{Log: log.logger()})
@@ -171,7 +171,7 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	wantError(t, s.SetXDSSecret("a", "1", in), "")
 	want := parseSecretJSON(t, begin+`}, `+certificate+`, "private_key": {"inline_bytes": "W3JlZGFjdGVkXQ=="}}}`)
-	if got := findListedSecretStatus(s, "a").Secret; !proto.Equal(got, want) {
+	if got := findSecretStatus(s, "a").Secret; !proto.Equal(got, want) {
 		t.Errorf("the dump has %v", got)
 	}
 	if !proto.Equal(in, sent) {
@@ -192,13 +192,13 @@ func TestContentVersionIsStable(t *testing.T) {
 
 // TestTrustBundleComposition verifies the contents of ROOTCA after each update
 // of its inputs. A rejected update must have no effect.
-func TestTrustBundleComposition(t *testing.T) {
+func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	a, b, extra := newTestCA(t, "a", nil), newTestCA(t, "b", nil), newTestCA(t, "extra", nil)
 	s := NewStore(StoreOptions{})
 	unended := func(ca *testCA) []byte { return bytes.TrimSpace(ca.pem) }
 	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
-		v := testutil.Must((&verifierSource{
+		v := testutil.Must((&peerVerifierProvider{
 			secretEntry: s.getOrCreateEntry(TrustBundleSecretName, false),
 		}).currentVerifier())
 		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth,
@@ -210,7 +210,7 @@ func TestTrustBundleComposition(t *testing.T) {
 	wantError(t, s.SetTrustAnchors(nil), "no PEM certificate")
 	wantError(t, s.SetExtraTrustAnchors([]string{string(extra.pem)}), "")
 	wantRoots(t, s, TrustBundleSecretName, "a", "extra")
-	if crl := findListedSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl(); crl != nil {
+	if crl := findSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl(); crl != nil {
 		t.Errorf("a revocation list from nowhere: %v", crl)
 	}
 

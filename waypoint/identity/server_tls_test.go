@@ -12,7 +12,7 @@ import (
 
 // TestHBONEClientRequirements verifies which clients the HBONE port accepts,
 // based on their certificate, ALPN and SNI.
-func TestHBONEClientRequirements(t *testing.T) {
+func TestHBONEPortChecksCertificateALPNAndSNI(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	s := newWorkloadStore(t, ca, waypointID)
 	shows := func(from *testCA, names ...string) []tls.Certificate {
@@ -61,7 +61,7 @@ func TestHBONEClientRequirements(t *testing.T) {
 // TestSecretExpiry verifies that a certificate expires with its leaf, and a
 // trust bundle with its earliest root. Readiness and metrics rely on these
 // times.
-func TestSecretExpiry(t *testing.T) {
+func TestSecretExpiresWithLeafOrEarliestRoot(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	chain, _ := ca.issue(t, leafSpec{notAfter: time.Now().Add(time.Minute)})
 	leafs := testutil.Must(parseCertificates(chain))

@@ -160,7 +160,7 @@ func advanceTime(d time.Duration) {
 
 // findListedSecretStatus returns the entry for name in s.Secrets, or the zero
 // value if the name is not listed.
-func findListedSecretStatus(s *Store, name string) SecretStatus {
+func findSecretStatus(s *Store, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {
 			return st
@@ -174,7 +174,7 @@ func findListedSecretStatus(s *Store, name string) SecretStatus {
 func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 	t.Helper()
 	var got []string
-	for _, c := range findListedSecretStatus(s, name).TrustedRoots {
+	for _, c := range findSecretStatus(s, name).TrustedRoots {
 		got = append(got, c.Subject.CommonName)
 	}
 	if !slices.Equal(got, want) {

@@ -13,8 +13,8 @@ import (
 // are safe for concurrent use.
 type ContextCache struct {
 	Store          *Store
-	clientContexts keyedCache[*ClientContext]
-	serverContexts keyedCache[*ServerContext]
+	clientContexts compiledContextCache[*ClientContext]
+	serverContexts compiledContextCache[*ServerContext]
 }
 
 // Client returns the compiled form of the upstream TLS context m, compiling it
@@ -68,7 +68,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 const contextIdleTimeout = time.Hour
 
 // A keyedCache holds compiled TLS contexts of one type, by key.
-type keyedCache[C any] struct {
+type compiledContextCache[C any] struct {
 	mu      sync.Mutex
 	entries map[string]*cachedContext[C]
 }
@@ -82,7 +82,7 @@ type cachedContext[C any] struct {
 // to compile it if there is none. Errors are not cached. A context that fails
 // to compile fails on every call, so its listener accepts no connections and
 // its cluster opens none.
-func (s *keyedCache[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
+func (s *compiledContextCache[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()

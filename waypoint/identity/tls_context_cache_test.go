@@ -20,7 +20,7 @@ import (
 
 // TestContextCacheRetention verifies that a TLS context is compiled once per
 // cache key and is kept for an hour after its last use. Errors are not cached.
-func TestContextCacheRetention(t *testing.T) {
+func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &ContextCache{Store: NewStore(StoreOptions{})}
 		client := func(key string) *ClientContext { return testutil.Must(c.Client(key, parseUpstreamContext(t, `{}`))) }
@@ -88,7 +88,7 @@ func TestWaitForSecrets(t *testing.T) {
 
 // TestContextDefaults verifies that a context without tls_params uses Envoy's
 // TLS versions, no session resumption and full-size records.
-func TestContextDefaults(t *testing.T) {
+func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
 		`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}],
@@ -103,7 +103,7 @@ func TestContextDefaults(t *testing.T) {
 		}
 	}
 	for _, name := range []string{WorkloadCertSecretName, TrustBundleSecretName} {
-		if !findListedSecretStatus(s, name).Warming {
+		if !findSecretStatus(s, name).Warming {
 			t.Errorf("%s is not listed as awaited", name)
 		}
 	}
@@ -329,7 +329,7 @@ func TestErrorListsAllUnsupportedFields(t *testing.T) {
 
 // TestPeerIdentity verifies that a peer's identity is its first SPIFFE URI, or
 // its first URI if it has none.
-func TestPeerIdentity(t *testing.T) {
+func TestPeerIdentityPrefersSPIFFEURI(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for want, uris := range map[string][]string{
 		"": nil, "https://a": {"https://a"}, "https://b": {"https://b", "https://c"},

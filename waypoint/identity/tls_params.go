@@ -82,14 +82,14 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 			tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
 	}
 	if names := p.GetEcdhCurves(); len(names) > 0 {
-		if out.curves = lookupSupportedByName(curvesByName, names); len(out.curves) == 0 {
+		if out.curves = resolveCipherOrCurveNames(curvesByName, names); len(out.curves) == 0 {
 			return out, fieldErrorf(tlsParamsFieldPath+".ecdh_curves", "none of %q is available", names)
 		}
 	}
 	// A "[A|B]" group means equal preference. Go treats the whole list that
 	// way, so the groups can be flattened.
 	if list := p.GetCipherSuites(); len(list) > 0 {
-		out.cipherSuites = lookupSupportedByName(cipherSuitesByName,
+		out.cipherSuites = resolveCipherOrCurveNames(cipherSuitesByName,
 			strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
 		if len(out.cipherSuites) == 0 && out.minVersion < tls.VersionTLS13 {
 			return out, fieldErrorf(tlsParamsFieldPath+".cipher_suites", "none of %q is available", list)
@@ -106,7 +106,7 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 // lookupSupportedByName looks up each of the given cipher suite or curve names
 // in a map of supported values, and returns the values found. Unsupported names
 // are skipped, so they are not offered in handshakes.
-func lookupSupportedByName[T any](all map[string]T, names []string) (out []T) {
+func resolveCipherOrCurveNames[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {
 			out = append(out, id)

@@ -298,7 +298,7 @@ func TestUpstreamSANVerification(t *testing.T) {
 	}
 }
 
-func TestRevocation(t *testing.T) {
+func TestRevokedCertificatesAreRejected(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
 	s := newWorkloadStore(t, root, waypointID)
@@ -411,7 +411,7 @@ func TestUnknownFieldsAreRejected(t *testing.T) {
 	wantError(t, err, "common_tls_context.(unknown fields)")
 }
 
-func TestCompliancePolicy(t *testing.T) {
+func TestFIPSPolicyRestrictsHandshake(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := newWorkloadStore(t, ca, waypointID)
 	text := strings.Replace(hboneCommonContextJSON, `"tls_params": {`,

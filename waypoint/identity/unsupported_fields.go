@@ -31,7 +31,7 @@ func checkSupportedFields(m proto.Message) error {
 // checkSupportedFields descends into. A field of such a message is rejected if
 // fields.txt does not list it, because an unknown field in a TLS context may be
 // a restriction that must not be ignored.
-const tlsMessagePrefix = "envoy.extensions.transport_sockets.tls."
+const tlsProtoNamePrefix = "envoy.extensions.transport_sockets.tls."
 
 func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error) {
 	if len(m.GetUnknown()) > 0 {
@@ -43,7 +43,7 @@ func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error
 		case rule.Class == xdsfields.FailClosed:
 			errs = append(errs, fieldErrorf(path, "%s", rule.Reason))
 		case rule.Class != xdsfields.Supported || fd.Message() == nil ||
-			!strings.HasPrefix(string(fd.Message().FullName()), tlsMessagePrefix):
+			!strings.HasPrefix(string(fd.Message().FullName()), tlsProtoNamePrefix):
 		case fd.IsList():
 			for i := range v.List().Len() {
 				errs = append(errs,

@@ -15,7 +15,7 @@ import (
 // TestVerifyCache verifies when the cached result of verifying a certificate
 // chain is reused. The chain must be byte-for-byte identical, its certificates
 // must still be valid, and the trust settings and key usage must be the same.
-func TestVerifyCache(t *testing.T) {
+func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
 	now := time.Now()
@@ -103,7 +103,7 @@ func TestVerifyCache(t *testing.T) {
 
 // TestChainKeysAreDistinct verifies that a chain's key depends on its bytes and
 // on the boundaries between its certificates.
-func TestChainKeysAreDistinct(t *testing.T) {
+func TestDifferentChainsHaveDistinctCacheKeys(t *testing.T) {
 	key := func(first, second string) chainKey {
 		return newChainKey([]*x509.Certificate{{Raw: []byte(first)}, {Raw: []byte(second)}}, x509.ExtKeyUsageClientAuth)
 	}
@@ -115,7 +115,7 @@ func TestChainKeysAreDistinct(t *testing.T) {
 // TestCommonValidityOfPath verifies that a path is valid from the latest
 // NotBefore to the earliest NotAfter, regardless of the order of its
 // certificates.
-func TestCommonValidityOfPath(t *testing.T) {
+func TestChainValidityIsIntersectionOfCerts(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
 	long, short := &x509.Certificate{NotBefore: at(1), NotAfter: at(4)},
 		&x509.Certificate{NotBefore: at(2), NotAfter: at(3)}

@@ -123,9 +123,9 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 // fewer than half as many busy tunnels as the busiest client. If both
 // connections belong to the same client, the two connections are compared
 // instead. The caller must hold s.mu.
-func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
+func (s *FairShare) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
 	mine, theirs := 0, victim.busyStreams
-	if l := s.loadByConn[requester]; l != nil { // otherwise it has just connected
+	if l := s.loadByConn[requesterAddr]; l != nil { // otherwise it has just connected
 		if mine = l.busyStreams; l.client != busiest {
 			mine, theirs = l.client.busyStreams, busiest.busyStreams
 		}
@@ -139,11 +139,11 @@ func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *cl
 // stopped reading is reset if the busiest client has one. Otherwise, a tunnel
 // is evicted only from a client or connection with more than twice as many busy
 // tunnels as the requesting one.
-func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
+func (s *FairShare) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
 	if overShare := s.connsOverFairShare.Load(); overShare != nil {
-		at, isOverShare = (*overShare)[requester]
+		at, isOverShare = (*overShare)[requesterAddr]
 	}
 	if isOverShare && time.Since(at) < tunnelRecountInterval {
 		return false
@@ -160,11 +160,11 @@ func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 	}
 	for {
 		busiest, victim := s.busiestClientLocked()
-		if busiest == nil || victim.stalledStreams == 0 && !s.isBelowFairShareLocked(requester, busiest, victim) {
+		if busiest == nil || victim.stalledStreams == 0 && !s.isBelowFairShareLocked(requesterAddr, busiest, victim) {
 			return false
 		}
 		if s.evictTunnelLocked(victim) {
-			s.addStreamLocked(requester)
+			s.addStreamLocked(requesterAddr)
 			return true
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // TestStacksCountBeforeTheNextCollection verifies that the goroutine stacks of
 // new tunnels reduce the memory available for new requests, even before the
 // next garbage collection.
-func TestStacksCountBeforeTheNextCollection(t *testing.T) {
+func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	const limit, cost, tunnels = 512 << 20, 32 << 10, 2000
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.GC()

@@ -32,7 +32,7 @@ const (
 	// idleTunnelsBeforeRelease is the number of parked tunnels that triggers a
 	// release. Their stacks add up to several megabytes, which justifies a
 	// collection of a few milliseconds on one core.
-	idleTunnelsBeforeRelease = 500
+	idleTunnelsBeforeMemoryRelease = 500
 	// The time between two releases is releaseDelayToDurationRatio times the
 	// duration of the last one, but at most maxReleaseDelay. This limits the
 	// cost under a fluctuating load. With 10,000 tunnels, the delay is one or
@@ -58,10 +58,10 @@ const (
 // RecordParkedTunnels records that n tunnels have closed, or have released
 // their goroutines because they are idle. After enough such tunnels, it
 // schedules the return of free memory to the operating system.
-func (g *Reclaimer) RecordParkedTunnels(n int) {
+func (g *Reclaimer) RecordIdleOrClosedTunnels(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.idleOrClosedTunnelCount += n; g.idleOrClosedTunnelCount >= idleTunnelsBeforeRelease {
+	if g.idleOrClosedTunnelCount += n; g.idleOrClosedTunnelCount >= idleTunnelsBeforeMemoryRelease {
 		g.scheduleReleaseLocked()
 	}
 }

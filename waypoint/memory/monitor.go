@@ -87,7 +87,7 @@ const (
 	// guaranteedBytesPerInFlightUnit determines the minimum concurrency. Up to
 	// Limit / guaranteedBytesPerInFlightUnit units of work are never rejected
 	// or shed, regardless of other memory use.
-	guaranteedBytesPerInFlightUnit = 96 << 10
+	bytesPerGuaranteedRequest = 96 << 10
 )
 
 // A WorkKind controls the admission of one kind of work, such as HTTP requests
@@ -104,7 +104,7 @@ type WorkKind struct {
 	maxInFlight                              atomic.Int64 // the most that fits in memory
 	// inFlightCountToRemeasure is the in-flight count, halfway to maxInFlight,
 	// at which memory is measured again. It is guarded by the Monitor's lock.
-	inFlightCountToRemeasure int64
+	remeasureAtInFlightCount int64
 	// maxInFlightWithoutMeasuring is the in-flight count up to which work is
 	// admitted without measuring memory or calling
 	// Options.OnInFlightCountChange.
@@ -142,7 +142,7 @@ func (m *Monitor) SetLimit(limit int64) {
 // number currently in flight, which the caller maintains.
 func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	k := &WorkKind{
-		monitor: m, inFlight: inFlight, bytesPerRequestOrSession: cost, inFlightCountToRemeasure: math.MaxInt64,
+		monitor: m, inFlight: inFlight, bytesPerRequestOrSession: cost, remeasureAtInFlightCount: math.MaxInt64,
 	}
 	k.maxInFlight.Store(math.MaxInt64)
 	m.mu.Lock()
@@ -188,9 +188,9 @@ func (m *Monitor) measureMemoryLocked() {
 		}
 		for _, k := range m.workKinds {
 			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerRequestOrSession
-			k.maxInFlight.Store(max(inFlight+more, m.opts.LimitBytes/guaranteedBytesPerInFlightUnit))
-			if k.inFlightCountToRemeasure = math.MaxInt64; more >= minRemeasureHeadroom {
-				k.inFlightCountToRemeasure = inFlight + more/2
+			k.maxInFlight.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
+			if k.remeasureAtInFlightCount = math.MaxInt64; more >= minSpareRequestsToRemeasure {
+				k.remeasureAtInFlightCount = inFlight + more/2
 			}
 		}
 		m.updateGCLimit(live)
@@ -206,7 +206,7 @@ func (m *Monitor) measureMemoryLocked() {
 // the Monitor measures again when half of them have started. That is necessary
 // because goroutine stacks grow without triggering a garbage collection. The
 // stacks of 2,000 new tunnels use a third of a small pod's memory.
-const minRemeasureHeadroom = 64
+const minSpareRequestsToRemeasure = 64
 
 // memoryRampUpTime is how long a new request or session may take to reach its
 // full memory use. Until then, its maximum memory use is added to the measured
@@ -249,7 +249,7 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
 	n := min(excessBytes/m.workKinds[0].bytesPerRequestOrSession+1, work/20,
-		work-m.opts.LimitBytes/guaranteedBytesPerInFlightUnit)
+		work-m.opts.LimitBytes/bytesPerGuaranteedRequest)
 	if n <= 0 || m.isSheddingLoad || m.opts.FairShare == nil {
 		return
 	}
@@ -278,7 +278,7 @@ func (m *Monitor) reportInFlightCountLocked() {
 	}
 	upTo, usual := m.opts.OnInFlightCountChange(work)
 	for _, k := range m.workKinds {
-		k.maxInFlightWithoutMeasuring.Store(min(k.maxInFlight.Load(), k.inFlightCountToRemeasure,
+		k.maxInFlightWithoutMeasuring.Store(min(k.maxInFlight.Load(), k.remeasureAtInFlightCount,
 			k.inFlight.Load()+upTo-work))
 	}
 	if !usual && !m.inFlightCallbackScheduled {
@@ -296,7 +296,7 @@ func (m *Monitor) reportInFlightCountLocked() {
 // has just started. n is the number of this kind in flight, including the new
 // one. The address is the remote address of the connection that it arrived on.
 func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.maxInFlightWithoutMeasuring.Load() || k.admitSlow(client)
+	return k == nil || n <= k.maxInFlightWithoutMeasuring.Load() || k.admitSlowPath(client)
 }
 
 // forcedGCDelayFactor sets the minimum time between forced garbage collections,
@@ -307,11 +307,11 @@ const forcedGCDelayFactor = 20
 // cannot decide from the in-flight count alone. If memory is exhausted, one
 // caller forces a garbage collection. Concurrent callers do not wait for it,
 // because they would accumulate more memory than it frees.
-func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
+func (k *WorkKind) admitSlowPath(client netip.AddrPort) bool {
 	m := k.monitor
 	if k.fitsInMemory() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlight.Load() > k.inFlightCountToRemeasure {
+			if k.inFlight.Load() > k.remeasureAtInFlightCount {
 				m.measureMemoryLocked()
 			} else {
 				m.reportInFlightCountLocked()

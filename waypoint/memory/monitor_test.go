@@ -57,16 +57,16 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	r.mu.Lock()
 	r.measureMemoryLocked()
 	r.mu.Unlock()
-	if n := begin(); n != limit/guaranteedBytesPerInFlightUnit {
-		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/guaranteedBytesPerInFlightUnit)
+	if n := begin(); n != limit/bytesPerGuaranteedRequest {
+		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/bytesPerGuaranteedRequest)
 	}
 	r.SetLimit(2 * limit) // simulate resizing the pod
 	inFlight.Store(0)
-	if n := begin(); n < 2*limit/guaranteedBytesPerInFlightUnit {
+	if n := begin(); n < 2*limit/bytesPerGuaranteedRequest {
 		t.Errorf("%d may begin after there has come memory", n)
 	}
 	r.SetLimit(limit)
-	inFlight.Store(limit / guaranteedBytesPerInFlightUnit)
+	inFlight.Store(limit / bytesPerGuaranteedRequest)
 	runtime.KeepAlive(held)
 	others = 10
 	time.Sleep(tunnelRecountInterval)

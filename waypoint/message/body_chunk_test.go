@@ -31,7 +31,7 @@ func (w *recordingBlockWriter) WriteBlock(b Block) error {
 // TestChunkForwardsBlockWithoutCopy verifies that a received buffer is
 // forwarded without copying unless a filter has replaced its bytes. In both
 // cases the buffer must be freed exactly once.
-func TestChunkForwardsBlockWithoutCopy(t *testing.T) {
+func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {
 	for want, filter := range map[string]func([]byte) []byte{
 		"[body]": func(p []byte) []byte { return p },
 		"body":   bytes.Clone,

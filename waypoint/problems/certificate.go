@@ -121,7 +121,7 @@ type HandshakeMonitor struct {
 
 	mu                   sync.Mutex
 	clientCertRejections handshakeFailures // the waypoint rejected a client
-	ownCertRejections    handshakeFailures // a client rejected the waypoint
+	proxyCertRejections  handshakeFailures // a client rejected the waypoint
 }
 
 // handshakeFailures summarizes a series of failed handshakes of one kind. The
@@ -146,7 +146,7 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	case errors.As(err, &verify), errors.As(err, &chain):
 	case strings.Contains(err.Error(), "remote error: tls:") && strings.Contains(err.Error(), "certificate"):
 		// A TLS alert from the client.
-		r = &h.ownCertRejections
+		r = &h.proxyCertRejections
 	default:
 		return
 	}
@@ -165,7 +165,7 @@ func (h *HandshakeMonitor) Problems() []Problem {
 	defer h.mu.Unlock()
 	return append(
 		h.clientCertRejections.toProblems("the waypoint rejects the certificates of clients, so they cannot connect"),
-		h.ownCertRejections.toProblems("clients reject the waypoint's certificate")...)
+		h.proxyCertRejections.toProblems("clients reject the waypoint's certificate")...)
 }
 
 func (r *handshakeFailures) toProblems(reason string) []Problem {

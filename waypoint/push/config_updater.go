@@ -87,10 +87,10 @@ type Updater struct {
 
 	// changedSinceActivation holds the clusters that may differ from the active
 	// Config or have been removed. Only Run uses it.
-	changedSinceActivation map[string]bool
-	emptyConfigGuard       emptyConfigGuard
-	receivedBytes          atomic.Int64 // since the last activation
-	bindErr                atomic.Pointer[error]
+	clustersChangedSinceActivation map[string]bool
+	emptyConfigDelayer             emptyConfigDelayer
+	receivedBytes                  atomic.Int64 // since the last activation
+	bindErr                        atomic.Pointer[error]
 }
 
 // secretRetentionDelay is how long a secret is kept after the configuration
@@ -103,8 +103,8 @@ func New(o Options) *Updater {
 		Options: o, unsupportedConfigReport: &config.Report{}, compiler: config.New(o.Compiler),
 		resourceChecker: config.NewResourceValidator(),
 		pendingChanges:  config.ResourceChanges{}, wakeup: problems.NewNotifier(),
-		recompiledClusters: map[string]bool{}, changedSinceActivation: map[string]bool{},
-		emptyConfigGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
+		recompiledClusters: map[string]bool{}, clustersChangedSinceActivation: map[string]bool{},
+		emptyConfigDelayer: emptyConfigDelayer{log: o.Log, delay: emptyConfigDelay},
 	}
 }
 
@@ -208,7 +208,7 @@ func (u *Updater) Run(ctx context.Context) error {
 		}
 		p := u.compileLatest()
 		waitOver = u.nextWarmingTimeout()
-		if wait := u.emptyConfigGuard.remainingDelay(u.ActiveConfig.Load(), p, u.XDS.Status().Streams); wait > 0 {
+		if wait := u.emptyConfigDelayer.remainingDelay(u.ActiveConfig.Load(), p, u.XDS.Status().Streams); wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
 		}
@@ -225,7 +225,7 @@ func (u *Updater) compileLatest() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
-	maps.Copy(u.changedSinceActivation, u.recompiledClusters)
+	maps.Copy(u.clustersChangedSinceActivation, u.recompiledClusters)
 	u.recompiledClusters = map[string]bool{}
 	return p
 }
@@ -317,8 +317,8 @@ func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 }
 
 func (u *Updater) activateConfig(p *compiled.Config) {
-	err := u.ActivateConfig(p, maps.Keys(u.changedSinceActivation))
-	u.changedSinceActivation = map[string]bool{}
+	err := u.ActivateConfig(p, maps.Keys(u.clustersChangedSinceActivation))
+	u.clustersChangedSinceActivation = map[string]bool{}
 	u.bindErr.Store(&err)
 	// Readiness depends on this, so set it only after the ports are open.
 	u.LastActivatedUnixNanos.Store(time.Now().UnixNano())

@@ -23,7 +23,7 @@ const emptyConfigDelay = 3 * time.Minute
 //
 // The empty configuration is applied after a delay, or as soon as istiod
 // repeats it on another xDS stream.
-type emptyConfigGuard struct {
+type emptyConfigDelayer struct {
 	log   *slog.Logger
 	delay time.Duration
 
@@ -54,7 +54,7 @@ func detectEmptyConfig(activeConfig, nextConfig *compiled.Config) (config.Unappl
 // remainingDelay returns how long nextConfig must still wait, or 0 if it may
 // replace activeConfig now. It starts the delay when it first sees an empty
 // configuration. The argument stream is the number of the current xDS stream.
-func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
+func (w *emptyConfigDelayer) remainingDelay(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
 	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,7 +80,7 @@ func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Con
 // sending it again on a different xDS stream. The arguments are the response's
 // type URL, the active configuration, the configuration that results from the
 // response, and the number of the stream.
-func (w *emptyConfigGuard) confirmEmptyConfig(
+func (w *emptyConfigDelayer) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {
 	w.mu.Lock()
@@ -96,7 +96,7 @@ func (w *emptyConfigGuard) confirmEmptyConfig(
 
 // unappliedResources returns a description of the delayed empty configuration,
 // or nil if there is none.
-func (w *emptyConfigGuard) unappliedResources() []config.UnappliedResource {
+func (w *emptyConfigDelayer) unappliedResources() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.delayedConfig.Resource == "" {

@@ -18,42 +18,42 @@ func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
 	noListener, noCluster := &compiled.Config{Clusters: full.Clusters}, &compiled.Config{Listeners: full.Listeners}
 	for name, c := range map[string]struct {
 		next       *compiled.Config
-		event      func(w *emptyConfigGuard)
+		event      func(w *emptyConfigDelayer)
 		wantActive bool // whether next is active afterward
 	}{
-		"nothing": {noListener, func(*emptyConfigGuard) {}, false},
+		"nothing": {noListener, func(*emptyConfigDelayer) {}, false},
 		"the same stream says it": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 1) },
+			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 1) },
 			false,
 		},
 		"another stream says it": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 2) },
+			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 2) },
 			true,
 		},
 		"another stream, another type": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noListener, 2) },
+			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noListener, 2) },
 			false,
 		},
 		"another stream has them": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, full, 2) },
+			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeListener, full, full, 2) },
 			false,
 		},
 		"no clusters on another": {
-			noCluster, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noCluster, 2) },
+			noCluster, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noCluster, 2) },
 			true,
 		},
 		"most of the time passes": {
-			noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay - time.Second) }, false,
+			noListener, func(*emptyConfigDelayer) { time.Sleep(emptyConfigDelay - time.Second) }, false,
 		},
-		"all of it passes": {noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay) }, true},
+		"all of it passes": {noListener, func(*emptyConfigDelayer) { time.Sleep(emptyConfigDelay) }, true},
 		"they come back in between": {
-			noListener, func(w *emptyConfigGuard) { time.Sleep(emptyConfigDelay); w.remainingDelay(full, full, 1) },
+			noListener, func(w *emptyConfigDelayer) { time.Sleep(emptyConfigDelay); w.remainingDelay(full, full, 1) },
 			false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &emptyConfigGuard{log: slog.New(slog.DiscardHandler), delay: emptyConfigDelay}
+				w := &emptyConfigDelayer{log: slog.New(slog.DiscardHandler), delay: emptyConfigDelay}
 				if w.remainingDelay(full, full, 1) != 0 || len(w.unappliedResources()) != 0 {
 					t.Fatal("a configuration that is whole is held back")
 				}

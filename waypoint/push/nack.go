@@ -28,7 +28,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	latest := u.latestConfig
 	u.mu.Unlock()
 	if latest != nil &&
-		u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
+		u.emptyConfigDelayer.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
 		u.wakeup.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
@@ -37,7 +37,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
-	for _, x := range append(u.emptyConfigGuard.unappliedResources(), u.latestUnappliedResources()...) {
+	for _, x := range append(u.emptyConfigDelayer.unappliedResources(), u.latestUnappliedResources()...) {
 		if x.TypeURL != typeURL || !x.UsesLastGood && !x.NotifyIstiod {
 			continue
 		}
@@ -144,7 +144,7 @@ func (u *Updater) activeConfigReport() *config.Report {
 // a delayed empty configuration, parts that fail closed or use their last good
 // version, and resources that were rejected entirely.
 func (u *Updater) unappliedResources() []config.UnappliedResource {
-	out := append(u.emptyConfigGuard.unappliedResources(), u.activeConfigReport().UnappliedResources...)
+	out := append(u.emptyConfigDelayer.unappliedResources(), u.activeConfigReport().UnappliedResources...)
 	for _, url := range u.XDS.Types() {
 		// This runs after every push, so avoid scanning many resources.
 		if u.XDS.Stats(url).Rejected == 0 {

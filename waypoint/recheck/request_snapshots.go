@@ -71,13 +71,13 @@ func (s *RequestSnapshots) Clone() RequestSnapshots {
 // latest [RequestSnapshots] of a few connections. The zero value is ready for
 // concurrent use.
 type SnapshotCache struct {
-	latestByConnSlot [64]atomic.Pointer[RequestSnapshots]
+	latestSnapshotsByConn [64]atomic.Pointer[RequestSnapshots]
 }
 
 // Clone is like [RequestSnapshots.Clone], but may return an earlier copy that
 // is equal.
 func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *RequestSnapshots {
-	slot := &c.latestByConnSlot[connectionID%uint64(len(c.latestByConnSlot))]
+	slot := &c.latestSnapshotsByConn[connectionID%uint64(len(c.latestSnapshotsByConn))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, sameSnapshot) {
 		return old
 	}
@@ -122,7 +122,7 @@ type ImmutableRequestAttributes struct {
 // after a configuration push. It compares the HTTP filters that originally
 // allowed the request with the current ones. s must hold the attributes that
 // were saved while the request passed the old filters.
-func CheckRequest(old, current *FilterPlan, s *RequestSnapshots, fixed ImmutableRequestAttributes) Result {
+func CheckRequest(old, current *AccessFilters, s *RequestSnapshots, fixed ImmutableRequestAttributes) Result {
 	return recheckAgainstNewFilters(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
 		if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
 			// An old filter rewrote the target, and the new filters might do so

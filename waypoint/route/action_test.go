@@ -28,7 +28,7 @@ func compileRouteAllowingWarnings(t testing.TB, action string) *Route {
 	return cfg.VirtualHosts[0].Routes[0]
 }
 
-func TestClustersAndWeights(t *testing.T) {
+func TestWeightedClustersAtExtremeWeights(t *testing.T) {
 	f := compileOneRoute(t, `route: {cluster: c, cluster_not_found_response_code: NOT_FOUND}`).Forward
 	if f.NotFoundStatus != 404 || !reflect.DeepEqual(f.Clusters, []WeightedCluster{{Name: "c", Weight: 1}}) {
 		t.Errorf("one cluster: %+v", f)
@@ -61,7 +61,7 @@ func TestMaxStreamDurationOverridesMaxGRPCTimeout(t *testing.T) {
 	}
 }
 
-func TestRetryBounds(t *testing.T) {
+func TestRetryPolicyBoundaryValues(t *testing.T) {
 	const priorities = `retry_priority: {name: p, typed_config: {update_frequency: 1,
 		"@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig}}`
 	for policy, change := range map[string]func(*RetryPolicy){
@@ -118,7 +118,7 @@ func TestUnknownDenominatorMeansHundred(t *testing.T) {
 	}
 }
 
-func TestSubstitutions(t *testing.T) {
+func TestConvertSubstitutionToGoSyntax(t *testing.T) {
 	for _, c := range []struct {
 		text   string
 		groups int
@@ -184,7 +184,7 @@ func TestCombinedHashIsRotated(t *testing.T) {
 		`route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
 	for _, v := range strings.Split("abcdefgh", "") {
 		sum := xxhash.Sum64String(v)
-		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, noCookie); got != (sum<<1|sum>>63)^sum {
+		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, generateNoCookie); got != (sum<<1|sum>>63)^sum {
 			t.Errorf("%s: %x", v, got)
 		}
 	}
@@ -205,7 +205,7 @@ func TestCookieMaxAge(t *testing.T) {
 	}
 }
 
-func TestChangesResponses(t *testing.T) {
+func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 	const add, remove = `_headers_to_add: [{header: {key: x-a, value: v}}], `, `_headers_to_remove: [x-a], `
 	for ops, want := range map[string]bool{
 		"": false, "request" + add + "request" + remove: false,

@@ -147,7 +147,7 @@ func TestStatusHeaderMatch(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	var configs []*Config
 	for _, name := range []string{"hosts", "paths", "conditions", "rewrites", "headers", "redirects"} {
-		for _, b := range readFixtureBlocks(f, "testdata/"+name+".txt") {
+		for _, b := range readFixtureSections(f, "testdata/"+name+".txt") {
 			if b.kind != "config" {
 				continue
 			}

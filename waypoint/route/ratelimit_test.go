@@ -56,7 +56,7 @@ func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 	return x
 }
 
-func TestDescriptors(t *testing.T) {
+func TestRateLimitActionsProduceDescriptors(t *testing.T) {
 	for action, want := range map[string]string{
 		`"source_cluster":{}`:                                                                                                                                                           "source_cluster=waypoint.shop",
 		`"destination_cluster":{}`:                                                                                                                                                      "destination_cluster=c",
@@ -105,7 +105,7 @@ func TestDescriptors(t *testing.T) {
 	}
 }
 
-func TestDescriptorOptions(t *testing.T) {
+func TestRateLimitOptionsApplyToDescriptors(t *testing.T) {
 	const key = `"actions":[{"generic_key":{"descriptor_value":"a"}}]`
 	for limit, want := range map[string]string{
 		`{` + key + `,"hits_addend":{"number":5}}`:                                       "generic_key=a, hits 5",
@@ -227,7 +227,7 @@ func TestLimitOverrideFromMetadata(t *testing.T) {
 	}
 }
 
-func TestMaxHitsIsAccepted(t *testing.T) {
+func TestMaximumHitsAddendIsAccepted(t *testing.T) {
 	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
 	if got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 ||
 		got[0].Hits != 1e9 {

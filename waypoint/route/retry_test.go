@@ -47,7 +47,7 @@ func TestRetriableRequestHeaders(t *testing.T) {
 	}
 }
 
-func TestResetDelay(t *testing.T) {
+func TestRateLimitResetHeadersSetRetryDelay(t *testing.T) {
 	r := compileRetryJSON(t, `{"rate_limited_retry_back_off": {"max_interval": "10s", "reset_headers": [
 		{"name": "Retry-After"}, {"name": "x-reset", "format": "UNIX_TIMESTAMP"}]}}`)
 	for _, c := range []struct {

@@ -59,13 +59,13 @@ type attributeIndex struct {
 	headerReader      HeaderMatch // reads the header's values
 	headerOrQueryName string
 
-	routesByExactValue, routesByPrefix literalTable
+	routesByExactValue, routesByPrefix routesByLiteral
 }
 
 // A literalTable finds routes by a fixed string that they match on. It maps the
 // hash of each string to positions in the route list, and records which string
 // lengths occur.
-type literalTable struct {
+type routesByLiteral struct {
 	sortedLiteralLengths []int // ascending
 	routesByHash         map[uint64][]int32
 }
@@ -153,7 +153,7 @@ const (
 
 func hashByte(hash uint64, c byte) uint64 { return (hash ^ uint64(lowerASCII(c))) * fnvPrime }
 
-func (t *literalTable) add(text string, route int32) {
+func (t *routesByLiteral) add(text string, route int32) {
 	if i, found := slices.BinarySearch(t.sortedLiteralLengths, len(text)); !found {
 		t.sortedLiteralLengths = slices.Insert(t.sortedLiteralLengths, i, len(text))
 	}

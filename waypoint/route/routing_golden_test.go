@@ -25,7 +25,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var rewriteFixtures = flag.Bool("rewrite", false, "write what came out into testdata instead of comparing")
+var updateGoldenFiles = flag.Bool("rewrite", false, "write what came out into testdata instead of comparing")
 
 // TestFixtures runs testdata/*.txt. Lines that start with "#" are comments. "==
 // config" starts a route configuration in YAML, and "== notes" or "== error"
@@ -50,20 +50,20 @@ func TestFixtures(t *testing.T) {
 	}
 }
 
-type fixtureBlock struct {
+type fixtureSection struct {
 	comment, kind string
 	lines         []string
 }
 
-func (b fixtureBlock) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
+func (b fixtureSection) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
 
-func readFixtureBlocks(t testing.TB, name string) []fixtureBlock {
+func readFixtureSections(t testing.TB, name string) []fixtureSection {
 	f, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	blocks := []fixtureBlock{{}}
+	blocks := []fixtureSection{{}}
 	prose := ""
 	for s := bufio.NewScanner(f); s.Scan(); {
 		line := s.Text()
@@ -71,7 +71,7 @@ func readFixtureBlocks(t testing.TB, name string) []fixtureBlock {
 		case strings.HasPrefix(line, "#"):
 			prose += line + "\n"
 		case strings.HasPrefix(line, "== "):
-			blocks = append(blocks, fixtureBlock{comment: prose, kind: strings.TrimPrefix(line, "== ")})
+			blocks = append(blocks, fixtureSection{comment: prose, kind: strings.TrimPrefix(line, "== ")})
 			prose = ""
 		default:
 			last := &blocks[len(blocks)-1]
@@ -85,9 +85,9 @@ func runFixture(t *testing.T, name string) {
 	var cfg *Config
 	var notes []string
 	var fail error
-	var request fixtureBlock
+	var request fixtureSection
 	var out strings.Builder
-	for _, b := range readFixtureBlocks(t, name) {
+	for _, b := range readFixtureSections(t, name) {
 		got := b.body()
 		switch b.kind {
 		case "config":
@@ -109,7 +109,7 @@ func runFixture(t *testing.T, name string) {
 		default:
 			t.Fatalf("%s: unknown block %q", name, b.kind)
 		}
-		if !*rewriteFixtures && got != b.body() {
+		if !*updateGoldenFiles && got != b.body() {
 			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.comment, request.body(), b.body(), got)
 		}
 		fmt.Fprintf(&out, "%s== %s\n%s\n\n", b.comment, b.kind, got)
@@ -117,7 +117,7 @@ func runFixture(t *testing.T, name string) {
 	if fail != nil {
 		t.Errorf("%s: a configuration failed and the fixture does not expect it: %v", name, fail)
 	}
-	if *rewriteFixtures {
+	if *updateGoldenFiles {
 		if err := os.WriteFile(name, []byte(strings.TrimSuffix(out.String(), "\n")), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func compileYAML(t testing.TB, text string) (*Config, []string, error) {
 
 // simulateRequest routes the request that the test case b describes through
 // cfg, and returns a text description of the outcome.
-func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
+func simulateRequest(t testing.TB, cfg *Config, b fixtureSection) string {
 	var req, resp message.Head
 	r := &Request{Head: &req, Random: 1 << 32}
 	metadata := map[string]*structpb.Value{}
@@ -276,7 +276,7 @@ func formatHeaders(h *message.Head) (out []string) {
 
 // TestSamples compiles route configurations captured from a real istiod, and
 // routes a request through each.
-func TestSamples(t *testing.T) {
+func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 	data, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {
 		t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 // wildcard ("a.*"), and finally "*". A wildcard matches at least one character.
 type virtualHostTable struct {
 	byExactDomain   map[string]*VirtualHost
-	suffixWildcards []wildcardGroup // by length, longest first
-	prefixWildcards []wildcardGroup
+	suffixWildcards []sameLengthWildcards // by length, longest first
+	prefixWildcards []sameLengthWildcards
 	catchAll        *VirtualHost
 	// ignorePort is ignore_port_in_host_matching. If it is false, "a:80" and
 	// "a" are different hosts.
@@ -27,7 +27,7 @@ type virtualHostTable struct {
 
 // A wildcardGroup holds the wildcard domains whose fixed part has a given
 // length.
-type wildcardGroup struct {
+type sameLengthWildcards struct {
 	fixedPartLength  int
 	hostsByFixedPart map[string]*VirtualHost
 }
@@ -61,11 +61,11 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 	return nil
 }
 
-func addWildcard(list []wildcardGroup, fixed string, v *VirtualHost) ([]wildcardGroup, bool) {
-	longestFirst := func(w wildcardGroup, length int) int { return cmp.Compare(length, w.fixedPartLength) }
+func addWildcard(list []sameLengthWildcards, fixed string, v *VirtualHost) ([]sameLengthWildcards, bool) {
+	longestFirst := func(w sameLengthWildcards, length int) int { return cmp.Compare(length, w.fixedPartLength) }
 	i, ok := slices.BinarySearchFunc(list, len(fixed), longestFirst)
 	if !ok {
-		list = slices.Insert(list, i, wildcardGroup{len(fixed), map[string]*VirtualHost{}})
+		list = slices.Insert(list, i, sameLengthWildcards{len(fixed), map[string]*VirtualHost{}})
 	}
 	if list[i].hostsByFixedPart[fixed] != nil {
 		return list, false

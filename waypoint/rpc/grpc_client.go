@@ -120,8 +120,8 @@ func (s *Service) Call(
 			}
 		}
 		if err == nil || err == io.EOF {
-			call.endErr = errors.New("expected exactly one response message")
-			err = wrapCallError(ctx, s.Cluster, call.endErr)
+			call.terminalErr = errors.New("expected exactly one response message")
+			err = wrapCallError(ctx, s.Cluster, call.terminalErr)
 		}
 		return err
 	})

@@ -28,7 +28,7 @@ type Stream struct {
 	cluster          string
 	responseHeaders  *message.Head // nil until they have arrived
 	sendBuf, recvBuf []byte
-	endErr           error
+	terminalErr      error
 }
 
 // Open starts a streaming call to method, such as "/package.Service/Method",
@@ -89,7 +89,7 @@ const maxRetainedBuffer = 64 << 10
 func (s *Stream) Receive(m proto.Message) error {
 	err := s.receive(m)
 	if err != nil {
-		s.endErr = err
+		s.terminalErr = err
 	}
 	if err == io.EOF {
 		return err
@@ -107,15 +107,15 @@ func (s *Stream) WaitForResponseHeaders() (*message.Head, error) {
 	h := &message.Head{}
 	switch end, err := readFinalHeaders(s.pooledStream.lease.Stream, h); {
 	case err != nil:
-		s.endErr = err
+		s.terminalErr = err
 	case h.Status != http.StatusOK:
-		s.endErr = fmt.Errorf("HTTP status %d", h.Status)
+		s.terminalErr = fmt.Errorf("HTTP status %d", h.Status)
 	case end:
-		s.endErr = parseGRPCStatus(&h.Fields)
+		s.terminalErr = parseGRPCStatus(&h.Fields)
 	default:
 		s.responseHeaders = h
 	}
-	return s.responseHeaders, s.endErr
+	return s.responseHeaders, s.terminalErr
 }
 
 // Trailer returns the trailers of a finished response, or nil if there are
@@ -159,7 +159,7 @@ func (s *Stream) receive(m proto.Message) error {
 // Close ends the call and releases its stream. The service sees a reset, unless
 // it has already ended the call.
 func (s *Stream) Close() {
-	err := s.endErr
+	err := s.terminalErr
 	// Closing a stream that is still open is not a failure of the endpoint.
 	if err == nil {
 		s.pooledStream.lease.Stream.Reset(message.Cancel)

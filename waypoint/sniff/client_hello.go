@@ -130,7 +130,7 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 // Envoy's TLS library would fail to parse the message or would close the
 // connection.
 func parseServerName(message []byte) (name string, ok bool) {
-	b := tlsCursor(message)
+	b := tlsFieldReader(message)
 	version := b.take(2)
 	b.take(32) // random
 	session := b.takeLengthPrefixed(1)
@@ -172,7 +172,7 @@ func parseServerName(message []byte) (name string, ok bool) {
 
 // parseSNIExtension parses the server_name extension (RFC 6066, 3), which must
 // be a list of exactly one host name.
-func parseSNIExtension(b tlsCursor) (string, bool) {
+func parseSNIExtension(b tlsFieldReader) (string, bool) {
 	list := b.takeLengthPrefixed(2)
 	kind := list.take(1)
 	name := list.takeLengthPrefixed(2)
@@ -200,9 +200,9 @@ func LowerServerName(name string) string {
 // A tlsCursor consumes the fields of a TLS structure in order. It becomes nil,
 // and stays nil, if a read exceeds its length. A cursor that is merely
 // exhausted is empty but not nil.
-type tlsCursor []byte
+type tlsFieldReader []byte
 
-func (f *tlsCursor) take(n int) tlsCursor {
+func (f *tlsFieldReader) take(n int) tlsFieldReader {
 	if *f == nil || len(*f) < n {
 		*f = nil
 		return nil
@@ -214,7 +214,7 @@ func (f *tlsCursor) take(n int) tlsCursor {
 
 // takeLengthPrefixed consumes a vector whose length is given by a prefix of
 // size bytes, and returns its contents.
-func (f *tlsCursor) takeLengthPrefixed(size int) tlsCursor {
+func (f *tlsFieldReader) takeLengthPrefixed(size int) tlsFieldReader {
 	n := 0
 	for _, c := range f.take(size) {
 		n = n<<8 | int(c)

@@ -89,7 +89,7 @@ func inspectHello(in []byte, readSize int) (Hello, []byte, error) {
 // Envoy 1.40. Where Envoy finds a name, this package must find the same name.
 // Where Envoy treats an unparsable ClientHello as plaintext or closes the
 // connection, the result must be UnreadableHello.
-func TestHelloMatchesEnvoy(t *testing.T) {
+func TestClientHelloParsingMatchesEnvoy(t *testing.T) {
 	edit := func(f func(*helloBuilder), extensions ...[]byte) []byte {
 		h := newValidHello(extensions...)
 		f(&h)
@@ -257,7 +257,7 @@ func goClientHello(name string) []byte {
 	return r.written.Bytes()
 }
 
-func TestHelloParsesGoClient(t *testing.T) {
+func TestGoClientHelloIsParsed(t *testing.T) {
 	if got, _, err := inspectHello(goClientHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) ||
 		err != nil {
 		t.Errorf("%+v %v", got, err)

@@ -61,7 +61,7 @@ const firstReadSize = 64
 
 // A timedWaiter is a connection that can wait for data with a timeout, and
 // stays usable if the timeout expires.
-type timedWaiter interface {
+type timeoutWaitingConn interface {
 	// AwaitFor waits until Read would not block, and returns false after d.
 	AwaitFor(d time.Duration) bool
 }
@@ -74,7 +74,7 @@ func (o *Inspector) readMore() error {
 		copy(grown, o.buf)
 		o.buf = grown
 	}
-	if p, ok := o.conn.(timedWaiter); ok && !o.deadline.IsZero() && !p.AwaitFor(time.Until(o.deadline)) {
+	if p, ok := o.conn.(timeoutWaitingConn); ok && !o.deadline.IsZero() && !p.AwaitFor(time.Until(o.deadline)) {
 		return ErrTimeout
 	}
 	n, err := o.conn.Read(o.buf[len(o.buf):cap(o.buf)])

@@ -32,7 +32,7 @@ func detectProtocol(in string, readSize int) (compiled.SniffedProtocol, []byte, 
 // TestProtocolMatchesEnvoy verifies that the detected protocol matches the
 // result of Envoy 1.40's http_inspector, except where a comment notes a
 // difference.
-func TestProtocolMatchesEnvoy(t *testing.T) {
+func TestProtocolDetectionMatchesEnvoy(t *testing.T) {
 	long := func(version string) string { return "GET /" + strings.Repeat("a", 60_000) + " " + version + "\r\n" }
 	for protocol, lines := range map[compiled.SniffedProtocol][]string{
 		compiled.HTTP11: {

@@ -28,7 +28,7 @@ const (
 	// minTCPSegments is the minimum number of TCP segments that a buffer must
 	// hold, which matters on links with large segments. If the window is
 	// smaller than a segment, the sender pauses for 200 ms before each one.
-	minTCPSegments = 4
+	minSegmentsPerBuffer = 4
 	// idleSweepInterval is the minimum time between scans for idle buffers,
 	// which take one system call per socket.
 	idleSweepInterval = time.Second
@@ -123,7 +123,7 @@ func (f *Buffer) RecordTransfer(n int) {
 // again when the budget allows.
 func (f *Buffer) resizeIfNeeded() {
 	size := f.kernel.size()
-	allowed, scarce := f.budget.accountBufferSize(f, size, max(minBufferSize, minTCPSegments*f.kernel.segmentSize()))
+	allowed, scarce := f.budget.accountBufferSize(f, size, max(minBufferSize, minSegmentsPerBuffer*f.kernel.segmentSize()))
 	switch {
 	case scarce && (!f.autotuneOff || allowed != size):
 		f.kernel.setSize(allowed)

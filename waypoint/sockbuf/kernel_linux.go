@@ -7,10 +7,10 @@ import (
 )
 
 type linuxBuffer struct {
-	socket     syscall.RawConn
-	sizeOption int
-	queueIoctl uint
-	lockBit    int // this buffer's bit in SO_BUF_LOCK
+	socket       syscall.RawConn
+	sizeOption   int
+	queueIoctl   uint
+	soBufLockBit int // this buffer's bit in SO_BUF_LOCK
 }
 
 func newKernelBuffer(socket syscall.RawConn, d Direction) kernelBuffer {
@@ -54,7 +54,7 @@ func (b *linuxBuffer) setSize(bytes int64) {
 func (b *linuxBuffer) enableAutotuning() (ok bool) {
 	b.withFD(func(fd int) {
 		locks, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK)
-		ok = err == nil && unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, locks&^b.lockBit) == nil
+		ok = err == nil && unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, locks&^b.soBufLockBit) == nil
 	})
 	return ok
 }

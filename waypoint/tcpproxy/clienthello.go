@@ -51,7 +51,7 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	chain, _ := s.chainResolver.Current()
 	if validateTCPChain(chain) != nil || !chain.ReadsServerName {
 		// It still applies while the session drains.
-		chain = s.admittedChain
+		chain = s.admittingFilterChain
 	}
 	if !chain.ReadsServerName {
 		return

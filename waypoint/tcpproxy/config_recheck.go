@@ -22,10 +22,10 @@ func (s *Session) Recheck() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	s.mu.Lock()
-	over, way := s.closed, s.dialGeneration
+	over, way := s.closed, s.connSettingsAtDial
 	s.mu.Unlock()
 	// Serve rechecks the session after admitting it.
-	if over || s.admittedChain == nil {
+	if over || s.admittingFilterChain == nil {
 		return
 	}
 	chain, tunnel := s.chainResolver.Current()
@@ -55,7 +55,7 @@ func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.Re
 	}
 	if chain != s.lastRecheckedChain {
 		s.lastRecheckedChain, s.recheckResult = chain,
-			recheck.CheckConnection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
+			recheck.CheckConnection(s.admittingFilterChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
 	return s.recheckResult, &reasonDrainTimeExpired
 }

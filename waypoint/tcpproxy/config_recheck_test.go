@@ -20,18 +20,18 @@ type chainResolverFunc func() *compiled.Chain
 func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
 
 // fixedPolicy is an RBAC filter with a constant decision.
-type fixedPolicy struct{ telemetry.Verdict }
+type fixedDecisionPolicy struct{ telemetry.Verdict }
 
-func (p *fixedPolicy) Name() string                { return p.Policy }
-func (p *fixedPolicy) WritesRequestMetadata() bool { return false }
+func (p *fixedDecisionPolicy) Name() string                { return p.Policy }
+func (p *fixedDecisionPolicy) WritesRequestMetadata() bool { return false }
 
-func (p *fixedPolicy) Connect(c *filter.Conn) *filter.Denial {
+func (p *fixedDecisionPolicy) Connect(c *filter.Conn) *filter.Denial {
 	c.LastAuthzDecision = telemetry.Authz{Verdict: &p.Verdict}
 	denial, _ := p.Reevaluate(nil, false)
 	return denial
 }
 
-func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) {
+func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) {
 	if p.Allowed {
 		return nil, true
 	}
@@ -44,8 +44,8 @@ func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) 
 // filters. It treats every non-RBAC filter as one that can reject a connection.
 // Two filters count as having the same configuration if they have the same
 // memory address.
-func recheckPlanFor(filters ...filter.Network) *recheck.FilterPlan {
-	plan := new(recheck.FilterPlan)
+func accessFiltersFor(filters ...filter.Network) *recheck.AccessFilters {
+	plan := new(recheck.AccessFilters)
 	for _, f := range filters {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%p", f))
 		if p, ok := f.(filter.Policy); ok {
@@ -57,7 +57,7 @@ func recheckPlanFor(filters ...filter.Network) *recheck.FilterPlan {
 	return plan
 }
 
-func TestNewGuardDrainsSession(t *testing.T) {
+func TestNewRejectingFilterDrainsSession(t *testing.T) {
 	newGuard := func(m *testMesh) filter.Network {
 		return new(networkFilterFunc(func(*filter.Conn) *filter.Denial {
 			m.t.Error("a filter ran after the push")
@@ -74,7 +74,7 @@ func TestNewGuardDrainsSession(t *testing.T) {
 			push(m, newGuard(m))
 			m.checkTranscriptsAndAccessLog("", "", "")
 			push(m, newGuard(m))
-			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText,
 				"after 45s - configuration_changed, duration_limit drainDuration")
 		},
 		"reverting the change cancels the drain": func(m *testMesh) {
@@ -83,8 +83,8 @@ func TestNewGuardDrainsSession(t *testing.T) {
 			m.checkTranscriptsAndAccessLog("", "", "")
 		},
 		"a denial does not wait for the drain": func(m *testMesh) {
-			push(m, newGuard(m), newFixedPolicy("new", false))
-			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker, "after 0s - denied")
+			push(m, newGuard(m), newFixedDecisionPolicy("new", false))
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText, "after 0s - denied")
 		},
 	} {
 		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); run(m) }) })

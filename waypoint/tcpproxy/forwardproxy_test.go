@@ -9,7 +9,7 @@ import (
 
 // TestForwardProxy verifies that the client's bytes do not reach a forward
 // proxy before it has accepted the tunnel.
-func TestForwardProxy(t *testing.T) {
+func TestClientDataWaitsForForwardProxyTunnel(t *testing.T) {
 	const connect = "CONNECT partner.example:443 HTTP/1.1\r\nhost: partner.example:443\r\n\r\n"
 	for name, do := range map[string]func(m *testMesh){
 		"it accepts, and half-close works": func(m *testMesh) {
@@ -23,12 +23,12 @@ func TestForwardProxy(t *testing.T) {
 		},
 		"it denies the tunnel": func(m *testMesh) {
 			m.server.send("HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\nno")
-			m.checkTranscriptsAndAccessLog(resetMarker, connect+"<CANCEL>",
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, connect+"<CANCEL>",
 				"after 0s UF,URX, endpoint_unreachable the forward proxy responded with status 403")
 		},
 		"it does not respond": func(m *testMesh) {
 			time.Sleep(time.Minute)
-			m.checkTranscriptsAndAccessLog(resetMarker, connect+"<CANCEL>", "after 5s UF,URX, endpoint_unreachable")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, connect+"<CANCEL>", "after 5s UF,URX, endpoint_unreachable")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 
 // newFixedPolicy returns a policy that makes the same decision for every
 // connection.
-func newFixedPolicy(name string, allowed bool) *fixedPolicy {
-	return &fixedPolicy{telemetry.Verdict{Policy: name, Allowed: allowed}}
+func newFixedDecisionPolicy(name string, allowed bool) *fixedDecisionPolicy {
+	return &fixedDecisionPolicy{telemetry.Verdict{Policy: name, Allowed: allowed}}
 }
 
 // TestDenialRecordNamesPolicyAndCluster verifies that the record of a denied
@@ -28,11 +28,11 @@ func newFixedPolicy(name string, allowed bool) *fixedPolicy {
 func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 	for _, later := range []bool{false, true} {
 		withTestMesh(t, func(m *testMesh) {
-			m.setFilters(newFixedPolicy("old", later))
+			m.setFilters(newFixedDecisionPolicy("old", later))
 			m.startSession()
-			m.setFilters(newFixedPolicy("new", false))
+			m.setFilters(newFixedDecisionPolicy("new", false))
 			m.session.Recheck()
-			m.checkTranscriptsAndAccessLog(resetMarker, map[bool]string{false: noConnMarker, true: resetMarker}[later],
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, map[bool]string{false: noConnTranscriptText, true: resetTranscriptText}[later],
 				"after 0s - denied")
 			want := map[bool]string{false: "old", true: "new"}[later]
 			if r := m.accessLogRecords[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want ||
@@ -45,7 +45,7 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 
 // TestFiltersRunOnce verifies that a filter sees a session only once,
 // regardless of later pushes.
-func TestFiltersRunOnce(t *testing.T) {
+func TestFiltersRunOncePerSession(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		calls := 0
 		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
@@ -55,9 +55,9 @@ func TestFiltersRunOnce(t *testing.T) {
 			}
 			return nil
 		}))
-		m.setFilters(counter, newFixedPolicy("old", true))
+		m.setFilters(counter, newFixedDecisionPolicy("old", true))
 		m.startSession()
-		m.setFilters(counter, newFixedPolicy("new", true))
+		m.setFilters(counter, newFixedDecisionPolicy("new", true))
 		m.session.Recheck()
 		time.Sleep(time.Minute)
 		_, _ = m.client.CloseWrite(), m.server.CloseWrite()
@@ -76,16 +76,16 @@ func TestDenialDelaysReset(t *testing.T) {
 			return &filter.Denial{TerminationDetails: "limited", CloseDelay: time.Second}
 		}))
 		m.startSession()
-		m.checkTranscriptsAndAccessLog("", noConnMarker, "")
+		m.checkTranscriptsAndAccessLog("", noConnTranscriptText, "")
 		time.Sleep(time.Second)
-		m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 1s - limited")
+		m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "after 1s - limited")
 	})
 }
 
 // TestPushDuringDeferredCheck verifies that a TCP session does not start if a
 // newly pushed policy denies it while the proxy is waiting for an external
 // service, such as ext_authz.
-func TestPushDuringDeferredCheck(t *testing.T) {
+func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 			c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
@@ -95,10 +95,10 @@ func TestPushDuringDeferredCheck(t *testing.T) {
 		}))
 		m.startSession()
 		m.session.Recheck()
-		m.checkTranscriptsAndAccessLog("", noConnMarker, "")
-		m.setFilters(newFixedPolicy("new", false))
+		m.checkTranscriptsAndAccessLog("", noConnTranscriptText, "")
+		m.setFilters(newFixedDecisionPolicy("new", false))
 		time.Sleep(time.Second)
-		m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 1s - denied")
+		m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "after 1s - denied")
 	})
 }
 
@@ -154,7 +154,7 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 				time.Sleep(c.pause)
 				m.client.send(c.input[10:])
 				if c.log != "" {
-					m.checkTranscriptsAndAccessLog("first"+resetMarker, resetMarker, c.log)
+					m.checkTranscriptsAndAccessLog("first"+resetTranscriptText, resetTranscriptText, c.log)
 				} else {
 					m.checkTranscriptsAndAccessLog("first", c.input, "")
 					m.client.Reset(message.Cancel)
@@ -178,7 +178,7 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 			if m.clientHelloTimeout = new(time.Duration); !logs {
 				m.tcpProxyConfig.AccessLogs = nil
 			}
-			m.setFilters(newFixedPolicy("none", false))
+			m.setFilters(newFixedDecisionPolicy("none", false))
 			m.startSession()
 			do(m)
 		})
@@ -186,16 +186,16 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 	denied(true, func(m *testMesh) {
 		time.Sleep(time.Second / 2)
 		m.client.send(hello)
-		if m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+		if m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 			"after 500ms - denied"); m.accessLogRecords[0].RequestedServerName != "db.example" {
 			m.t.Errorf("the record has %q", m.accessLogRecords[0].RequestedServerName)
 		}
 	})
 	denied(true, func(m *testMesh) {
 		time.Sleep(time.Minute)
-		m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 1s - denied")
+		m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "after 1s - denied")
 	})
-	denied(false, func(m *testMesh) { m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "") })
+	denied(false, func(m *testMesh) { m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "") })
 }
 
 // TestSessionRejectedWithoutMemory verifies that a session is rejected if
@@ -204,9 +204,9 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
 			m.env.MemoryAdmission = newOutOfMemoryAdmission(&m.env.Stats.ActiveSessions)
-			m.setFilters(newFixedPolicy("all", allowed))
+			m.setFilters(newFixedDecisionPolicy("all", allowed))
 			m.startSession()
-			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, log)
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, log)
 		})
 	}
 }

@@ -96,21 +96,21 @@ type Session struct {
 	recheckMu sync.Mutex
 	// admittedChain is the chain whose filters allowed the session. It is nil
 	// until they have.
-	admittedChain      *compiled.Chain
-	lastRecheckedChain *compiled.Chain // the chain that result applies to
-	recheckResult      recheck.Result
-	drainTimer         recheck.DrainTimer
+	admittingFilterChain *compiled.Chain
+	lastRecheckedChain   *compiled.Chain // the chain that result applies to
+	recheckResult        recheck.Result
+	drainTimer           recheck.DrainTimer
 
 	clientHelloTimeout       time.Duration          // 0 if the ClientHello is not inspected
 	serverName               atomic.Pointer[string] // from the inspected ClientHello
 	bytesReceived, bytesSent atomic.Uint64
 	lastActivityUnixNanos    atomic.Int64 // in Unix nanoseconds
 
-	mu             sync.Mutex
-	upstream       message.Conn
-	dialGeneration cluster.ConnSettingsVersion // at the time upstream was dialed
-	endReason      *filter.Denial              // nil unless the proxy ended the session
-	closed         bool
+	mu                 sync.Mutex
+	upstream           message.Conn
+	connSettingsAtDial cluster.ConnSettingsVersion // at the time upstream was dialed
+	endReason          *filter.Denial              // nil unless the proxy ended the session
+	closed             bool
 }
 
 // NewSession returns a session for the given downstream tunnel. Call
@@ -229,7 +229,7 @@ func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
 	for _, q := range checks {
 		s.connInfo.PassedExternalCheckKeys = append(s.connInfo.PassedExternalCheckKeys, q.Key)
 	}
-	s.connInfo.PendingExternalChecks, s.connInfo.PassedNetworkFilters, s.admittedChain = nil, true, chain
+	s.connInfo.PendingExternalChecks, s.connInfo.PassedNetworkFilters, s.admittingFilterChain = nil, true, chain
 	return nil
 }
 
@@ -285,9 +285,9 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 		}
 		return
 	}
-	defer host.EndSession()
+	defer host.EndTCPSession()
 	s.mu.Lock()
-	s.upstream, s.dialGeneration = up, generation
+	s.upstream, s.connSettingsAtDial = up, generation
 	closed := s.closed
 	s.mu.Unlock()
 	// The session ended, or TLS was tightened, while the connection was being
@@ -368,7 +368,7 @@ func (s *Session) connect(
 		r.UpstreamAddress = host.Endpoint().Address
 		s.metadata.endpoint = host.Endpoint().Metadata
 		r.Destination = s.env.LookupPeer(host.Endpoint(), nil)
-		if !host.TryBeginSession() {
+		if !host.TryBeginTCPSession() {
 			return nil, generation, nil, cluster.ErrCircuitBreakerOverflow
 		}
 		var up message.Conn
@@ -389,7 +389,7 @@ func (s *Session) connect(
 			}
 			return up, generation, host, nil
 		}
-		host.EndSession()
+		host.EndTCPSession()
 		if errors.Is(err, cluster.ErrHostUnreachable) && moves < cluster.MaxHostReselections {
 			moves++
 			attempts++ // does not count, as nothing was sent

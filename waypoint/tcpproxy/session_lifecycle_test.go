@@ -57,55 +57,55 @@ func TestCloseAndResetPropagate(t *testing.T) {
 		},
 		"the client resets": func(m *testMesh) {
 			m.client.Reset(message.Cancel)
-			m.checkTranscriptsAndAccessLog("", resetMarker, "after 0s -")
+			m.checkTranscriptsAndAccessLog("", resetTranscriptText, "after 0s -")
 		},
 		"it resets after its end": func(m *testMesh) {
 			_ = m.client.CloseWrite()
 			m.checkTranscriptsAndAccessLog("", "<end>", "")
 			m.client.Reset(message.Cancel)
-			m.checkTranscriptsAndAccessLog("", resetMarker, "after 0s -")
+			m.checkTranscriptsAndAccessLog("", resetTranscriptText, "after 0s -")
 		},
 		"the server resets": func(m *testMesh) {
 			m.server.Reset(message.Cancel)
-			m.checkTranscriptsAndAccessLog(resetMarker, "", "after 0s UR, endpoint_reset")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, "", "after 0s UR, endpoint_reset")
 		},
 		"it resets after its end, while the client has more to say": func(m *testMesh) {
 			_ = m.server.CloseWrite()
 			m.checkTranscriptsAndAccessLog("<end>", "", "")
 			m.server.Reset(message.Cancel)
-			m.checkTranscriptsAndAccessLog(resetMarker, "", "after 0s UR, endpoint_reset")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, "", "after 0s UR, endpoint_reset")
 		},
 		"it resets after the client's end, which is no failure": func(m *testMesh) {
 			_ = m.client.CloseWrite()
 			m.checkTranscriptsAndAccessLog("", "<end>", "")
 			m.server.Reset(message.Cancel)
-			m.checkTranscriptsAndAccessLog(resetMarker, "<end>", "after 0s UR")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, "<end>", "after 0s UR")
 		},
 		"the chain goes": func(m *testMesh) {
 			m.chain.Store(nil)
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText,
 				"after 45s NR filter_chain_not_found, no_service 10.96.0.10:80")
 		},
 		"it becomes one for HTTP": func(m *testMesh) {
 			m.chain.Store(&compiled.Chain{HTTP: &compiled.HTTPManager{}})
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText,
 				"after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
 		},
 		"it cannot be honoured any more": func(m *testMesh) {
 			m.setFilters().ConfigErr = errors.New("a filter that is not known")
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText,
 				"after 45s NFCF config_refused, refused_config a filter that is not known")
 		},
 		"the server is to have TLS": func(m *testMesh) {
 			m.requireUpstreamTLS()
 			m.session.Recheck()
-			m.checkTranscriptsAndAccessLog(resetMarker, resetMarker, "after 0s - upstream_tls_changed")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText, "after 0s - upstream_tls_changed")
 		},
 	} {
 		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); do(m) }) })
@@ -145,7 +145,7 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 				p.send([]string{"a", "b", long}[i])
 			}
 			time.Sleep(5 * time.Minute)
-			if m.checkTranscriptsAndAccessLog("b"+resetMarker, "a"+long+resetMarker,
+			if m.checkTranscriptsAndAccessLog("b"+resetTranscriptText, "a"+long+resetTranscriptText,
 				c.log); m.accessLogRecords[0].Failure.Limit != c.limit {
 				m.t.Errorf("the limit was %v", m.accessLogRecords[0].Failure.Limit)
 			}
@@ -180,7 +180,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			}, 2
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
-			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				"after 0s UF,URX, port_closed CONNECT failed with status 503")
 			r := m.accessLogRecords[0]
 			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" ||
@@ -242,10 +242,10 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		"policy changes meanwhile": func(m *testMesh) {
 			m.tunnelDelays[one] = time.Second / 2
 			m.startSession()
-			m.setFilters(newFixedPolicy("new", false))
+			m.setFilters(newFixedDecisionPolicy("new", false))
 			m.session.Recheck()
 			time.Sleep(time.Second)
-			if synctest.Wait(); m.client.transcript() != resetMarker ||
+			if synctest.Wait(); m.client.transcript() != resetTranscriptText ||
 				m.server != nil && m.server.transcript() != "<CANCEL>" ||
 				m.accessLogRecords[0].ConnectionTerminationDetails != "denied" {
 				m.t.Errorf("the client has %q, the server %q", m.client.transcript(), m.server.transcript())
@@ -258,30 +258,30 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.requireUpstreamTLS()
 			m.session.Recheck()
 			time.Sleep(time.Second)
-			m.checkTranscriptsAndAccessLog(resetMarker, "<CANCEL>", "after 500ms - upstream_tls_changed")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, "<CANCEL>", "after 500ms - upstream_tls_changed")
 		},
 		"the cluster cannot be honoured": func(m *testMesh) {
 			m.cluster.ConfigErr = errors.New("a socket that is not known")
 			m.startSession()
-			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				"after 0s NFCF config_refused, refused_config a socket that is not known")
 		},
 		"it has as many connections as it may": func(m *testMesh) {
 			m.cluster.CircuitBreakers.MaxConnections = 0
 			m.startSession()
-			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				"after 0s UO, circuit_breaker connectionPool.tcp.maxConnections")
 		},
 		"all of its endpoints are down": func(m *testMesh) {
 			m.cluster.Endpoints[0].Health = compiled.Unhealthy
 			m.startSession()
-			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker, "after 0s UH, endpoints_ejected")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "after 0s UH, endpoints_ejected")
 		},
 		"the name leads nowhere": func(m *testMesh) {
 			m.cluster.DynamicDNS, m.connInfo.RequestedServerName = &compiled.DynamicDNS{HostWildcard: "*.example"},
 				"other"
 			m.startSession()
-			m.checkTranscriptsAndAccessLog(resetMarker, noConnMarker,
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				`after 0s DF, name_not_found name "other": does not match *.example`)
 			if got := m.accessLogRecords[0].UpstreamTransportFailureReason; got !=
 				`name "other": does not match *.example` {

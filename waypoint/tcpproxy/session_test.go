@@ -206,7 +206,7 @@ func TestSessionEndAndLog(t *testing.T) {
 				env := w.newEnv()
 				m := env.Clusters
 				defer m.Close()
-				m.Get("full").Hosts()[0].TryBeginSession()
+				m.Get("full").Hosts()[0].TryBeginTCPSession()
 				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.Network{w}, []filter.AccessLog{w}
 				local, client := newPipePair()
 				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
@@ -325,7 +325,7 @@ func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
 // every external authorization service has allowed it. If the SNI arrives after
 // the session has started and requires another service's decision, the session
 // is closed.
-func TestDeferredChecksGateSession(t *testing.T) {
+func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 	for _, result := range []*filter.Denial{nil, {TerminationDetails: "said no"}} {
 		env := (&echoServerFixture{}).newEnv()
 		local, _ := newPipePair()

@@ -57,9 +57,9 @@ type testMesh struct {
 // A testPeer is a client or a server that records the data that it receives.
 type testPeer struct {
 	message.Conn
-	mu                sync.Mutex
-	received          []byte
-	closeReasonMarker string
+	mu              sync.Mutex
+	received        []byte
+	closeReasonText string
 }
 
 func newTestPeer(c message.Conn) *testPeer {
@@ -86,7 +86,7 @@ func (p *testPeer) recordData(b []byte) {
 func (p *testPeer) recordEnd(how string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closeReasonMarker = "<" + how + ">"
+	p.closeReasonText = "<" + how + ">"
 }
 
 func (p *testPeer) send(text string) {
@@ -102,7 +102,7 @@ func (p *testPeer) transcript() string {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return string(p.received) + p.closeReasonMarker
+	return string(p.received) + p.closeReasonText
 }
 
 // newPodEndpoint returns an endpoint that is reached through a tunnel.
@@ -216,7 +216,7 @@ func (m *testMesh) pushCluster() {
 // setFilters activates a chain with the given network filters, and returns it.
 func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
 	c := &compiled.Chain{
-		Name: "chain", TCP: m.tcpProxyConfig, NetworkFilters: list, NetworkPlan: recheckPlanFor(list...),
+		Name: "chain", TCP: m.tcpProxyConfig, NetworkFilters: list, NetworkPlan: accessFiltersFor(list...),
 	}
 	m.chain.Store(c)
 	return c
@@ -278,6 +278,6 @@ func (networkFilterFunc) Name() string                            { return "gate
 func (g networkFilterFunc) Connect(c *filter.Conn) *filter.Denial { return g(c) }
 
 const (
-	resetMarker  = "<CONNECT_ERROR>"
-	noConnMarker = "<no connection>"
+	resetTranscriptText  = "<CONNECT_ERROR>"
+	noConnTranscriptText = "<no connection>"
 )

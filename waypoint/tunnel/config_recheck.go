@@ -19,7 +19,7 @@ func (s *Server) Recheck() {
 	}
 	s.HTTPEnv.Recheck()
 	for _, p := range s.boundPorts() {
-		if chain := p.ForNewRequest(); chain != nil {
+		if chain := p.ChainForNewRequest(); chain != nil {
 			p.drainDeadline(chain)
 		}
 		p.drainUntrustedClients()
@@ -56,7 +56,7 @@ func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
 }
 
 // ForNewRequest implements [exchange.ChainResolver].
-func (c *tunneledConn) ForNewRequest() *compiled.Chain {
+func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 	v := c.currentConfigView()
 	if v.mustRerunNetworkFilters {
 		v = c.rerunNetworkFilters()
@@ -84,7 +84,7 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	if last != nil {
 		v = new(tunnelConfigView)
 	}
-	v.connectChain = c.admission.ChainResolver.ForNewRequest()
+	v.connectChain = c.connectRecheckState.ChainResolver.ChainForNewRequest()
 	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
 		if leaf := d.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
 			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
@@ -108,17 +108,17 @@ func (c *tunneledConn) recheckAgainstChainsLocked(v *tunnelConfigView) {
 		v.recheckResult, v.rejectsNewRequests = recheck.Result{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.CheckConnection(c.admission.NetworkFilterPlan, v.connectChain.NetworkPlan, c.admission.Conn)
+	network := recheck.CheckConnection(c.connectRecheckState.NetworkFilterPlan, v.connectChain.NetworkPlan, c.connectRecheckState.Conn)
 	if c.mustRecheckNetworkFilters(v) {
-		network = network.MoreSevere(recheck.CheckConnection(c.networkFilterPlan,
+		network = network.MoreSevere(recheck.CheckConnection(c.passedNetworkFilters,
 			v.destinationChain.NetworkPlan, &c.connInfo))
 	}
-	request := c.admission.Recheck(v.connectChain.HTTP)
+	request := c.connectRecheckState.Recheck(v.connectChain.HTTP)
 	v.recheckResult = network.MoreSevere(request)
 	v.rejectsNewRequests = v.recheckResult.Action == recheck.Deny
 	v.mustRerunNetworkFilters = !v.rejectsNewRequests && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.drainDeadline = new(c.admission.ChainResolver.(*listenerPort).drainDeadline(v.connectChain))
+		v.drainDeadline = new(c.connectRecheckState.ChainResolver.(*listenerPort).drainDeadline(v.connectChain))
 	}
 }
 
@@ -145,17 +145,17 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 		if !v.mustRerunNetworkFilters {
 			return v
 		}
-		outer, allowed := runFiltersOnConnCopy(c.admission.Conn, c.admission.NetworkFilterPlan, v.connectChain)
+		outer, allowed := runFiltersOnConnCopy(c.connectRecheckState.Conn, c.connectRecheckState.NetworkFilterPlan, v.connectChain)
 		inside := &c.connInfo
 		if allowed && c.mustRecheckNetworkFilters(v) {
-			inside, allowed = runFiltersOnConnCopy(&c.connInfo, c.networkFilterPlan, v.destinationChain)
+			inside, allowed = runFiltersOnConnCopy(&c.connInfo, c.passedNetworkFilters, v.destinationChain)
 		}
 		next := &tunnelConfigView{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
 		c.mu.Lock()
 		if allowed {
-			c.admission.Conn, c.admission.NetworkFilterPlan = outer, v.connectChain.NetworkPlan
+			c.connectRecheckState.Conn, c.connectRecheckState.NetworkFilterPlan = outer, v.connectChain.NetworkPlan
 			if c.mustRecheckNetworkFilters(v) {
-				c.connInfo.PassedExternalCheckKeys, c.networkFilterPlan = inside.PassedExternalCheckKeys,
+				c.connInfo.PassedExternalCheckKeys, c.passedNetworkFilters = inside.PassedExternalCheckKeys,
 					v.destinationChain.NetworkPlan
 			}
 			c.recheckAgainstChainsLocked(next)
@@ -177,7 +177,7 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 // filters that conn has already passed. If chain has the same filters that can
 // reject a connection, nothing is run.
 func runFiltersOnConnCopy(
-	conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain,
+	conn *filter.Conn, passed *recheck.AccessFilters, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
 	if recheck.HaveSameNonRBACFilters(passed, chain.NetworkPlan) {
 		return conn, true
@@ -194,8 +194,8 @@ func runFiltersOnConnCopy(
 func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.ConfigErr == nil && !recheck.HaveSameNonRBACFilters(p.connectFilterPlan, chain.HTTP.RecheckPlan) {
-		p.connectFilterPlan, p.connectFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
+	if chain.ConfigErr == nil && !recheck.HaveSameNonRBACFilters(p.connectAccessFilters, chain.HTTP.RecheckPlan) {
+		p.connectAccessFilters, p.connectFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
 	return p.connectFiltersChangedAt.Add(p.server.DrainTime)
 }

@@ -28,7 +28,7 @@ func (p *listenerPort) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
 		ShouldRejectStream: p.shouldRejectTunnel,
-		OnHandshakeError:   p.server.OnHandshakeError, OnTunnelsParked: p.server.MemoryReclaimer.RecordParkedTunnels,
+		OnHandshakeError:   p.server.OnHandshakeError, OnTunnelResourcesReleased: p.server.MemoryReclaimer.RecordIdleOrClosedTunnels,
 		ConnLimit:    &p.server.ConnLimit,
 		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
 	}
@@ -67,7 +67,7 @@ func (p *listenerPort) tlsConfig() (*tls.Config, error) {
 }
 
 func (p *listenerPort) h2Options() h2.Options {
-	chain := p.ForNewRequest()
+	chain := p.ChainForNewRequest()
 	if chain == nil {
 		return p.server.HTTP2Options
 	}
@@ -114,7 +114,7 @@ func (p *listenerPort) onConnOpened(c *hbone.Conn) {
 // serveConnect serves one stream of an HBONE connection, which is normally a
 // CONNECT request.
 func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
-	chain := p.ForNewRequest()
+	chain := p.ChainForNewRequest()
 	if chain == nil {
 		st.Reset(message.InternalError) // no filter chain can serve the stream
 		return
@@ -134,7 +134,7 @@ func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the filter
 // chain for CONNECT requests on the port, or nil if there is none.
-func (p *listenerPort) ForNewRequest() *compiled.Chain {
+func (p *listenerPort) ChainForNewRequest() *compiled.Chain {
 	l := p.currentListener()
 	if l == nil || l.ConfigErr != nil {
 		return nil
@@ -147,7 +147,7 @@ func (p *listenerPort) ForNewRequest() *compiled.Chain {
 
 // Current implements [exchange.ChainResolver].
 func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
-	return p.ForNewRequest(), recheck.Result{}
+	return p.ChainForNewRequest(), recheck.Result{}
 }
 
 // shouldRejectTunnel reports whether to reject a new tunnel on c while the
@@ -163,7 +163,7 @@ func (p *listenerPort) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 		return false
 	}
 	p.server.OverloadRejectedTunnels.Add(1)
-	chain := p.ForNewRequest()
+	chain := p.ChainForNewRequest()
 	if chain == nil {
 		return true
 	}

@@ -30,8 +30,8 @@ type listenerPort struct {
 	lastListenerConfig atomic.Pointer[compiled.Listener]
 
 	mu                      sync.Mutex
-	connectFilterPlan       *recheck.FilterPlan // of the HTTP filters for CONNECT requests
-	connectFiltersChangedAt time.Time           // when the stages of plan last changed
+	connectAccessFilters    *recheck.AccessFilters // of the HTTP filters for CONNECT requests
+	connectFiltersChangedAt time.Time              // when the stages of plan last changed
 }
 
 // Bind opens and closes sockets to match the listeners of prog. It returns an

@@ -130,7 +130,7 @@ func TestRemovedListenerDrainsWithLastConfig(t *testing.T) {
 	testutil.NoError(t, s.activateConfig(last))
 	p := s.boundPorts()[0]
 	testutil.NoError(t, s.activateConfig(configWithListeners()))
-	if p.ForNewRequest() != last.Listeners[0].Chain {
+	if p.ChainForNewRequest() != last.Listeners[0].Chain {
 		t.Error("the port does not use the listener's last chain")
 	}
 }
@@ -148,7 +148,7 @@ func TestUnusableListenerFailsClosed(t *testing.T) {
 	if _, err := p.tlsConfig(); !errors.Is(err, unsupported) {
 		t.Errorf("with unsupported configuration: error = %v, want %v", err, unsupported)
 	}
-	if p.ForNewRequest() != nil {
+	if p.ChainForNewRequest() != nil {
 		t.Error("open connections may still send CONNECT requests")
 	}
 }

@@ -68,25 +68,25 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		k.lastProbeTimeByChain[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
-	r := newConnRecord(&c.connInfo, now)
+	r := newConnTelemetryRecord(&c.connInfo, now)
 	r.FilterChain = chain.Name
 	time.AfterFunc(clientSilenceThreshold, func() {
 		switch {
 		case c.clientSentDataOrClosed.Load():
 			if !isServerFirst { // the next client may be silent
-				k.setLastProbe(chain.Name, time.Time{})
+				k.setLastProbeTime(chain.Name, time.Time{})
 			}
 			return
 		case !isServerFirst && !probeServerFirst(upstream):
 			return
 		}
-		k.setLastProbe(chain.Name, time.Now().Add(neverReprobeDelay))
+		k.setLastProbeTime(chain.Name, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
 		s.FailureLog.Diagnose(&diagnosis.FailureContext{TelemetryRecord: r, Cause: failures.ServerFirst})
 	})
 }
 
-func (k *serverFirstDetector) setLastProbe(chain string, at time.Time) {
+func (k *serverFirstDetector) setLastProbeTime(chain string, at time.Time) {
 	k.mu.Lock()
 	k.lastProbeTimeByChain[chain] = at
 	k.mu.Unlock()

@@ -121,7 +121,7 @@ func (s *Server) newTunnelHandler(
 	if to.ConfigErr != nil {
 		return nil // the exchange reports the reason
 	}
-	c := &tunneledConn{server: s, admission: a, listenerName: to.Name, internalListener: to}
+	c := &tunneledConn{server: s, connectRecheckState: a, listenerName: to.Name, internalListener: to}
 	in := &c.connInfo
 	in.ID, in.Peer, in.TunnelStartUnixNanos = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
 	in.ListenerName, in.BufferLimit = to.Name, to.BufferLimit
@@ -138,7 +138,7 @@ func (s *Server) newTunnelHandler(
 	c.authority, _ = in.State.Get(filter.AuthorityKey)
 	c.protocolMatch = to.Lookup(c.authority, in.LocalAddr)
 	if c.protocolMatch == nil && (!in.LocalAddr.IsValid() || !to.InspectsHTTP(in.LocalAddr.Port())) {
-		logNoChain(in, to, nil) // the exchange writes the failure log
+		logMissingFilterChain(in, to, nil) // the exchange writes the failure log
 		return nil
 	}
 	return c
@@ -167,7 +167,7 @@ func hasCanonicalPort(text string) bool {
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
 	server                 *Server
-	admission              *exchange.TunnelRecheckState // of the CONNECT request
+	connectRecheckState    *exchange.TunnelRecheckState // of the CONNECT request
 	connInfo               filter.Conn
 	listenerName           string
 	authority              string
@@ -189,9 +189,9 @@ type tunneledConn struct {
 	// networkFilterPlan.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
-	networkFilterPlan *recheck.FilterPlan
-	configView        atomic.Pointer[tunnelConfigView] // nil until it is first needed
-	initialConfigView tunnelConfigView                 // saves an allocation while no push arrives
+	passedNetworkFilters *recheck.AccessFilters
+	configView           atomic.Pointer[tunnelConfigView] // nil until it is first needed
+	initialConfigView    tunnelConfigView                 // saves an allocation while no push arrives
 }
 
 // Serve implements [exchange.TunnelHandler].
@@ -221,7 +221,7 @@ func (c *tunneledConn) Serve(t message.Conn) {
 		chain = s.ActiveConfig.Load().ServingChain(leaf.ForProtocol(c.protocol))
 	}
 	if chain == nil {
-		logNoChain(&c.connInfo, to, s.FailureLog)
+		logMissingFilterChain(&c.connInfo, to, s.FailureLog)
 		t.Reset(message.ConnectError)
 		return
 	}
@@ -319,7 +319,7 @@ func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chai
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
 			s.FailureLog.Diagnose(&diagnosis.FailureContext{
-				TelemetryRecord: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause, DetailMessage: d.Reason,
+				TelemetryRecord: newConnTelemetryRecord(&c.connInfo, time.Now()), Cause: d.Cause, DetailMessage: d.Reason,
 			})
 		}
 		d.WaitCloseDelay(t)
@@ -327,10 +327,10 @@ func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chai
 		return
 	}
 	c.connInfo.PassedNetworkFilters, c.httpConn.Conn = true, t
-	c.carriesHTTP, c.networkFilterPlan = true, chain.NetworkPlan
+	c.carriesHTTP, c.passedNetworkFilters = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
 		s.serverFirstDetector.watchSilentClient(s, c, chain)
-		if c.awaitOrPark() {
+		if c.awaitDataOrSuspend() {
 			return
 		}
 	}
@@ -398,7 +398,7 @@ func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error
 
 // newConnRecord returns a telemetry record for a connection that ended before
 // any request or TCP session started.
-func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
+func newConnTelemetryRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
 	in.FillTelemetryRecord(r)
 	return r
@@ -406,8 +406,8 @@ func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 
 // logNoChain reports a tunnel without a matching filter chain to the listener's
 // access logs and to the failure log. log may be nil.
-func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
-	r := newConnRecord(in, time.Now())
+func logMissingFilterChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
+	r := newConnTelemetryRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
 	log.Diagnose(&diagnosis.FailureContext{

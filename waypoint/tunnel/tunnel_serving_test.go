@@ -42,7 +42,7 @@ func (c readerConn) Read(p []byte) (int, error) { return c.r.Read(p) }
 
 // TestSniffPreface verifies that the protocol is detected from data that
 // arrives byte by byte, as soon as the data is unambiguous.
-func TestSniffPreface(t *testing.T) {
+func TestProtocolIsDetectedFromPartialPreface(t *testing.T) {
 	for _, c := range []struct {
 		input, read string
 		isH2        bool
@@ -80,7 +80,7 @@ func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 // TestAddedGuardChecksOpenTunnel verifies that a network filter that a push
 // adds runs once before the next request of an open tunnel, and that its denial
 // closes the tunnel.
-func TestAddedGuardChecksOpenTunnel(t *testing.T) {
+func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 	for name, denial := range map[string]*filter.Denial{"allowed": nil, "denied": {}} {
 		t.Run(name, func(t *testing.T) {
 			s := newTestServer(t)
@@ -95,15 +95,15 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				admission: &exchange.TunnelRecheckState{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
+				connectRecheckState: &exchange.TunnelRecheckState{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
 			}
-			if c.ForNewRequest() != open {
+			if c.ChainForNewRequest() != open {
 				t.Fatal("the tunnel does not use its chain before the push")
 			}
 
 			guard := &externalAuthzFilter{denial: denial}
 			guarded := &compiled.Chain{
-				HTTP: open.HTTP, NetworkFilters: []filter.Network{guard}, NetworkPlan: &recheck.FilterPlan{},
+				HTTP: open.HTTP, NetworkFilters: []filter.Network{guard}, NetworkPlan: &recheck.AccessFilters{},
 			}
 			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigKey{1})
 			activate(guarded)
@@ -115,7 +115,7 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 				want = nil
 			}
 			for i := range 2 {
-				if got := c.ForNewRequest(); got != want || guard.calls != 1 {
+				if got := c.ChainForNewRequest(); got != want || guard.calls != 1 {
 					t.Errorf("request %d: chain %p after %d calls, want %p after 1", i, got, guard.calls, want)
 				}
 			}

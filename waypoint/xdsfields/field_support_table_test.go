@@ -2,7 +2,7 @@ package xdsfields
 
 import "testing"
 
-func TestTableSyntax(t *testing.T) {
+func TestFieldTableSyntaxErrorsAreReported(t *testing.T) {
 	for text, want := range map[string]string{
 		"[a.B]\nx | honoured": "fields.txt:2: invalid line: expected field | class | " +
 			"location or reason",

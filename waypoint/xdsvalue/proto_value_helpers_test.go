@@ -19,7 +19,7 @@ func TestZeroDiffersFromUnset(t *testing.T) {
 	}
 }
 
-func TestFraction(t *testing.T) {
+func TestFractionSupportsEveryDenominator(t *testing.T) {
 	for denominator, want := range map[typev3.FractionalPercent_DenominatorType]uint32{
 		typev3.FractionalPercent_HUNDRED: 100, typev3.FractionalPercent_TEN_THOUSAND: 10_000,
 		typev3.FractionalPercent_MILLION: 1_000_000, -1: 100,

@@ -23,7 +23,7 @@ func newWorkload(uid string, addresses ...string) *Workload {
 func inNetwork(network string, w *Workload) *Workload { w.Network = network; return w }
 func withHostNetwork(w *Workload) *Workload           { w.HostNetwork = true; return w }
 
-func TestTableByAddr(t *testing.T) {
+func TestLookupByAddressChoosesWorkload(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		all    []*Workload
@@ -81,7 +81,7 @@ func TestTableByAddr(t *testing.T) {
 	}
 }
 
-func TestTableUpdate(t *testing.T) {
+func TestUpdateAddsMovesAndRemovesWorkloads(t *testing.T) {
 	table := NewTable("")
 	table.Update([]*Workload{
 		newWorkload("a", "10.0.0.1"), newWorkload("b", "10.0.0.2"), withHostNetwork(newWorkload("c", "10.0.0.9")),
@@ -104,7 +104,7 @@ func TestTableUpdate(t *testing.T) {
 	}
 }
 
-func TestTableApply(t *testing.T) {
+func TestApplyRejectsOnlyInvalidWorkloads(t *testing.T) {
 	table := NewTable("")
 	resource := func(name string, value []byte) *xdsclient.Resource {
 		return &xdsclient.Resource{TypeURL: xdsclient.TypeWorkload, Name: name, Value: value}

@@ -148,7 +148,7 @@ func responseStatus(t *testing.T, method, address string) int {
 	return response.StatusCode
 }
 
-func TestGuidePrograms(t *testing.T) {
+func TestGuideExamplesBuildAndRun(t *testing.T) {
 	dir := createModuleFromGuideExamples(t)
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./middleware", "./interceptor", "./watcher", "./explain")
 

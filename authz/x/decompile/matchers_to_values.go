@@ -19,7 +19,7 @@ import (
 // could have generated one RBAC matcher. It maps a condition key, such as
 // source.principal, to the value in policy notation. There are several entries
 // if istiod generates the same matcher for different fields.
-type valueByConditionKey map[string]string
+type policyValuesByAttribute map[string]string
 
 // These constants hold the keys of the operation fields and other fixed strings
 // in istiod's output. The keys for hosts, methods and paths are not valid
@@ -68,26 +68,26 @@ func formatCIDR(c *corev3.CidrRange) (string, bool) {
 	return a.String(), true
 }
 
-func singleKeyValue(key, value string, ok bool) valueByConditionKey {
+func policyValueForOneAttribute(key, value string, ok bool) policyValuesByAttribute {
 	if !ok {
 		return nil
 	}
-	return valueByConditionKey{key: value}
+	return policyValuesByAttribute{key: value}
 }
 
-func policyValuesFromPermission(p *rbacv3.Permission) valueByConditionKey {
+func policyValuesFromPermission(p *rbacv3.Permission) policyValuesByAttribute {
 	switch r := p.GetRule().(type) {
 	case *rbacv3.Permission_Header:
 		value, ok := headerMatcherPattern(r.Header)
 		switch r.Header.GetName() {
 		case ":authority":
-			return singleKeyValue(hostsFieldKey, value, ok)
+			return policyValueForOneAttribute(hostsFieldKey, value, ok)
 		case ":method":
-			return singleKeyValue(methodsFieldKey, value, ok)
+			return policyValueForOneAttribute(methodsFieldKey, value, ok)
 		}
 	case *rbacv3.Permission_UrlPath:
 		value, ok := stringMatcherPattern(r.UrlPath.GetPath())
-		return singleKeyValue(pathsFieldKey, value, ok)
+		return policyValueForOneAttribute(pathsFieldKey, value, ok)
 	case *rbacv3.Permission_UriTemplate:
 		var t uritemplatev3.UriTemplateMatchConfig
 		if err := r.UriTemplate.GetTypedConfig().UnmarshalTo(&t); err != nil {
@@ -99,19 +99,19 @@ func policyValuesFromPermission(p *rbacv3.Permission) valueByConditionKey {
 				parts[i] = "{" + part + "}"
 			}
 		}
-		return valueByConditionKey{pathsFieldKey: strings.Join(parts, "/")}
+		return policyValuesByAttribute{pathsFieldKey: strings.Join(parts, "/")}
 	case *rbacv3.Permission_DestinationPort:
-		return valueByConditionKey{portConditionKey: strconv.Itoa(int(r.DestinationPort))}
+		return policyValuesByAttribute{portConditionKey: strconv.Itoa(int(r.DestinationPort))}
 	case *rbacv3.Permission_DestinationIp:
 		value, ok := formatCIDR(r.DestinationIp)
-		return singleKeyValue("destination.ip", value, ok)
+		return policyValueForOneAttribute("destination.ip", value, ok)
 	case *rbacv3.Permission_RequestedServerName:
 		value, ok := stringMatcherPattern(r.RequestedServerName)
-		return singleKeyValue("connection.sni", value, ok)
+		return policyValueForOneAttribute("connection.sni", value, ok)
 	case *rbacv3.Permission_Metadata:
 		if path := metadataPath(r.Metadata); len(path) == 1 && !r.Metadata.GetInvert() {
 			value, ok := metadataValuePattern(r.Metadata.GetValue())
-			return singleKeyValue("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
+			return policyValueForOneAttribute("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
 		}
 	}
 	return nil
@@ -144,7 +144,7 @@ var (
 	escapedCharPattern     = regexp.MustCompile(`\\(.)`)
 )
 
-func policyValuesFromPrincipal(p *rbacv3.Principal) valueByConditionKey {
+func policyValuesFromPrincipal(p *rbacv3.Principal) policyValuesByAttribute {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_FilterState:
 		if id.FilterState.GetKey() == authz.PeerPrincipal {
@@ -152,13 +152,13 @@ func policyValuesFromPrincipal(p *rbacv3.Principal) valueByConditionKey {
 		}
 	case *rbacv3.Principal_DirectRemoteIp:
 		value, ok := formatCIDR(id.DirectRemoteIp)
-		return singleKeyValue("source.ip", value, ok)
+		return policyValueForOneAttribute("source.ip", value, ok)
 	case *rbacv3.Principal_RemoteIp:
 		value, ok := formatCIDR(id.RemoteIp)
-		return singleKeyValue("remote.ip", value, ok)
+		return policyValueForOneAttribute("remote.ip", value, ok)
 	case *rbacv3.Principal_Header:
 		value, ok := headerMatcherPattern(id.Header)
-		return singleKeyValue("request.headers["+id.Header.GetName()+"]", value, ok)
+		return policyValueForOneAttribute("request.headers["+id.Header.GetName()+"]", value, ok)
 	case *rbacv3.Principal_AndIds:
 		return requestPrincipalValues(id.AndIds.GetIds())
 	}
@@ -170,7 +170,7 @@ func policyValuesFromPrincipal(p *rbacv3.Principal) valueByConditionKey {
 // account or trust domain. Whether names are regexp-quoted depends on the
 // istiod version. The quoting is always removed, and the recovered policy is
 // later recompiled to confirm the result.
-func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) valueByConditionKey {
+func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByAttribute {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
 	}
@@ -178,28 +178,28 @@ func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) valueByConditio
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
 		value, ok := strings.CutPrefix(p.Exact, spiffePrefix)
-		return singleKeyValue("source.principal", value, ok)
+		return policyValueForOneAttribute("source.principal", value, ok)
 	case *matcherv3.StringMatcher_Prefix:
 		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
-		out := singleKeyValue("source.principal", value+"*", ok && value != "")
+		out := policyValueForOneAttribute("source.principal", value+"*", ok && value != "")
 		switch domain, end := strings.CutSuffix(value, "/"); {
 		case ok && value == "":
-			return valueByConditionKey{"source.trustDomain": "*"}
+			return policyValuesByAttribute{"source.trustDomain": "*"}
 		case ok && end && !strings.Contains(domain, "/"):
 			out["source.trustDomain"] = domain
 		}
 		return out
 	case *matcherv3.StringMatcher_SafeRegex:
 		if expr == ".+" {
-			return valueByConditionKey{"source.principal": "*"}
+			return policyValuesByAttribute{"source.principal": "*"}
 		}
 		if f := serviceAccountPattern.FindStringSubmatch(expr); f != nil {
-			return valueByConditionKey{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
+			return policyValuesByAttribute{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
 		}
 		if f := namespacePattern.FindStringSubmatch(expr); f != nil {
-			return valueByConditionKey{"source.namespace": plain(f[1])}
+			return policyValuesByAttribute{"source.namespace": plain(f[1])}
 		}
-		out := valueByConditionKey{}
+		out := policyValuesByAttribute{}
 		if f := trustDomainPattern.FindStringSubmatch(expr); f != nil {
 			out["source.trustDomain"] = escapedCharPattern.ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"),
 				"$1")
@@ -214,7 +214,7 @@ func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) valueByConditio
 
 // requestPrincipalValues decodes a request principal from its issuer and
 // subject matchers.
-func requestPrincipalValues(ids []*rbacv3.Principal) valueByConditionKey {
+func requestPrincipalValues(ids []*rbacv3.Principal) policyValuesByAttribute {
 	if len(ids) != 2 {
 		return nil
 	}
@@ -233,13 +233,13 @@ func requestPrincipalValues(ids []*rbacv3.Principal) valueByConditionKey {
 	const key = "request.auth.principal"
 	switch {
 	case iss == "*" && sub == "*":
-		return valueByConditionKey{key: "*"}
+		return policyValuesByAttribute{key: "*"}
 	case iss == "*" && strings.HasPrefix(sub, "*"):
-		return valueByConditionKey{key: sub}
+		return policyValuesByAttribute{key: sub}
 	case sub == "*" && strings.HasSuffix(iss, "*"):
-		return valueByConditionKey{key: iss}
+		return policyValuesByAttribute{key: iss}
 	}
-	return valueByConditionKey{key: iss + "/" + sub}
+	return policyValuesByAttribute{key: iss + "/" + sub}
 }
 
 // policyValuesFromClaimMatcher decodes a condition on a JWT claim, for which

@@ -17,12 +17,12 @@ import (
 // A rbacAndOperand is one operand of an RBAC "and". It requires an attribute to
 // match one of several values or, if negated, none of them. The values are
 // stored per policy key, because different keys can produce the same RBAC.
-type rbacAndOperand struct {
+type attributeConstraint struct {
 	valuesByConditionKey map[string][]string
 	negated              bool
 }
 
-func (i *rbacAndOperand) equal(j *rbacAndOperand) bool {
+func (i *attributeConstraint) equal(j *attributeConstraint) bool {
 	return i.negated == j.negated && maps.EqualFunc(i.valuesByConditionKey, j.valuesByConditionKey, slices.Equal)
 }
 
@@ -40,12 +40,12 @@ var (
 // decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
 // caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]rbacAndOperand
+	var tos, froms [][]attributeConstraint
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var matcherValues []rbacAndOperand
+		var matcherValues []attributeConstraint
 		for j, part := range permission.GetAndRules().GetRules() {
 			it, any, err := parsePermission(part)
 			if err != nil {
@@ -61,7 +61,7 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var matcherValues []rbacAndOperand
+		var matcherValues []attributeConstraint
 		for j, part := range principal.GetAndIds().GetIds() {
 			it, any, err := parsePrincipal(part)
 			if err != nil {
@@ -94,10 +94,10 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func parsePermission(p *rbacv3.Permission) (rbacAndOperand, bool, error) {
+func parsePermission(p *rbacv3.Permission) (attributeConstraint, bool, error) {
 	not := false
 	if p.GetAny() {
-		return rbacAndOperand{}, true, nil
+		return attributeConstraint{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -106,7 +106,7 @@ func parsePermission(p *rbacv3.Permission) (rbacAndOperand, bool, error) {
 	if or := p.GetOrRules(); or != nil {
 		rules = or.GetRules()
 	}
-	var matcherValues []valueByConditionKey
+	var matcherValues []policyValuesByAttribute
 	for _, part := range rules {
 		// An experimental.envoy.filters key.
 		if many := part.GetMetadata().GetValue().GetOrMatch(); many != nil && len(rules) == 1 {
@@ -115,20 +115,20 @@ func parsePermission(p *rbacv3.Permission) (rbacAndOperand, bool, error) {
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
 				matcherValues = append(matcherValues,
-					singleKeyValue("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+					policyValueForOneAttribute("experimental."+m.GetFilter()+"["+path[0]+"]", value,
 						ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
 		}
 		matcherValues = append(matcherValues, policyValuesFromPermission(part))
 	}
-	return mergeOrValuesIntoOperand(matcherValues, not)
+	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
-func parsePrincipal(p *rbacv3.Principal) (rbacAndOperand, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (attributeConstraint, bool, error) {
 	not := false
 	if p.GetAny() {
-		return rbacAndOperand{}, true, nil
+		return attributeConstraint{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
@@ -146,26 +146,26 @@ func parsePrincipal(p *rbacv3.Principal) (rbacAndOperand, bool, error) {
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
 		if key, list := policyValuesFromClaimMatcher(ids[0].GetMetadata()); key != "" {
-			return rbacAndOperand{map[string][]string{key: list}, not}, false, nil
+			return attributeConstraint{map[string][]string{key: list}, not}, false, nil
 		}
 	}
-	var matcherValues []valueByConditionKey
+	var matcherValues []policyValuesByAttribute
 	for _, part := range ids {
 		matcherValues = append(matcherValues, policyValuesFromPrincipal(part))
 	}
-	return mergeOrValuesIntoOperand(matcherValues, not)
+	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
 // parsePeerAddress parses a condition on the address of the tunnel's client,
 // which uses one matcher for all ranges. ALLOW policies use the matcher
 // directly, and other policies use the negation of the inverted matcher.
-func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (rbacAndOperand, error) {
-	var matcherValues []valueByConditionKey
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (attributeConstraint, error) {
+	var matcherValues []policyValuesByAttribute
 	for _, r := range m.GetRanges() {
 		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
-		matcherValues = append(matcherValues, singleKeyValue("source.ip", value, ok))
+		matcherValues = append(matcherValues, policyValueForOneAttribute("source.ip", value, ok))
 	}
-	it, _, err := mergeOrValuesIntoOperand(matcherValues, not != m.GetInvertMatch())
+	it, _, err := mergeValuesIntoConstraint(matcherValues, not != m.GetInvertMatch())
 	return it, err
 }
 
@@ -173,8 +173,8 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (rbacAndOperand, er
 // of one RBAC "or" into a single rbacAndOperand. It keeps only the
 // AuthorizationPolicy attributes (condition keys) that could have produced
 // every alternative. It returns an error if there is no such attribute.
-func mergeOrValuesIntoOperand(matcherValues []valueByConditionKey, not bool) (rbacAndOperand, bool, error) {
-	out := rbacAndOperand{map[string][]string{}, not}
+func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool) (attributeConstraint, bool, error) {
+	out := attributeConstraint{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
 		for key := range matcherValues[0] {
 			var list []string
@@ -201,8 +201,8 @@ func mergeOrValuesIntoOperand(matcherValues []valueByConditionKey, not bool) (rb
 // the order of fieldKeys. For a rule without "to" or "from", the result fields
 // is nil.
 func splitFieldsAndConditions(
-	alternatives [][]rbacAndOperand, fieldKeys []string,
-) (fields []map[string]rbacAndOperand, when []rbacAndOperand, err error) {
+	alternatives [][]attributeConstraint, fieldKeys []string,
+) (fields []map[string]attributeConstraint, when []attributeConstraint, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -215,15 +215,15 @@ func splitFieldsAndConditions(
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]rbacAndOperand{}, true
+		fields, ok := []map[string]attributeConstraint{}, true
 		for _, a := range alternatives {
-			f, fits := assignOperandsToFields(a[:len(a)-n], fieldKeys)
+			f, fits := assignConstraintsToFields(a[:len(a)-n], fieldKeys)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
 			fields = append(fields, f)
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i rbacAndOperand) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i attributeConstraint) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -238,8 +238,8 @@ func splitFieldsAndConditions(
 // AuthorizationPolicy fields that fieldKeys lists in istiod's order. The result
 // is keyed by field, with the prefix "not " for negative fields such as
 // notPaths. It returns false if the operands do not fit that order.
-func assignOperandsToFields(items []rbacAndOperand, fieldKeys []string) (map[string]rbacAndOperand, bool) {
-	out, at := map[string]rbacAndOperand{}, 0
+func assignConstraintsToFields(items []attributeConstraint, fieldKeys []string) (map[string]attributeConstraint, bool) {
+	out, at := map[string]attributeConstraint{}, 0
 	for _, it := range items {
 		found := false
 		for ; at < 2*len(fieldKeys) && !found; at++ {
@@ -260,7 +260,7 @@ func assignOperandsToFields(items []rbacAndOperand, fieldKeys []string) (map[str
 
 // conditionKey returns the key under which the operand can be written as a
 // "when" condition, or "" if there is none.
-func conditionKey(it *rbacAndOperand) string {
+func conditionKey(it *attributeConstraint) string {
 	for _, key := range slices.Sorted(maps.Keys(it.valuesByConditionKey)) {
 		if key != hostsFieldKey && key != methodsFieldKey && key != pathsFieldKey {
 			return key
@@ -272,7 +272,7 @@ func conditionKey(it *rbacAndOperand) string {
 // appendCondition appends the operand to list as a "when" condition. A negated
 // operand is merged into the previous condition if that condition has the same
 // key and no notValues.
-func appendCondition(list []*securityv1beta1.Condition, it *rbacAndOperand) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *attributeConstraint) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
 		list[n-1].NotValues = it.valuesByConditionKey[key]
@@ -285,7 +285,7 @@ func appendCondition(list []*securityv1beta1.Condition, it *rbacAndOperand) []*s
 	return append(list, c)
 }
 
-func buildOperation(f map[string]rbacAndOperand) *securityv1beta1.Operation {
+func buildOperation(f map[string]attributeConstraint) *securityv1beta1.Operation {
 	get := func(slot string) []string { return f[slot].valuesByConditionKey[slot] }
 	not := func(slot string) []string { return f["not "+slot].valuesByConditionKey[slot] }
 	return &securityv1beta1.Operation{
@@ -296,7 +296,7 @@ func buildOperation(f map[string]rbacAndOperand) *securityv1beta1.Operation {
 	}
 }
 
-func buildSource(f map[string]rbacAndOperand) *securityv1beta1.Source {
+func buildSource(f map[string]attributeConstraint) *securityv1beta1.Source {
 	get := func(slot string) []string { return f[slot].valuesByConditionKey[slot] }
 	not := func(slot string) []string { return f["not "+slot].valuesByConditionKey[slot] }
 	return &securityv1beta1.Source{

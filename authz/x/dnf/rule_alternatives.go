@@ -40,8 +40,8 @@ type RuleAlternative struct {
 	FromIndex, ToIndex int
 	Constraints        []Constraint
 
-	policy      *istio.Policy
-	reducedRule *securityv1beta1.Rule // reduced to this alternative
+	policy                  *istio.Policy
+	ruleWithSingleFromAndTo *securityv1beta1.Rule // reduced to this alternative
 }
 
 // A Constraint restricts one attribute of a request. The attribute must match
@@ -71,17 +71,17 @@ func ExpandRules(policies []istio.Policy) []RuleAlternative {
 				for _, to := range indexesOrMinusOne(len(rule.GetTo())) {
 					a := RuleAlternative{
 						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
-						reducedRule: &securityv1beta1.Rule{When: rule.GetWhen()},
+						ruleWithSingleFromAndTo: &securityv1beta1.Rule{When: rule.GetWhen()},
 					}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {
-						a.reducedRule.From = rule.GetFrom()[from : from+1]
+						a.ruleWithSingleFromAndTo.From = rule.GetFrom()[from : from+1]
 						a.Constraints = append(a.Constraints,
 							SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
 								rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
-						a.reducedRule.To = rule.GetTo()[to : to+1]
+						a.ruleWithSingleFromAndTo.To = rule.GetTo()[to : to+1]
 						a.Constraints = append(a.Constraints,
 							OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
 								rule.GetTo()[to].GetOperation())...)
@@ -170,7 +170,7 @@ func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Pol
 // An ambiguous request attribute, such as an unknown client address, does not
 // match if the policy's action is ALLOW. It matches for every other action.
 func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
-	return compileRule(a.policy.Namespace, a.reducedRule, a.Action(), t)
+	return compileRule(a.policy.Namespace, a.ruleWithSingleFromAndTo, a.Action(), t)
 }
 
 // compileRule returns a Matcher for one AuthorizationPolicy rule, by compiling

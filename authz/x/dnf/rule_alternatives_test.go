@@ -46,7 +46,7 @@ func ExampleExpandRules() {
 // TestDimensionOfConditionKeys verifies that the different ways in which a
 // policy can refer to one request attribute all map to the same
 // RequestAttribute.
-func TestDimensionOfConditionKeys(t *testing.T) {
+func TestConditionKeysMapToAttributes(t *testing.T) {
 	for key, want := range map[string]string{
 		"source.principal": "source", "source.namespace": "source", "source.serviceAccount": "source",
 		"source.trustDomain": "source",

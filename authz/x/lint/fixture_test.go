@@ -86,7 +86,7 @@ func TestEveryPitfallHasRule(t *testing.T) {
 // TestGoodPolicies lints a corpus of correct policies. The only findings
 // allowed are those listed in a fixture's "findings" section, which the fixture
 // explains.
-func TestGoodPolicies(t *testing.T) {
+func TestCorrectPoliciesHaveNoUnexpectedFindings(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.ParseSections(text)
 		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" +

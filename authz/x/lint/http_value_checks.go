@@ -165,7 +165,7 @@ func (l *linter) checkHost(x policyFieldValue) {
 
 // checkFieldValuesTogether runs the lint checks that inspect all values of the
 // policy field t together, as opposed to one value at a time.
-func (l *linter) checkFieldValuesTogether(p *lintedPolicy, t dnf.Constraint) {
+func (l *linter) checkWholeValueList(p *lintedPolicy, t dnf.Constraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
 		l.checkHostPorts(p, t.Values, t.FieldPath, false)

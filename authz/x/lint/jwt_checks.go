@@ -60,7 +60,7 @@ func (l *linter) checkJWTPolicies() {
 // checkAuthenticationTarget reports ra if its target does not exist. It returns
 // true if it found this problem.
 func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, existing map[string][]string) bool {
-	for i, o := range manifest.TargetRefsIn(ra.Namespace, ra.Spec) {
+	for i, o := range manifest.TargetRefsInNamespace(ra.Namespace, ra.Spec) {
 		field := fmt.Sprintf("spec.targetRefs[%d].name", i)
 		if !ra.HasField(field) {
 			field = "spec.targetRef.name"
@@ -157,8 +157,8 @@ func (l *linter) pairPoliciesWithAuthentications() (
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
 		}
-		for i := range p.guaranteedTargets {
-			for _, ra := range l.manifests.AuthenticationsFor(&p.guaranteedTargets[i]) {
+		for i := range p.targetsAlwaysAppliedTo {
+			for _, ra := range l.manifests.AuthenticationsFor(&p.targetsAlwaysAppliedTo[i]) {
 				link(p, ra)
 			}
 		}
@@ -168,7 +168,7 @@ func (l *linter) pairPoliciesWithAuthentications() (
 		ra := &l.manifests.Authentications[i]
 		others := tokenPolicies
 		if !l.mayApplyToOtherNamespaces("RequestAuthentication", ra.Namespace, ra.Name,
-			manifest.TargetRefsIn(ra.Namespace, ra.Spec)) {
+			manifest.TargetRefsInNamespace(ra.Namespace, ra.Spec)) {
 			others = slices.Concat(byNamespace[ra.Namespace], anywhere)
 		}
 		for _, p := range others {

@@ -36,26 +36,26 @@ type linter struct {
 	proposedEdits       []proposedEdit
 	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
 	// Last argument of policyConstraints.
-	policyOfCachedConstraints *lintedPolicy
-	cachedConstraints         []dnf.Constraint
-	isVerifyingSuggestedFix   bool // suppresses further proposed edits
-	inputHasSeparateExamples  bool // from Options.InputHasSeparateExamples
+	constraintCacheKey       *lintedPolicy
+	cachedConstraints        []dnf.Constraint
+	isVerifyingSuggestedFix  bool // suppresses further proposed edits
+	inputHasSeparateExamples bool // from Options.InputHasSeparateExamples
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
 // linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
-	positionInInput         int // index in the input
-	targetRefs              []istio.Object
-	expandedRules           []dnf.RuleAlternative
-	disabledLintRules       []string
-	hasErrorFinding         bool // an Error finding was reported
-	dryRun                  bool
-	actionDryRunProviderKey string
+	positionInInput   int // index in the input
+	targetRefs        []istio.Object
+	expandedRules     []dnf.RuleAlternative
+	disabledLintRules []string
+	hasErrorFinding   bool // an Error finding was reported
+	dryRun            bool
+	actionGroupKey    string
 	// guaranteedTargets lists the targets that the policy is certain to apply
 	// to, regardless of the rest of the mesh.
-	guaranteedTargets []manifest.Target
+	targetsAlwaysAppliedTo []manifest.Target
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
@@ -84,7 +84,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 		}
 		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
-		p.actionDryRunProviderKey, p.guaranteedTargets = actionDryRunProviderKeyOf(p),
+		p.actionGroupKey, p.targetsAlwaysAppliedTo = groupKeyForPolicyAction(p),
 			proxypath.TargetsPolicyAlwaysAppliesTo(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
@@ -187,7 +187,7 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 // last result is cached because consecutive calls are usually for the same
 // policy.
 func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
-	if l.policyOfCachedConstraints == p {
+	if l.constraintCacheKey == p {
 		return l.cachedConstraints
 	}
 	var out []dnf.Constraint
@@ -201,7 +201,7 @@ func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
 		}
 		out = append(out, dnf.ConditionConstraints(at, r.GetWhen())...)
 	}
-	l.policyOfCachedConstraints, l.cachedConstraints = p, out
+	l.constraintCacheKey, l.cachedConstraints = p, out
 	return out
 }
 

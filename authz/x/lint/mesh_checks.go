@@ -316,7 +316,7 @@ func (l *linter) mayShareNamespaceWithTarget(kind, policy string, o istio.Object
 // policies for a waypoint usually target its Services.
 func (p *lintedPolicy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
-		slices.ContainsFunc(p.guaranteedTargets, func(t manifest.Target) bool { return t.Workload != nil })
+		slices.ContainsFunc(p.targetsAlwaysAppliedTo, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // checkTargetedServicePorts checks p against the ports of the Services that it

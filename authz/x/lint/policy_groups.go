@@ -10,12 +10,12 @@ import (
 // to the same scope and have the same action, dry-run flag and provider.
 type sameScopePolicyGroup struct {
 	policies []*lintedPolicy
-	index    *coveringRuleIndex // built on first use
+	index    *broaderRuleIndex // built on first use
 }
 
 type policyGroupKey struct {
 	manifest.AttachmentScope
-	actionDryRunProviderKey string
+	actionGroupKey string
 }
 
 // policyGroupsCoveringTargets returns groups of policies that together contain
@@ -24,17 +24,17 @@ type policyGroupKey struct {
 // includes p itself if its key matches. The groups can contain other policies
 // too; use isWithinScopeOf to filter them.
 func (l *linter) policyGroupsCoveringTargets(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
-	if len(p.guaranteedTargets) == 0 {
+	if len(p.targetsAlwaysAppliedTo) == 0 {
 		return nil
 	}
 	var out []*sameScopePolicyGroup
-	for _, at := range l.manifests.AttachmentScopesFor(&p.guaranteedTargets[0].Target) {
+	for _, at := range l.manifests.AttachmentScopesFor(&p.targetsAlwaysAppliedTo[0].Target) {
 		key := policyGroupKey{at, actionKey}
 		list := l.policyGroups[key]
 		if list == nil {
 			list = &sameScopePolicyGroup{}
 			for _, i := range l.manifests.PolicyIndexesInScope(at) {
-				if o := l.policies[i]; o.actionDryRunProviderKey == actionKey {
+				if o := l.policies[i]; o.actionGroupKey == actionKey {
 					list.policies = append(list.policies, o)
 				}
 			}
@@ -54,18 +54,18 @@ func (p *lintedPolicy) isWithinScopeOf(o *lintedPolicy) bool {
 	if p == o {
 		return true
 	}
-	for i := range p.guaranteedTargets {
-		if !p.guaranteedTargets[i].IsTargetedBy(o.Namespace, o.Spec) {
+	for i := range p.targetsAlwaysAppliedTo {
+		if !p.targetsAlwaysAppliedTo[i].IsTargetedBy(o.Namespace, o.Spec) {
 			return false
 		}
 	}
-	return len(p.guaranteedTargets) > 0
+	return len(p.targetsAlwaysAppliedTo) > 0
 }
 
 // actionDryRunProviderKeyOf returns a key made of p's action, dry-run flag and
 // provider. A policy can make another one redundant only if their keys are
 // equal.
-func actionDryRunProviderKeyOf(p *lintedPolicy) string {
+func groupKeyForPolicyAction(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 

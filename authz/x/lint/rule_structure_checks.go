@@ -190,7 +190,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 			continue
 		}
 		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
-			return !p.notValuesAppearInPositiveField(&t)
+			return !p.excludedValuesAreListedElsewhere(&t)
 		}) {
 			continue
 		}
@@ -213,7 +213,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 // notValuesAppearInPositiveField reports whether every value that the field t
 // excludes, such as an entry of notPaths, is also listed in a positive field
 // elsewhere in the policy p. If so, the author has considered both cases.
-func (p *lintedPolicy) notValuesAppearInPositiveField(t *dnf.Constraint) bool {
+func (p *lintedPolicy) excludedValuesAreListedElsewhere(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
 			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
@@ -318,7 +318,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	if len(values) < 2 {
 		return
 	}
-	var index coveringPatternIndex
+	var index broaderPatternIndex
 	places := map[policyValueIndexKey][]int{}
 	for i, v := range values {
 		if own, ok := index.add(d, v); ok {
@@ -363,7 +363,7 @@ func (l *linter) checkSplitAllowPolicies() {
 		}
 		theirs := map[string]string{"from": "to", "to": "from"}[mine]
 		reportCount := 0
-		for _, list := range l.policyGroupsCoveringTargets(p, p.actionDryRunProviderKey) {
+		for _, list := range l.policyGroupsCoveringTargets(p, p.actionGroupKey) {
 			if only[list] == nil {
 				only[list] = map[string][]*lintedPolicy{}
 				for _, o := range list.policies {

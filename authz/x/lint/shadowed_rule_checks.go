@@ -43,7 +43,7 @@ func (l *linter) checkShadowedRules() {
 		}
 	}
 	for _, at := range open {
-		if l.requestSampleCount > maxRequestSampleSearches {
+		if l.requestSampleCount > maxGeneratedRequestSamples {
 			break
 		}
 		l.checkPossiblyShadowed(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
@@ -77,7 +77,7 @@ func (l *linter) checkShadowedRule(
 	by, apart, others, opened := "", false, false, false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, p.actionDryRunProviderKey, a) {
+		for _, b := range l.findRulesThatMayShadow(p, p.actionGroupKey, a) {
 			o, j := b.policy, b.policy.positionInInput
 			later := j > index || j == index && b.RuleIndex > rule
 			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.RuleAlternative, a) ||
@@ -105,7 +105,7 @@ func (l *linter) checkShadowedRule(
 	at := fmt.Sprintf("spec.rules[%d]", rule)
 	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)
 	if apart {
-		l.reportWithSeverity(Info, p, "shadowed-rule", at, ifBothAppliedMessagePrefix+text,
+		l.reportWithSeverity(Info, p, "shadowed-rule", at, conditionalFindingPrefix+text,
 			"check whether both policies are applied to the same "+
 				"cluster")
 		return true
@@ -123,7 +123,7 @@ func (l *linter) checkShadowedRule(
 
 // ifBothAppliedMessagePrefix starts the message of a finding about two policies
 // that are not necessarily applied together.
-const ifBothAppliedMessagePrefix = "If both policies are applied: "
+const conditionalFindingPrefix = "If both policies are applied: "
 
 // areInDifferentExampleManifests reports whether the policies p and o are from
 // different examples in a repository of sample manifests. Such policies are not
@@ -161,7 +161,7 @@ func (l *linter) checkDenyCoversAllow(
 		"every request that rules[%d] allows", by, rule)
 	const hint = "narrow the DENY rule, for example with notPrincipals or notPaths, or remove this rule"
 	if apart {
-		l.reportWithSeverity(Info, p, "deny-covers-allow", at, ifBothAppliedMessagePrefix+text, hint)
+		l.reportWithSeverity(Info, p, "deny-covers-allow", at, conditionalFindingPrefix+text, hint)
 	} else {
 		l.reportFinding(p, "deny-covers-allow", at, text, hint)
 	}
@@ -177,7 +177,7 @@ const (
 	// maxRequestSampleSearches limits the number of request samples that are
 	// generated, at tens of milliseconds each. Rules that would need further
 	// samples are not checked.
-	maxRequestSampleSearches = 150
+	maxGeneratedRequestSamples = 150
 	// maxCachedRequestSamples limits the number of cached request samples. It
 	// is enough for one namespace, whose policies are adjacent in the input.
 	maxCachedRequestSamples = 24
@@ -196,22 +196,22 @@ type requestSample struct {
 // may match every request that the alternative a of policy p matches. It
 // considers the policies that apply wherever p does and whose action key (see
 // actionDryRunProviderKeyOf) equals the argument kind.
-func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []coveringRuleCandidate {
-	var out []coveringRuleCandidate
+func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []broaderRuleCandidate {
+	var out []broaderRuleCandidate
 	for _, peers := range l.policyGroupsCoveringTargets(p, kind) {
 		if peers.index == nil {
-			peers.index = newCoveringRuleIndex(peers.policies)
+			peers.index = newBroaderRuleIndex(peers.policies)
 		}
-		for _, c := range peers.index.candidatesCovering(a) {
+		for _, c := range peers.index.rulesThatMaySubsume(a) {
 			if p.isWithinScopeOf(c.policy) {
 				out = append(out, c)
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b coveringRuleCandidate) int {
+	slices.SortStableFunc(out, func(a, b broaderRuleCandidate) int {
 		return cmp.Compare(a.policy.positionInInput, b.policy.positionInInput)
 	})
-	return slices.CompactFunc(out, func(a, b coveringRuleCandidate) bool {
+	return slices.CompactFunc(out, func(a, b broaderRuleCandidate) bool {
 		return a.RuleAlternative == b.RuleAlternative
 	})
 }
@@ -309,7 +309,7 @@ func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bo
 		if !isSingleValuedAttribute(t.Attribute) || len(t.Values) == 0 {
 			continue
 		}
-		if pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
+		if pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
 			return len(o.Values) > 0 && allMatch(t.Values, func(v string) bool {
 				return allMatch(o.Values, func(w string) bool {
 					if t.Attribute.Kind == dnf.Source {
@@ -336,7 +336,7 @@ func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bo
 func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
-	for _, peers := range l.policyGroupsCoveringTargets(p, p.actionDryRunProviderKey) {
+	for _, peers := range l.policyGroupsCoveringTargets(p, p.actionGroupKey) {
 		for _, o := range peers.policies {
 			if !p.isWithinScopeOf(o) || slices.Contains(out, o) {
 				continue
@@ -375,7 +375,7 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSamp
 	if len(l.requestSampleCache) > maxCachedRequestSamples {
 		clear(l.requestSampleCache)
 	}
-	if l.requestSampleCount++; l.requestSampleCount > maxRequestSampleSearches {
+	if l.requestSampleCount++; l.requestSampleCount > maxGeneratedRequestSamples {
 		return nil
 	}
 	// The entry stays nil if the policies do not compile, which is reported

@@ -37,7 +37,7 @@ spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 
 // TestSeparateExamplesDoNotShadow verifies that, in a repository of examples,
 // lint does not advise removing a rule because of a policy in another example.
-func TestSeparateExamplesDoNotShadow(t *testing.T) {
+func TestRulesInSeparateExamplesAreNotRedundant(t *testing.T) {
 	policy := func(name string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
 			"}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
@@ -59,7 +59,7 @@ func TestSeparateExamplesDoNotShadow(t *testing.T) {
 
 // TestShadowedAcrossScopes verifies that a rule is shadowed by a rule of
 // another policy only if that policy applies to all targets of the first.
-func TestShadowedAcrossScopes(t *testing.T) {
+func TestShadowingPolicyMustApplyToAllTargets(t *testing.T) {
 	service := func(name string) string { return `targetRefs: [{kind: Service, group: "", name: ` + name + `}]` }
 	gateway := func(name string) string {
 		return `targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: ` + name + `}]`

@@ -94,11 +94,11 @@ func (l *linter) attachVerifiedFixes() {
 			at := place{o.policy, rule}
 			before := specWithOnlyRule(o.policy.Spec, rule)
 			if was[at] == nil {
-				was[at] = l.countFindingsForPolicyAlone(o.policy, before)
+				was[at] = l.countFindingsInIsolation(o.policy, before)
 			}
 			lone := Edit{strings.Replace(o.FieldPath, strconv.Itoa(rule), "0", 1), o.ReplacementValues}
 			after := lone.apply(before)
-			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsForPolicyAlone(o.policy, after)) &&
+			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsInIsolation(o.policy, after)) &&
 				l.editHasNoSideEffects(o, before, after)
 		}
 		if ok {
@@ -123,7 +123,7 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 // countFindingsForPolicyAlone lints p by itself, with spec in place of its own,
 // and returns the number of findings per lint rule. Findings of severity Info
 // are not counted, except those of duplicate-value.
-func (l *linter) countFindingsForPolicyAlone(
+func (l *linter) countFindingsInIsolation(
 	p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy,
 ) map[string]int {
 	object, as := *p.Policy, *p
@@ -158,7 +158,7 @@ func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1
 	// Ignore errors in the values next to the edited one.
 	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
 		lone := Edit{o.FieldPath, o.ReplacementValues}
-		before, lone.FieldPath = specWithOnlyValue(o.policy.Spec, o.FieldPath)
+		before, lone.FieldPath = reduceSpecToSingleValue(o.policy.Spec, o.FieldPath)
 		after = lone.apply(before)
 	}
 	target := l.placeholderCompileTarget()
@@ -302,7 +302,7 @@ func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1
 // that leads to the value. The exception is "when", which keeps all its
 // conditions because all of them must match. The second result is the value's
 // field path in the copy.
-func specWithOnlyValue(
+func reduceSpecToSingleValue(
 	s *securityv1beta1.AuthorizationPolicy, field string,
 ) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)

@@ -26,7 +26,7 @@ func (l *linter) checkValues() {
 			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
 			l.checkIPRanges(p, t.Attribute, t.Values, t.FieldPath)
 			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
-			l.checkFieldValuesTogether(p, t)
+			l.checkWholeValueList(p, t)
 		}
 	}
 }

@@ -102,8 +102,8 @@ func (r *manifestReader) resolveInvalidObjects() {
 			k := SkippedInput{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
-			if meshTopologyPattern.Match(s.objectText) {
-				k.Impact = ImpactTopology
+			if enforcingProxySettingsPattern.Match(s.objectText) {
+				k.Impact = ImpactEnforcingProxies
 			}
 			r.recordSkippedInput(k, s.objectText)
 		}

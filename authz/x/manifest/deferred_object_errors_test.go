@@ -10,7 +10,7 @@ import (
 // TestSkippingRequiresRepositoryOption covers unreadable manifests that could
 // affect authorization decisions. It verifies that Load skips them only if the
 // caller sets Options.SkipUnreadableInput.
-func TestSkippingRequiresRepositoryOption(t *testing.T) {
+func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec: {}\n"
 	for name, text := range map[string]string{

@@ -31,7 +31,7 @@ type DefinitionConflict struct {
 	Object                            istio.Object
 	FirstDefinition, SecondDefinition SourceLocation
 	// HandlingDescription describes how the conflict is handled.
-	HandlingDescription string
+	ResolutionMessage string
 }
 
 func (t DefinitionConflict) String() string {
@@ -45,7 +45,7 @@ type firstObjectDefinition struct {
 	indexInSet int // in the Set's list; policies and Gateways only
 }
 
-const msgPassOnlyAppliedManifests = "pass only the manifests that are applied together"
+const duplicateDefinitionHint = "pass only the manifests that are applied together"
 
 // checkDuplicate reports whether an object with the same kind and name as o has
 // already been read. If so, it calls isIdentical with the index of the earlier
@@ -58,7 +58,7 @@ func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first in
 		r.recordIgnoredInput(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
 		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
-			msgPassOnlyAppliedManifests)
+			duplicateDefinitionHint)
 		o.objectDecoder.errs[len(o.objectDecoder.errs)-1].conflictingFile = o.firstDefinition.File
 	}
 	return true
@@ -149,7 +149,7 @@ func (r *manifestReader) resolveServices() {
 			r.resultSet.meshDetails.ingressUseWaypointLabels[s.Object] = value
 		}
 		for port, to := range s.targetPorts {
-			r.resultSet.meshDetails.portMappings[objectPortKey{s.Object, port}] = to
+			r.resultSet.meshDetails.targetPortMappings[objectPortKey{s.Object, port}] = to
 		}
 		m.Services = append(m.Services, s.Service)
 	}
@@ -198,7 +198,7 @@ func (r *manifestReader) resolveWorkloads() {
 func (s *Set) conflictError(o istio.Object) error {
 	for _, t := range s.DefinitionConflicts {
 		if t.Object == o {
-			return fmt.Errorf("%s: %s", t, msgPassOnlyAppliedManifests)
+			return fmt.Errorf("%s: %s", t, duplicateDefinitionHint)
 		}
 	}
 	return nil

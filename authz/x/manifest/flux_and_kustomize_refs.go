@@ -212,7 +212,7 @@ func (w *inputFileWalker) recordUnlistedPolicyFile(file string) {
 	}
 	w.enqueue(func(r *manifestReader) {
 		r.recordSkippedInput(SkippedInput{
-			File: file, Impact: ImpactTopology,
+			File: file, Impact: ImpactEnforcingProxies,
 			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
 		}, []byte(filepath.Base(file)))
 	})
@@ -230,13 +230,13 @@ func withNamespace(n *documentNode, namespace string) *documentNode {
 	if namespace == "" || metadata == nil || metadata.kind != kindObject {
 		return n
 	}
-	return copyWithMember(n, "metadata",
-		copyWithMember(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
+	return copyNodeWithField(n, "metadata",
+		copyNodeWithField(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
 }
 
 // copyWithMember returns a copy of the object n in which the named member is
 // set to value.
-func copyWithMember(n *documentNode, name string, value *documentNode) *documentNode {
+func copyNodeWithField(n *documentNode, name string, value *documentNode) *documentNode {
 	out := *n
 	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers),
 		func(m objectMember) bool { return m.name == name })

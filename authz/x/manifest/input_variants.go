@@ -16,7 +16,7 @@ import (
 // A ManifestVariant is a subset of the input manifests that has only one
 // definition of each object, such as one overlay or environment of a
 // repository.
-type ManifestVariant struct {
+type OverlayManifests struct {
 	// OverlayPath is the directory or file that identifies the variant. It is
 	// empty if the input has no conflicting definitions.
 	OverlayPath string
@@ -35,12 +35,12 @@ const maxLoadedOverlays = 30
 // that every definition is in at least one of them. If dir is not empty, it
 // returns only the variant in that directory. It is an error if there are more
 // than 30 variants or if one file has conflicting definitions.
-func LoadVariants(paths []string, o Options, dir string) ([]ManifestVariant, error) {
+func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, error) {
 	if overlay := findOverlay(paths, dir); overlay != "" && o.BuildKustomization != nil {
 		set, err := loadOverlay(paths, o, overlay)
-		return []ManifestVariant{{overlay, true, set}}, err
+		return []OverlayManifests{{overlay, true, set}}, err
 	}
-	all, err := loadConflictingVariants(paths, o, dir)
+	all, err := loadConflictingDirsSeparately(paths, o, dir)
 	if err != nil || !o.BuildOverlays || o.BuildKustomization == nil || dir != "" {
 		return all, err
 	}
@@ -56,7 +56,7 @@ func LoadVariants(paths []string, o Options, dir string) ([]ManifestVariant, err
 			// Otherwise the overlay stays in UnbuiltKustomizations, about which
 			// users are warned.
 			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.unbuiltOverlaysPatchingPolicies) == 0 {
-				all = append(all, ManifestVariant{overlay, true, set})
+				all = append(all, OverlayManifests{overlay, true, set})
 			}
 		}
 	}
@@ -105,11 +105,11 @@ func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
 	return Load(append(others, overlay), o)
 }
 
-func loadConflictingVariants(paths []string, o Options, dir string) ([]ManifestVariant, error) {
+func loadConflictingDirsSeparately(paths []string, o Options, dir string) ([]OverlayManifests, error) {
 	set, err := Load(paths, o)
-	v := variantLoader{conflictingDirPairs: map[[2]string]bool{}}
+	v := conflictingDirLoader{conflictingDirPairs: map[[2]string]bool{}}
 	if err == nil { // no conflicts, so there is one variant
-		return []ManifestVariant{{Set: set}}, nil
+		return []OverlayManifests{{Set: set}}, nil
 	}
 	if !v.recordConflicts(err) {
 		return nil, err
@@ -117,7 +117,7 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]ManifestV
 	if o.Cache == nil {
 		o.Cache = NewParseCache()
 	}
-	var out []ManifestVariant
+	var out []OverlayManifests
 	done := map[string]bool{}
 	for {
 		variantDir := dir // if dir is set, the loop runs once
@@ -140,7 +140,7 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]ManifestV
 			}
 		}
 		if !slices.Contains(v.conflictingDirs, variantDir) {
-			return nil, &UnknownVariantError{variantDir, slices.Sorted(slices.Values(v.conflictingDirs))}
+			return nil, &UnknownOverlayError{variantDir, slices.Sorted(slices.Values(v.conflictingDirs))}
 		}
 		set, taken, err := v.load(paths, o, variantDir)
 		if err != nil {
@@ -149,7 +149,7 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]ManifestV
 		for _, f := range taken {
 			done[f] = true
 		}
-		if out = append(out, ManifestVariant{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
+		if out = append(out, OverlayManifests{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
 				"resources; run the command on each directory separately")
 		}
@@ -158,20 +158,20 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]ManifestV
 
 // An UnknownVariantError reports that the directory passed to [LoadVariants] is
 // not one of the overlays or environments in the manifests.
-type UnknownVariantError struct {
+type UnknownOverlayError struct {
 	Dir string
 	// KnownDirs lists the directories that can be chosen.
 	KnownDirs []string
 }
 
-func (e *UnknownVariantError) Error() string {
+func (e *UnknownOverlayError) Error() string {
 	return "the input has no overlay or environment in " + e.Dir + "; " +
 		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
 }
 
 // A variantLoader tracks which directories have conflicting definitions and
 // loads compatible combinations of them.
-type variantLoader struct {
+type conflictingDirLoader struct {
 	conflictingDirs     []string // in input order
 	conflictingDirPairs map[[2]string]bool
 }
@@ -179,7 +179,7 @@ type variantLoader struct {
 // recordConflicts records the pairs of conflicting directories that err
 // reports. It returns false if err includes any other problem, or a conflict
 // within a single file.
-func (v *variantLoader) recordConflicts(err error) bool {
+func (v *conflictingDirLoader) recordConflicts(err error) bool {
 	var all Errors
 	if !errors.As(err, &all) {
 		return false
@@ -215,7 +215,7 @@ func pathsUpToFirstDifference(a, b string) (string, string) {
 // load loads the manifests of the overlay or environment in variantDir,
 // together with every directory whose definitions do not conflict with it. It
 // also returns the list of directories that it included.
-func (v *variantLoader) load(paths []string, o Options, variantDir string) (*Set, []string, error) {
+func (v *conflictingDirLoader) load(paths []string, o Options, variantDir string) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}
 		for _, f := range v.conflictingDirs {

@@ -18,8 +18,8 @@ type kustomizeSources struct {
 	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
 	// nonMergePatchLocations holds the locations of policy patches that are
 	// inline in a kustomization or are lists of JSON patch operations.
-	nonMergePatchLocations []SourceLocation
-	visitedDirs            map[string]bool
+	inlineOrJSONPatchLocations []SourceLocation
+	visitedDirs                map[string]bool
 }
 
 func loadKustomizeSources(dir string) *kustomizeSources {
@@ -53,7 +53,7 @@ func (w *kustomizeSources) addDir(dir string) {
 	for _, d := range merged {
 		w.patchesByKindAndName[d.kindAndName()] = append(w.patchesByKindAndName[d.kindAndName()], d)
 	}
-	w.nonMergePatchLocations = append(w.nonMergePatchLocations, others...)
+	w.inlineOrJSONPatchLocations = append(w.inlineOrJSONPatchLocations, others...)
 }
 
 func (d *parsedDocument) kindAndName() string {
@@ -107,9 +107,9 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 // A kustomizeProvenance records the sources from which a kustomization built
 // one policy.
 type kustomizeProvenance struct {
-	builtPolicy            *documentNode
-	baseAndPatches         []*parsedDocument // the base object, then its patches
-	nonMergePatchLocations []SourceLocation
+	builtPolicy                *documentNode
+	baseAndPatches             []*parsedDocument // the base object, then its patches
+	inlineOrJSONPatchLocations []SourceLocation
 }
 
 // findProvenance finds the source object from which o was built. It matches by
@@ -143,7 +143,7 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 	}
 	return &kustomizeProvenance{
 		o.rootNode, append(all[:1:1], r.kustomizeSources.patchesByKindAndName[all[0].kindAndName()]...),
-		r.kustomizeSources.nonMergePatchLocations,
+		r.kustomizeSources.inlineOrJSONPatchLocations,
 	}
 }
 
@@ -160,8 +160,8 @@ func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
 			by, found = d, true
 		}
 	}
-	if !found && len(w.nonMergePatchLocations) > 0 {
-		return w.nonMergePatchLocations[len(w.nonMergePatchLocations)-1]
+	if !found && len(w.inlineOrJSONPatchLocations) > 0 {
+		return w.inlineOrJSONPatchLocations[len(w.inlineOrJSONPatchLocations)-1]
 	}
 	return by.fieldLocation(field)
 }

@@ -366,7 +366,7 @@ func newManifestReader(o Options) *manifestReader {
 	r.resultSet.objectsWithoutNamespace = map[string]bool{}
 	r.resultSet.meshDetails = parsedMeshResources{
 		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
-		portMappings:             map[objectPortKey]string{},
+		targetPortMappings:       map[objectPortKey]string{},
 		ingressUseWaypointLabels: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
 		rewriteRoutesByService: map[istio.Object][]*RewriteRoute{}, routeMatchesByParent: map[string]*[]routeMatch{},
 		gatewayPodLabels: map[istio.Object]labels{}, invalidObjects: map[istio.Object]*Error{},

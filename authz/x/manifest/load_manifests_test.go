@@ -237,7 +237,7 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 // separate ManifestVariant for each of the conflicting MeshConfigs in a
 // repository. It also verifies that unknown MeshConfig fields from other Istio
 // releases are ignored unless they affect authorization.
-func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
+func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
 	mesh := func(text string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata:\n  " +
 			"mesh: |\n    " + text
@@ -248,7 +248,7 @@ func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 			"100ms, defaultConfig: {parentShutdownDuration: 1m}}"),
 		"new/mesh.yaml": mesh("trustDomain: new.example"),
 	})
-	all, err := LoadVariants([]string{dir}, Options{}, "")
+	all, err := LoadPerOverlay([]string{dir}, Options{}, "")
 	if err != nil || len(all) != 2 || all[0].TrustDomains()[0] != "new.example" ||
 		all[1].TrustDomains()[0] != "old.example" {
 		t.Errorf("%v %v", all, err)
@@ -282,7 +282,7 @@ func TestKustomizationIsBuilt(t *testing.T) {
 
 // TestServiceWithoutNamespace verifies that choosing a Service whose manifest
 // has no namespace gives an error that explains how to set one.
-func TestServiceWithoutNamespace(t *testing.T) {
+func TestServiceWithoutNamespaceGivesError(t *testing.T) {
 	sources := []SourceFile{
 		{
 			Name: "in.yaml",

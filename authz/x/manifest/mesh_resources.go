@@ -36,7 +36,7 @@ type parsedMeshResources struct {
 	conflictingNamespaces map[string]bool // defined with different labels
 	services              []parsedService
 	workloads             []parsedWorkload
-	portMappings          map[objectPortKey]string
+	targetPortMappings    map[objectPortKey]string
 	// ingressUseWaypointLabels holds the value of the
 	// istio.io/ingress-use-waypoint label of each Service that has it.
 	ingressUseWaypointLabels map[istio.Object]string
@@ -211,10 +211,10 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
 				at, to := objectPortKey{workloadObject(meta.Namespace, meta.Name), name},
 					p.memberValue("containerPort").scalarText
-				if other, again := r.resultSet.meshDetails.portMappings[at]; again && other != to {
+				if other, again := r.resultSet.meshDetails.targetPortMappings[at]; again && other != to {
 					to = "" // ambiguous
 				}
-				r.resultSet.meshDetails.portMappings[at] = to
+				r.resultSet.meshDetails.targetPortMappings[at] = to
 			}
 		}
 	}
@@ -267,11 +267,11 @@ func workloadObject(namespace, name string) istio.Object {
 // PodPort returns the port on the pods of w to which the given Service port
 // routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
-	to, ok := s.meshDetails.portMappings[objectPortKey{service, strconv.Itoa(int(port))}]
+	to, ok := s.meshDetails.targetPortMappings[objectPortKey{service, strconv.Itoa(int(port))}]
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.meshDetails.portMappings[objectPortKey{workloadObject(w.Namespace, w.Name), to}]; ok {
+	if name, ok := s.meshDetails.targetPortMappings[objectPortKey{workloadObject(w.Namespace, w.Name), to}]; ok {
 		to = name
 	}
 	n, err := strconv.ParseUint(to, 10, 16)

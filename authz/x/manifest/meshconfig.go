@@ -104,7 +104,7 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 	if r.resultSet.MeshConfig != nil {
 		if !sameMeshConfig(r.resultSet.MeshConfig, config) {
 			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
-				msgPassOnlyAppliedManifests)
+				duplicateDefinitionHint)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
 		}
 		return

@@ -86,7 +86,7 @@ func (s *Set) ResolveTarget(c TargetOptions) (Target, error) {
 // the error lists the options.
 func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 	if name := c.TargetName; name != "" {
-		o, err := ParseObjectIn(name, c.Namespace)
+		o, err := ParseObjectInNamespace(name, c.Namespace)
 		if err != nil {
 			return o, err
 		}
@@ -205,11 +205,11 @@ func (s *Set) checkTargetKinds() error {
 
 // ParseObject parses <kind>/<namespace>/<name>, or kubectl's form <kind>/<name>
 // for an object in the namespace "default".
-func ParseObject(name string) (istio.Object, error) { return ParseObjectIn(name, "") }
+func ParseObject(name string) (istio.Object, error) { return ParseObjectInNamespace(name, "") }
 
 // ParseObjectIn is like [ParseObject] but uses namespace as the default
 // namespace.
-func ParseObjectIn(name, namespace string) (istio.Object, error) {
+func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	parts := strings.Split(name, "/")
 	if len(parts) == 2 {
 		parts = []string{parts[0], cmp.Or(namespace, "default"), parts[1]}
@@ -308,7 +308,7 @@ type PolicyAttachmentSpec interface {
 // IsTargetedBy reports whether a policy or RequestAuthentication with the given
 // namespace and spec refers to t or selects t's workload.
 func (t *Target) IsTargetedBy(namespace string, spec PolicyAttachmentSpec) bool {
-	all := TargetRefsIn(namespace, spec)
+	all := TargetRefsInNamespace(namespace, spec)
 	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
 		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) &&
 			w.IsSelectedBy(spec.GetSelector())
@@ -322,11 +322,11 @@ func (t *Target) IsTargetedBy(namespace string, spec PolicyAttachmentSpec) bool 
 }
 
 // TargetRefs returns the objects that p's targetRefs refer to.
-func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsIn(p.Namespace, p.Spec) }
+func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsInNamespace(p.Namespace, p.Spec) }
 
 // TargetRefsIn returns the objects that the targetRefs of spec refer to in
 // namespace. The older targetRef field is used only if targetRefs is empty.
-func TargetRefsIn(namespace string, spec PolicyAttachmentSpec) []istio.Object {
+func TargetRefsInNamespace(namespace string, spec PolicyAttachmentSpec) []istio.Object {
 	all := spec.GetTargetRefs()
 	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {
 		all = []*typev1beta1.PolicyTargetReference{ref}
@@ -355,7 +355,7 @@ func (s *Set) haveSamePolicies(all []istio.Object) bool {
 // its waypoint.
 func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
 	indexes := s.index().policiesByScope[AttachmentScope{Object: o}]
-	waypoint := s.knownWaypoint(o)
+	waypoint := s.declaredWaypointOfService(o)
 	if waypoint == nil {
 		return indexes
 	}
@@ -399,7 +399,7 @@ func (s *Set) SingleServicePort(o istio.Object) uint16 {
 	return 0
 }
 
-func (s *Set) knownWaypoint(o istio.Object) *istio.Object {
+func (s *Set) declaredWaypointOfService(o istio.Object) *istio.Object {
 	if svc := s.findService(o); svc != nil {
 		return svc.Waypoint
 	}
@@ -473,7 +473,7 @@ func (s *Set) findWaypoints() []istio.Object {
 	}
 	named := slices.Clone(s.referencedTargets())
 	for i := range s.Authentications {
-		named = append(named, TargetRefsIn(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
+		named = append(named, TargetRefsInNamespace(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
 	}
 	for _, o := range named {
 		if at := (istio.Object{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Gateway" &&

@@ -200,7 +200,7 @@ func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
 
 // BehaviorKey returns a string that is equal for routes with the same behavior,
 // regardless of where they are defined.
-func (r *RewriteRoute) BehaviorKey() string {
+func (r *RewriteRoute) DeduplicationKey() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, r.Gateways, r.hosts, r.rewrittenHost, r.rewrite.prefixReplacement, r.rewrite.fullPathReplacement,
 		r.rewrite.pattern,

@@ -33,7 +33,7 @@ type labelKey struct{ namespace, name, value string }
 // shortestIndexListForLabels looks up each of the given labels in
 // indexesByLabel and returns the shortest resulting list of object indexes.
 // Every object that has all of the labels is in that list.
-func shortestIndexListForLabels(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
+func candidateIndexesForLabels(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
 		list := indexesByLabel[labelKey{namespace, name, value}]
@@ -178,7 +178,7 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 		return s.Workloads(namespace)
 	}
 	var out []*istio.Workload
-	for _, i := range shortestIndexListForLabels(s.index().workloadsByLabel, namespace, labels) {
+	for _, i := range candidateIndexesForLabels(s.index().workloadsByLabel, namespace, labels) {
 		if w := &s.Mesh.Workloads[i]; matchesSelector(labels, w.Labels) {
 			out = append(out, w)
 		}
@@ -195,7 +195,7 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 			return one.Namespace == namespace && len(one.Selector) > 0
 		})
 	}
-	return slices.ContainsFunc(shortestIndexListForLabels(s.index().servicesBySelector, namespace, labels),
+	return slices.ContainsFunc(candidateIndexesForLabels(s.index().servicesBySelector, namespace, labels),
 		func(i int) bool {
 			return matchesSelector(labels, s.Mesh.Services[i].Selector)
 		})

@@ -22,7 +22,7 @@ const (
 	ImpactNone SkippedInputImpact = iota
 	// ImpactTopology means that the input can change which proxies enforce
 	// which policies.
-	ImpactTopology
+	ImpactEnforcingProxies
 	// ImpactUnknown means that the input is applied but not available, such as
 	// a remote base. It may contain policies.
 	ImpactUnknown
@@ -103,7 +103,7 @@ func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint
 		namespaces = append(namespaces, w.Namespace)
 	}
 	inherited, _ := s.NamespaceWaypoint(target.Namespace)
-	for _, w := range []*istio.Object{s.knownWaypoint(target), inherited} {
+	for _, w := range []*istio.Object{s.declaredWaypointOfService(target), inherited} {
 		if w != nil {
 			namespaces = append(namespaces, w.Namespace)
 		}
@@ -158,7 +158,7 @@ var (
 	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
 	// meshTopologyPattern matches the settings that select which proxies
 	// enforce policies.
-	meshTopologyPattern = regexp.MustCompile(
+	enforcingProxySettingsPattern = regexp.MustCompile(
 		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
 	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
 )
@@ -195,8 +195,8 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 			// It adds policies, but modifies none.
 			k.policyScopes = []skippedPolicyScope{{action: "ALLOW"}}
 		}
-	case meshTopologyPattern.Match(text):
-		k.Impact, k.possiblyDefinedObjects = ImpactTopology, objectsInUnparsedText(text)
+	case enforcingProxySettingsPattern.Match(text):
+		k.Impact, k.possiblyDefinedObjects = ImpactEnforcingProxies, objectsInUnparsedText(text)
 	case reason == skipReasonInvalidYAML:
 		if k.possiblyDefinedObjects = objectsInUnparsedText(text); k.possiblyDefinedObjects == nil {
 			return

@@ -30,7 +30,7 @@ func parseEachDocument(name string, data []byte) (documents []parsedDocument, er
 // documents, which saves a third of the garbage and a seventh of the time. It
 // returns nil if the stream has an error or if the result might differ.
 func parseStreamFast(name string, data []byte) (documents []parsedDocument) {
-	if !isSimpleStream(data) {
+	if !hasOnlyPlainDocumentSeparators(data) {
 		return nil
 	}
 	texts, before := SplitDocuments(data)
@@ -77,7 +77,7 @@ func isEmptyDocument(text []byte) bool {
 
 // isSimpleStream reports whether documents in data are separated only by a
 // "---" line, and all lines end in a line feed.
-func isSimpleStream(data []byte) bool {
+func hasOnlyPlainDocumentSeparators(data []byte) bool {
 	has := func(s string) bool { return bytes.Contains(data, []byte(s)) }
 	return bytes.Count(data, []byte("\r")) == bytes.Count(data, []byte("\r\n")) &&
 		!bytes.HasPrefix(data, []byte("%")) && !bytes.HasPrefix(data, []byte("...")) &&

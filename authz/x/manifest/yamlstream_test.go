@@ -8,7 +8,7 @@ import (
 // fastParserAcceptanceByYAML maps YAML streams to whether parseStreamFast
 // accepts them. For an accepted stream, its result must equal that of
 // parseEachDocument.
-var fastParserAcceptanceByYAML = map[string]bool{
+var fastParserTestCases = map[string]bool{
 	"a: 1\n---\nb: [x, y]\n":                        true,
 	"# first\n---\n---\n\n# none\n---\na: 1\n---\n": true,
 	"---\r\na: |\r\n  text\r\n---\r\nb: 2\r\n":      true,
@@ -25,7 +25,7 @@ var fastParserAcceptanceByYAML = map[string]bool{
 }
 
 func TestFastAndSlowYAMLParsingAgree(t *testing.T) {
-	for text, quick := range fastParserAcceptanceByYAML {
+	for text, quick := range fastParserTestCases {
 		if got := checkFastAndSlowParsersAgree(t, text); got != quick {
 			t.Errorf("%q is read with one decoder: %v", text, got)
 		}
@@ -33,7 +33,7 @@ func TestFastAndSlowYAMLParsingAgree(t *testing.T) {
 }
 
 func FuzzStream(f *testing.F) {
-	for text := range fastParserAcceptanceByYAML {
+	for text := range fastParserTestCases {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) { checkFastAndSlowParsersAgree(t, text) })

@@ -22,11 +22,11 @@ func l4Operation(o *securityv1beta1.Operation) *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}
 }
 
-func fromNeedsHTTP(f *securityv1beta1.Rule_From) bool {
+func sourceNeedsHTTP(f *securityv1beta1.Rule_From) bool {
 	return proto.Size(l4Source(f.GetSource())) != proto.Size(f.GetSource())
 }
 
-func toNeedsHTTP(t *securityv1beta1.Rule_To) bool {
+func operationNeedsHTTP(t *securityv1beta1.Rule_To) bool {
 	return proto.Size(l4Operation(t.GetOperation())) != proto.Size(t.GetOperation())
 }
 
@@ -37,7 +37,7 @@ func conditionNeedsHTTP(c *securityv1beta1.Condition) bool {
 }
 
 func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
-	return slices.ContainsFunc(r.GetFrom(), fromNeedsHTTP) || slices.ContainsFunc(r.GetTo(), toNeedsHTTP) ||
+	return slices.ContainsFunc(r.GetFrom(), sourceNeedsHTTP) || slices.ContainsFunc(r.GetTo(), operationNeedsHTTP) ||
 		slices.ContainsFunc(r.GetWhen(), conditionNeedsHTTP)
 }
 
@@ -52,12 +52,12 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 		t.Operation = l4Operation(t.GetOperation())
 	}
 	r.When = slices.DeleteFunc(r.When, conditionNeedsHTTP)
-	dropMatchAllFromAndTo(r)
+	dropEmptySourcesAndOperations(r)
 }
 
 // dropMatchAllFromAndTo removes from r a "from" or "to" list that has an empty
 // entry. Such a list is meant to match everything, but Istio rejects it.
-func dropMatchAllFromAndTo(r *securityv1beta1.Rule) {
+func dropEmptySourcesAndOperations(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
 	}
@@ -114,7 +114,7 @@ func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool 
 		return len(c.Values)+len(c.NotValues) == 0
 	})
 	canMatch = canMatch && hadTo == (len(r.To) > 0)
-	dropMatchAllFromAndTo(r)
+	dropEmptySourcesAndOperations(r)
 	return canMatch
 }
 

@@ -198,7 +198,7 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 		} else if s.Namespace != p.originalMesh.RootNamespace() {
 			return
 		}
-		if len(manifest.TargetRefsIn(s.Namespace, spec)) > 0 {
+		if len(manifest.TargetRefsInNamespace(s.Namespace, spec)) > 0 {
 			return
 		}
 		s.selector = spec.GetSelector()

@@ -122,7 +122,7 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.Decision]string{
 		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied,
-		proxypath.DependsOnProxyPath: policydiff.Depends,
+		proxypath.DependsOnProxyPath: policydiff.DependsOnProxyPath,
 	}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {

@@ -102,10 +102,10 @@ type Decision struct {
 
 // The values of [Decision.Result].
 const (
-	Allowed   = "ALLOWED"
-	Denied    = "DENIED"
-	Delegated = "ASKED"
-	Depends   = "DEPENDS"
+	Allowed             = "ALLOWED"
+	Denied              = "DENIED"
+	DelegatedToProvider = "ASKED"
+	DependsOnProxyPath  = "DEPENDS"
 )
 
 // A PolicyEdit describes a policy that differs between the two sides.
@@ -136,7 +136,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		return nil, fmt.Errorf("after: %w", err)
 	}
 	for side, j := range map[string]*revisionEvaluator{"before": was, "after": is} {
-		for _, p := range j.proxiesOnPaths() {
+		for _, p := range j.proxiesOnRequestPaths() {
 			if _, err := j.RulesFor(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
 			}
@@ -164,7 +164,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	const maxClientsPerPath = 3
 	tried := map[[2]string]int{{}: maxClientsPerPath}
 	for _, client := range o.ExtraClientIdentities {
-		pathKeys := [2]string{was.clientProxyPathCacheKey(client), is.clientProxyPathCacheKey(client)}
+		pathKeys := [2]string{was.cacheKeyForClient(client), is.cacheKeyForClient(client)}
 		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
 			continue
 		}
@@ -186,7 +186,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 			return nil, fmt.Errorf("after: %w", is.err)
 		}
 		if pair[0].Result == pair[1].Result &&
-			(pair[0].Result != Delegated || pair[0].Source.Provider == pair[1].Source.Provider) {
+			(pair[0].Result != DelegatedToProvider || pair[0].Source.Provider == pair[1].Source.Provider) {
 			continue
 		}
 		j, known := at[pair]
@@ -229,7 +229,7 @@ func requestsBeforeRouteRewrite(all []query.Query, sides ...*revisionEvaluator) 
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
 		for _, j := range sides {
-			for _, r := range j.Manifests.RewriteRoutesTo(j.proxyPathPlan.Destination) {
+			for _, r := range j.Manifests.RewriteRoutesTo(j.possibleProxyPaths.Destination) {
 				if !all[i].TCP {
 					out = append(out, r.GuessRequestsBeforeRewrite(all[i])...)
 				}
@@ -284,7 +284,7 @@ func (r *Report) markIfEditChangesDecisions(e *PolicyEdit, was, is *revisionEval
 }
 
 func (v Decision) permissiveness() int {
-	return map[string]int{Denied: 0, Depends: 1, Delegated: 2, Allowed: 3}[v.Result]
+	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[v.Result]
 }
 
 // diffPolicies matches the old and new policies by name and returns the edits

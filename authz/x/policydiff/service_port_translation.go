@@ -17,9 +17,9 @@ func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*revisio
 	servicePorts := map[string][]string{}
 	for _, port := range ports {
 		for _, j := range sides {
-			for _, p := range j.proxiesOnPaths() {
+			for _, p := range j.proxiesOnRequestPaths() {
 				if w := p.Target.Workload; w != nil {
-					at, as := strconv.Itoa(int(j.Manifests.PodPort(j.proxyPathPlan.Destination, port, w))),
+					at, as := strconv.Itoa(int(j.Manifests.PodPort(j.possibleProxyPaths.Destination, port, w))),
 						strconv.Itoa(int(port))
 					if !slices.Contains(servicePorts[at], as) {
 						servicePorts[at] = append(servicePorts[at], as)

@@ -116,13 +116,13 @@ type testTableParser struct {
 	file                 string
 	errors               Errors
 	defaultRequestFields requestFieldSetters
-	clientsByName        map[string]fromOrToEntry
+	clientsByName        map[string]namedClientOrOperation
 	yamlMergeKeyCount    int
 }
 
 // A fromOrToEntry is a client or an operation of a case, together with the name
 // that it has in reports.
-type fromOrToEntry struct {
+type namedClientOrOperation struct {
 	name                string
 	requestFieldSetters requestFieldSetters
 }
@@ -133,7 +133,7 @@ func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...a
 
 // parseTable parses the top-level object of the document.
 func (p *testTableParser) parseTable(n *yaml.Node) []Case {
-	p.clientsByName = map[string]fromOrToEntry{}
+	p.clientsByName = map[string]namedClientOrOperation{}
 	var cases *yaml.Node
 	p.forEachKnownMember(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
@@ -145,7 +145,7 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 				if name == "nobody" {
 					p.addError(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clientsByName[name] = fromOrToEntry{name, p.parseClientFields(v, at)}
+				p.clientsByName[name] = namedClientOrOperation{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
@@ -195,8 +195,8 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		p.addError(n, at, "expect is missing: set it to allow, deny or ask")
 		return nil
 	}
-	clients := p.parseFromOrToEntries(from, at+".from", p.parseClient)
-	operations := p.parseFromOrToEntries(to, at+".to", p.parseOperation)
+	clients := p.parseClientsOrOperations(from, at+".from", p.parseClient)
+	operations := p.parseClientsOrOperations(to, at+".to", p.parseOperation)
 	decisions := p.parseDecisionMatrix(expect, at+".expect", &clients, len(operations), from != nil)
 	if decisions == nil {
 		return nil
@@ -237,7 +237,7 @@ func joinNonEmpty(parts ...string) string {
 // each client and operation. If n is an object, its keys name the clients and
 // replace *clients.
 func (p *testTableParser) parseDecisionMatrix(
-	n *yaml.Node, at string, clients *[]fromOrToEntry, operations int, hasFrom bool,
+	n *yaml.Node, at string, clients *[]namedClientOrOperation, operations int, hasFrom bool,
 ) [][]Decision {
 	if n.Kind != yaml.MappingNode {
 		v, ok := p.parseDecision(n, at)
@@ -295,18 +295,18 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 // parseFromOrToEntries parses the "from" or "to" value n of a test case, which
 // is a single entry or a list. It calls the function read for each entry. If n
 // is nil, it returns one entry without fields.
-func (p *testTableParser) parseFromOrToEntries(
-	n *yaml.Node, at string, read func(*yaml.Node, string) fromOrToEntry,
-) []fromOrToEntry {
+func (p *testTableParser) parseClientsOrOperations(
+	n *yaml.Node, at string, read func(*yaml.Node, string) namedClientOrOperation,
+) []namedClientOrOperation {
 	switch {
 	case n == nil:
-		return []fromOrToEntry{{}}
+		return []namedClientOrOperation{{}}
 	case n.Kind != yaml.SequenceNode:
-		return []fromOrToEntry{read(n, at)}
+		return []namedClientOrOperation{read(n, at)}
 	case len(n.Content) == 0:
 		p.addError(n, at, "the list must not be empty")
 	}
-	var out []fromOrToEntry
+	var out []namedClientOrOperation
 	for i, item := range n.Content {
 		out = append(out, read(resolveAlias(item), fmt.Sprintf("%s[%d]", at, i)))
 	}
@@ -323,10 +323,10 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 }
 
 // parseClient parses one client in the "from" list of a test case.
-func (p *testTableParser) parseClient(n *yaml.Node, at string) fromOrToEntry {
+func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOperation {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
-		return fromOrToEntry{f.describe(), f}
+		return namedClientOrOperation{f.describe(), f}
 	}
 	name := p.parseString(n, at)
 	if c, ok := p.clientsByName[name]; ok {
@@ -338,9 +338,9 @@ func (p *testTableParser) parseClient(n *yaml.Node, at string) fromOrToEntry {
 			known = append(known, "nobody")
 		}
 		p.addError(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
-		return fromOrToEntry{}
+		return namedClientOrOperation{}
 	}
-	return fromOrToEntry{name, p.parseClientFields(n, at)}
+	return namedClientOrOperation{name, p.parseClientFields(n, at)}
 }
 
 func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFieldSetters {
@@ -354,11 +354,11 @@ func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFiel
 }
 
 // parseOperation parses one operation in the "to" list of a test case.
-func (p *testTableParser) parseOperation(n *yaml.Node, at string) fromOrToEntry {
+func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrOperation {
 	var f requestFieldSetters
 	if n.Kind != yaml.ScalarNode {
 		p.parseFields(n, at, &f, fromAndToFields)
-		return fromOrToEntry{f.describe(), f}
+		return namedClientOrOperation{f.describe(), f}
 	}
 	words := strings.Fields(p.parseString(n, at))
 	switch {
@@ -372,7 +372,7 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) fromOrToEntry 
 		p.addError(n, at,
 			"invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
-	return fromOrToEntry{n.Value, f}
+	return namedClientOrOperation{n.Value, f}
 }
 
 // requestFieldSetters holds the functions that apply the request fields of an

@@ -48,13 +48,13 @@ func (c Coverage) Percent() float64 {
 // A coverageTracker records which combinations of "from" and "to" entries in
 // the policy rules are exercised by the test cases.
 type coverageTracker struct {
-	ruleAlternatives          []dnf.RuleAlternative
-	coveredByAlternativeIndex []bool
+	ruleAlternatives         []dnf.RuleAlternative
+	isRuleAlternativeCovered []bool
 	// appliedByPolicyIndex records, for each policy, whether some case has a
 	// target that the policy applies to or hits the policy at a later proxy.
-	appliedByPolicyIndex []bool
-	policies             []istio.Policy
-	alternativesByPolicy [][]int // indexes into alternatives
+	policyAppliesToSomeCase  []bool
+	policies                 []istio.Policy
+	ruleAlternativesByPolicy [][]int // indexes into alternatives
 }
 
 func newCoverageTracker(policies []istio.Policy) coverageTracker {
@@ -64,10 +64,10 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
 	return coverageTracker{
-		ruleAlternatives: all, coveredByAlternativeIndex: make([]bool, len(all)),
-		appliedByPolicyIndex: make([]bool, len(policies)),
-		policies:             policies,
-		alternativesByPolicy: of,
+		ruleAlternatives: all, isRuleAlternativeCovered: make([]bool, len(all)),
+		policyAppliesToSomeCase:  make([]bool, len(policies)),
+		policies:                 policies,
+		ruleAlternativesByPolicy: of,
 	}
 }
 
@@ -124,17 +124,17 @@ func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ru
 		if len(chain) == 0 {
 			continue
 		}
-		if len(c.alternativesByPolicy[i]) == 0 { // no alternatives that could be missed
-			c.appliedByPolicyIndex[i] = true
+		if len(c.ruleAlternativesByPolicy[i]) == 0 { // no alternatives that could be missed
+			c.policyAppliesToSomeCase[i] = true
 		}
-		for _, j := range c.alternativesByPolicy[i] {
+		for _, j := range c.ruleAlternativesByPolicy[i] {
 			a := &c.ruleAlternatives[j]
 			m, err := a.CompileMatcher(t)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
 			out = append(out, ruleCoverageProbe{
-				m, actionOrder(a.Action().String()), &c.coveredByAlternativeIndex[j], &c.appliedByPolicyIndex[i],
+				m, actionOrder(a.Action().String()), &c.isRuleAlternativeCovered[j], &c.policyAppliesToSomeCase[i],
 			})
 		}
 	}
@@ -144,25 +144,25 @@ func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ru
 func (c *coverageTracker) result() Coverage {
 	var out Coverage
 	for i := range c.policies {
-		if p := &c.policies[i]; !hasTargetRefs(p) && !c.appliedByPolicyIndex[i] {
+		if p := &c.policies[i]; !hasTargetRefs(p) && !c.policyAppliesToSomeCase[i] {
 			out.ExcludedPolicies = append(out.ExcludedPolicies, p.Namespace+"/"+p.Name)
 		}
 	}
 	for i := range c.ruleAlternatives {
 		a := &c.ruleAlternatives[i]
-		if !hasTargetRefs(a.Policy()) && !c.appliedByPolicyIndex[a.PolicyIndex] {
+		if !hasTargetRefs(a.Policy()) && !c.policyAppliesToSomeCase[a.PolicyIndex] {
 			continue
 		}
 		out.RuleAlternativeCount++
-		if c.coveredByAlternativeIndex[i] {
+		if c.isRuleAlternativeCovered[i] {
 			out.CoveredAlternativeCount++
 			continue
 		}
 		m := UncoveredRuleAlternative{
 			Policy: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
-			PolicyIndex: a.PolicyIndex, FieldPath: alternativeFieldPath(a),
+			PolicyIndex: a.PolicyIndex, FieldPath: ruleAlternativeFieldPath(a),
 		}
-		if !c.appliedByPolicyIndex[a.PolicyIndex] {
+		if !c.policyAppliesToSomeCase[a.PolicyIndex] {
 			m.Reason = "no case has a target that this policy applies to"
 		}
 		out.UncoveredAlternatives = append(out.UncoveredAlternatives, m)
@@ -176,7 +176,7 @@ func hasTargetRefs(p *istio.Policy) bool {
 
 // alternativeFieldPath returns the path of the most specific field that
 // distinguishes the alternative a from the other alternatives of its policy.
-func alternativeFieldPath(a *dnf.RuleAlternative) string {
+func ruleAlternativeFieldPath(a *dnf.RuleAlternative) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {
 	case a.ToIndex > 0 || a.FromIndex < 0 && a.ToIndex >= 0:

@@ -204,13 +204,13 @@ func (r *policyTestRunner) explainFailure(x authz.ChainExplanation, want Expecta
 		}
 	}
 	if len(out) == 0 && want.DecidedBy != "" && want.DecidedBy != "none" &&
-		!slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return stageHasPolicy(s, policy) }) {
+		!slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return explanationListsPolicy(s, policy) }) {
 		out = append(out, want.DecidedBy+" does not apply to this target")
 	}
 	return out
 }
 
-func stageHasPolicy(s authz.StageExplanation, policy string) bool {
+func explanationListsPolicy(s authz.StageExplanation, policy string) bool {
 	for _, e := range []*authz.Explanation{s.Enforced, s.Shadow} {
 		if e != nil && slices.ContainsFunc(e.Policies, func(p authz.PolicyExplanation) bool {
 			return p.Source.Namespace+"/"+p.Source.Name == policy

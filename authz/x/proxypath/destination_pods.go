@@ -14,8 +14,8 @@ import (
 // request.
 type destinationPodCandidate struct {
 	istio.Workload
-	object              istio.Object
-	existenceAssumption string // "" if the pods are known to exist
+	object             istio.Object
+	assumedToExistNote string // "" if the pods are known to exist
 }
 
 // findWorkloadPaths adds the possible sequences of proxies for a request to a
@@ -168,15 +168,15 @@ func (f *pathFinder) withHypotheticalPodLabels(
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.existenceAssumption = "its pods have " + formatLabels(more)
+		with.assumedToExistNote = "its pods have " + formatLabels(more)
 		if !slices.ContainsFunc(out, func(c destinationPodCandidate) bool {
-			return c.existenceAssumption == with.existenceAssumption
+			return c.assumedToExistNote == with.assumedToExistNote
 		}) {
 			out = append(out, with)
 		}
 	}
 	if len(out) > 1 {
-		out[0].existenceAssumption = "no policy selects its pods by label"
+		out[0].assumedToExistNote = "no policy selects its pods by label"
 	}
 	return out
 }
@@ -217,7 +217,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinatio
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
 				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.rejectionReason
-				w := Path{ConditionDescription: c.existenceAssumption, Proxies: slices.Clone(precedingProxies)}
+				w := Path{ConditionDescription: c.assumedToExistNote, Proxies: slices.Clone(precedingProxies)}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
@@ -229,14 +229,14 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinatio
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.ConditionDescription = joinConditions(c.existenceAssumption, map[istio.Mode]string{
+					w.ConditionDescription = joinConditionDescriptions(c.assumedToExistNote, map[istio.Mode]string{
 						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
 					}[mode])
 				}
 				if w.ConditionDescription == "" && len(cases) > 1 {
 					w.ConditionDescription = "the request goes to " + describePods(c.object)
 				}
-				w.ConditionDescription = joinConditions(w.ConditionDescription, t.conditionDescription)
+				w.ConditionDescription = joinConditionDescriptions(w.ConditionDescription, t.conditionDescription)
 				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
 					groups = append(groups, group{w, key})
 				}
@@ -244,7 +244,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinatio
 		}
 	}
 	f.plan.PathVariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c destinationPodCandidate) bool {
-		return c.existenceAssumption != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
+		return c.assumedToExistNote != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
 	})
 	if len(groups) == 0 {
 		groups = []group{{path: Path{Proxies: precedingProxies}}}
@@ -257,7 +257,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinatio
 	}
 }
 
-func joinConditions(a, b string) string {
+func joinConditionDescriptions(a, b string) string {
 	if a == "" || b == "" {
 		return a + b
 	}

@@ -33,7 +33,7 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	kind, rest, ok := strings.Cut(f.TargetName, "/")
 	if !ok || !slices.Contains(workloadKinds, strings.ToLower(kind)) {
 		if f.SkipTargetNameCheck {
-			return manifest.ParseObjectIn(f.TargetName, f.Namespace)
+			return manifest.ParseObjectInNamespace(f.TargetName, f.Namespace)
 		}
 		o, err := f.manifests.ChooseTarget(f.TargetOptions)
 		if err != nil {
@@ -142,7 +142,7 @@ func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 // that are enforced there.
 type selectorPolicyTarget struct {
 	istio.Object
-	enforcementKey string
+	modeAndPoliciesKey string
 }
 
 // defaultTargetForSelectorPolicies chooses a default destination for manifests
@@ -156,7 +156,7 @@ func (f *pathFinder) defaultTargetForSelectorPolicies() (istio.Object, error) {
 		return istio.Object{}, errors.New("no policy applies to any Service or workload in the input; specify a " +
 			"target with --for")
 	case slices.ContainsFunc(all, func(t selectorPolicyTarget) bool {
-		return t.enforcementKey != all[0].enforcementKey
+		return t.modeAndPoliciesKey != all[0].modeAndPoliciesKey
 	}):
 		var names []istio.Object
 		for _, t := range all {

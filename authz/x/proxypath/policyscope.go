@@ -24,9 +24,9 @@ func TargetsPolicyAlwaysAppliesTo(
 	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec,
 ) []manifest.Target {
 	f := &pathFinder{manifests: set, plan: &Plan{}}
-	refs := manifest.TargetRefsIn(namespace, spec)
+	refs := manifest.TargetRefsInNamespace(namespace, spec)
 	if len(refs) == 0 {
-		return f.guaranteedSelectorTargets(namespace, spec)
+		return f.targetsSelectorAlwaysMatches(namespace, spec)
 	}
 	var out []manifest.Target
 	for _, o := range refs {
@@ -60,7 +60,7 @@ func TargetsPolicyAlwaysAppliesTo(
 // spec without targetRefs. The target is a pod in ambient mode, or a pod with a
 // sidecar if ztunnel would not enforce the policy. Sidecars enforce every
 // policy that ztunnel does.
-func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
+func (f *pathFinder) targetsSelectorAlwaysMatches(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.manifests.RootNamespace() {
 		w.Namespace = placeholderName // the policy is mesh-wide
@@ -82,7 +82,7 @@ func PoliciesMayOverlap(
 ) bool {
 	names := func(by []manifest.Target, namespace string, spec manifest.PolicyAttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
-			return t.IsTargetedBy(namespace, spec) || mayUseGateway(set, &t, manifest.TargetRefsIn(namespace, spec))
+			return t.IsTargetedBy(namespace, spec) || mayUseGateway(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
 		})
 	}
 	if names(TargetsPolicyAlwaysAppliesTo(set, namespace, spec), otherNamespace, other) ||
@@ -90,7 +90,7 @@ func PoliciesMayOverlap(
 		return true
 	}
 	root := set.RootNamespace()
-	return len(manifest.TargetRefsIn(namespace, spec))+len(manifest.TargetRefsIn(otherNamespace, other)) == 0 &&
+	return len(manifest.TargetRefsInNamespace(namespace, spec))+len(manifest.TargetRefsInNamespace(otherNamespace, other)) == 0 &&
 		(namespace == otherNamespace || namespace == root || otherNamespace == root) &&
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }

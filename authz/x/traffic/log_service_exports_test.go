@@ -306,7 +306,7 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 // TestCollectorHostIsIgnored verifies that a "host" key outside of the
 // request's object is not used as the request's host. It names the machine on
 // which the log was collected.
-func TestCollectorHostIsIgnored(t *testing.T) {
+func TestLogCollectorHostIsNotRequestHost(t *testing.T) {
 	if all, _ := readLog(t, traffic.LogReaderOptions{},
 		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
 		all[0].LoggedAttributes&traffic.Host != 0 {

@@ -107,7 +107,7 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 	}
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
 		if !s.requestKeyLimitReached {
-			s.requestCounts = wildcardHighCardinalitySegments(s.requestCounts, maxSegmentValuesAtKeyLimit)
+			s.requestCounts = wildcardHighCardinalitySegments(s.requestCounts, wildcardThresholdWhenFull)
 			// Collapsing again for every new entry would take quadratic time.
 			s.requestKeyLimitReached = len(s.requestCounts) > maxRequestKeys*3/4
 		}
@@ -171,9 +171,9 @@ func isLiteralPolicyPath(path string) bool {
 // in /{*}/orders. A path with only one segment is always a page, however many
 // there are, unless the segment is a number or a similar identifier.
 const (
-	maxSegmentValuesBeforeWildcard = 20
-	maxSegmentValuesAtKeyLimit     = 5
-	firstPathSegmentLimitFactor    = 5 // multiplies the threshold
+	maxSegmentValuesBeforeWildcard      = 20
+	wildcardThresholdWhenFull           = 5
+	firstSegmentWildcardThresholdFactor = 5 // multiplies the threshold
 )
 
 // wildcardHighCardinalitySegments replaces a path segment with a wildcard if it
@@ -222,7 +222,7 @@ func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold i
 				each(k, func(i int, at spot, segments []string) bool {
 					limit := threshold
 					if i == 1 {
-						limit *= firstPathSegmentLimitFactor
+						limit *= firstSegmentWildcardThresholdFactor
 					}
 					// Resource identifiers are requested repeatedly, whereas a
 					// scanner requests each page once.

@@ -324,7 +324,7 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 
 // TestIndentedJSON verifies that multi-line JSON objects, as jq and editors
 // write them, are read both by themselves and in arrays.
-func TestIndentedJSON(t *testing.T) {
+func TestReadIndentedJSONLog(t *testing.T) {
 	one := "{\n  \"method\": \"GET\",\n  \"path\": \"/cart\"\n}"
 	for name, c := range map[string]struct {
 		log     string

@@ -78,7 +78,7 @@ func (p *Replayer) IsForTarget(e *LogEntry) bool {
 		return true
 	}
 	o, known := e.ServiceObject()
-	switch chosen, err := manifest.ParseObjectIn(p.TargetOptions.TargetName, p.TargetOptions.Namespace); {
+	switch chosen, err := manifest.ParseObjectInNamespace(p.TargetOptions.TargetName, p.TargetOptions.Namespace); {
 	case err == nil && chosen.Kind == "Service":
 		return known && chosen == o
 	case err == nil && chosen.Kind == "ServiceEntry":
@@ -169,7 +169,7 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 		q.Method, q.Path = "GET", "/"
 	}
 	if e.loggedByDestinationProxy && e.dialedPort != 0 {
-		o, _ := manifest.ParseObjectIn(called,
+		o, _ := manifest.ParseObjectInNamespace(called,
 			p.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
 		q.Port = cmp.Or(p.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
 	}
@@ -194,17 +194,17 @@ func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissive
 		return &proxypath.Evaluator{Manifests: p.Manifests, PathOptions: p.PathOptions, SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 				out, _ := rewritePoliciesForUnloggedAttributes(policies,
-					knownFieldsAtProxy(proxy, loggedFields), unknownMatches)
+					attributesKnownAtProxy(proxy, loggedFields), unknownMatches)
 				return out
 			}}
 	}
 	known := map[*proxypath.Proxy]AttributeSet{}
-	j := &strictAndPermissiveEvaluators{strict: with(strictUnknownMatches), permissive: with(permissiveUnknownMatches),
+	j := &strictAndPermissiveEvaluators{strict: with(unloggedMatchesWhenStrict), permissive: with(unloggedMatchesWhenPermissive),
 		unloggedAttributesUsedBy: func(proxy *proxypath.Proxy) AttributeSet {
 			missing, ok := known[proxy]
 			if !ok {
 				_, missing = rewritePoliciesForUnloggedAttributes(p.Manifests.PoliciesFor(&proxy.Target.Target),
-					knownFieldsAtProxy(proxy, loggedFields), strictUnknownMatches)
+					attributesKnownAtProxy(proxy, loggedFields), unloggedMatchesWhenStrict)
 				if len(known) < maxCachedProxies {
 					known[proxy] = missing
 				}
@@ -220,7 +220,7 @@ func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissive
 
 // knownFieldsAtProxy returns the request attributes that are treated as known
 // at the proxy p if the log contains the attributes in loggedFields.
-func knownFieldsAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) AttributeSet {
+func attributesKnownAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) AttributeSet {
 	if p.Port != 0 {
 		loggedFields |= Port
 	} else {

@@ -25,7 +25,7 @@ func rewritePoliciesForUnloggedAttributes(
 		a := unloggedAttributeRuleRewriter{
 			loggedAttributes: knownFields, assumeUnloggedConditionsMatch: unknownMatches(p.Spec.GetAction()),
 		}
-		a.assumeAgainstRequest = a.assumeUnloggedConditionsMatch != permissiveUnknownMatches(p.Spec.GetAction())
+		a.assumptionFavorsDenial = a.assumeUnloggedConditionsMatch != unloggedMatchesWhenPermissive(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
 		// See istio.SelectsNobody.
@@ -45,11 +45,11 @@ func rewritePoliciesForUnloggedAttributes(
 // permissiveUnknownMatches resolves unknown conditions in favor of allowing a
 // request: they match only in ALLOW policies. strictUnknownMatches does the
 // opposite.
-func permissiveUnknownMatches(a policyAction) bool {
+func unloggedMatchesWhenPermissive(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-func strictUnknownMatches(a policyAction) bool { return !permissiveUnknownMatches(a) }
+func unloggedMatchesWhenStrict(a policyAction) bool { return !unloggedMatchesWhenPermissive(a) }
 
 // neverMatchingRule returns a rule that matches no request at any proxy, for a
 // policy with the given action. CUSTOM policies need a different rule because
@@ -78,7 +78,7 @@ type policyAction = securityv1beta1.AuthorizationPolicy_Action
 type unloggedAttributeRuleRewriter struct {
 	loggedAttributes, unloggedAttributesUsed AttributeSet
 	assumeUnloggedConditionsMatch            bool
-	assumeAgainstRequest                     bool
+	assumptionFavorsDenial                   bool
 }
 
 // shouldDropCondition reports whether a condition on the attribute f must be
@@ -92,7 +92,7 @@ func (a *unloggedAttributeRuleRewriter) shouldDropCondition(f AttributeSet) bool
 	// Proxies already resolve an unknown address or port against the request,
 	// so in strict mode such a condition is kept. Without it, the rest of the
 	// rule might have no condition that ztunnel evaluates.
-	return !a.assumeAgainstRequest || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
+	return !a.assumptionFavorsDenial || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
 // simplifyRule removes from the policy rule r the conditions on request

@@ -11,9 +11,9 @@ import (
 
 // Values that no policy is likely to contain.
 const (
-	unrelatedName           = "elsewhere"
-	unrelatedServiceAccount = "somebody"
-	unrelatedValue          = "other"
+	nonMatchingName           = "elsewhere"
+	nonMatchingServiceAccount = "somebody"
+	nonMatchingValue          = "other"
 )
 
 // candidateValues returns the values that test requests should try for the
@@ -37,10 +37,10 @@ func candidateValues(
 		out = append(stringCandidates("GET", "POST"), matchingAndNearMissValues(own, nil)...)
 	case dnf.Host:
 		out = matchingAndNearMissValues(own, hostVariants)
-		out = append(out, stringCandidates(unrelatedName+".example")...)
+		out = append(out, stringCandidates(nonMatchingName+".example")...)
 	case dnf.Path:
 		out = matchingAndNearMissValues(own, pathVariants)
-		out = append(out, stringCandidates("/", "/"+unrelatedName)...)
+		out = append(out, stringCandidates("/", "/"+nonMatchingName)...)
 		// Clients never send such paths.
 		out = slices.DeleteFunc(out, func(v candidateValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
 	case dnf.Port:
@@ -56,11 +56,11 @@ func candidateValues(
 				v.stringValue = strings.Trim(v.stringValue, "[]")
 			}
 			out = append(out, v, candidateValue{structuredValue: []any{v.stringValue}},
-				candidateValue{structuredValue: []any{unrelatedValue, v.stringValue}})
+				candidateValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
 		}
-		out = append(out, candidateValue{stringValue: unrelatedValue}, candidateValue{attributeAbsent: true})
+		out = append(out, candidateValue{stringValue: nonMatchingValue}, candidateValue{attributeAbsent: true})
 	default:
-		out = append(matchingAndNearMissValues(own, nil), candidateValue{stringValue: unrelatedValue},
+		out = append(matchingAndNearMissValues(own, nil), candidateValue{stringValue: nonMatchingValue},
 			candidateValue{attributeAbsent: true})
 	}
 	return dedupeCandidates(out)

@@ -63,7 +63,7 @@ func (s *requestGenerator) generateQueries() {
 		}
 	}
 	s.addOverlappingRuleRequests()
-	s.addCrossRuleQueries(baseQueries)
+	s.addRequestsMixingRuleValues(baseQueries)
 }
 
 // requestMatchingAllRules returns a query that matches all of the given rule
@@ -162,7 +162,7 @@ func (s *requestGenerator) mutateToAvoidRules(
 		clear := true
 		r, err := q.ToAuthzRequest(s.options.PathOptions)
 		for _, o := range s.ruleAlternatives {
-			if err != nil || isAlternativeIn(o, mustMatch) || !shouldAvoid(o) || !s.countRuleEvaluation() ||
+			if err != nil || containsRuleAlternative(o, mustMatch) || !shouldAvoid(o) || !s.countRuleEvaluation() ||
 				!o.matcher.Match(r) {
 				continue
 			}
@@ -221,7 +221,7 @@ func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledRuleA
 	return true
 }
 
-func isAlternativeIn(p *compiledRuleAlternative, list []*compiledRuleAlternative) bool {
+func containsRuleAlternative(p *compiledRuleAlternative, list []*compiledRuleAlternative) bool {
 	for _, o := range list {
 		if o == p {
 			return true
@@ -240,7 +240,7 @@ func (s *requestGenerator) addNearMissRequests(p *compiledRuleAlternative, baseQ
 	for _, x := range p.attributeMatchers {
 		for i := range x.clauseMatchers {
 			for _, v := range x.candidateValues {
-				if s.failsOnlyClause(x, i, v) {
+				if s.valueFailsOnlyGivenClause(x, i, v) {
 					s.addQueryVariations(baseQueries, x.attribute, []candidateValue{v})
 					s.result.Coverage.IsolatedClauseCount++
 					break
@@ -250,7 +250,7 @@ func (s *requestGenerator) addNearMissRequests(p *compiledRuleAlternative, baseQ
 	}
 }
 
-func (s *requestGenerator) failsOnlyClause(x *attributeMatcher, clause int, v candidateValue) bool {
+func (s *requestGenerator) valueFailsOnlyGivenClause(x *attributeMatcher, clause int, v candidateValue) bool {
 	for i, m := range x.clauseMatchers {
 		if s.valueMatches(m, x.attribute, v) != (i != clause) {
 			return false
@@ -302,7 +302,7 @@ func (s *requestGenerator) addOverlappingRuleRequests() {
 // rules. It starts from the first request in baseQueries for each rule
 // alternative, and substitutes the attribute values that appear in any
 // alternative.
-func (s *requestGenerator) addCrossRuleQueries(baseQueries [][]query.Query) {
+func (s *requestGenerator) addRequestsMixingRuleValues(baseQueries [][]query.Query) {
 	for _, d := range s.constrainedAttributes {
 		if len(s.result.Queries) >= s.options.MaxRequests {
 			s.result.Coverage.SearchLimitReached = true

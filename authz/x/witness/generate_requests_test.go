@@ -110,7 +110,7 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 // TestUnmatchableAlternativesAreListed verifies that
 // Coverage.UnmatchedAlternatives lists contradictory alternatives, and those
 // that use HTTP attributes on a TCP port.
-func TestUnmatchableAlternativesAreListed(t *testing.T) {
+func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
 	if got := mustGenerate(t, p,
@@ -145,7 +145,7 @@ func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 // TestWitnessesDetectPolicyChanges verifies that each change to a policy alters
 // the decision for at least one generated test request, even if other ALLOW and
 // DENY policies apply as well.
-func TestWitnessesDetectPolicyChanges(t *testing.T) {
+func TestGeneratedRequestsDetectPolicyChanges(t *testing.T) {
 	around := []string{
 		`{action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}, {from: [{source: {namespaces: [evil]}}], to: [{operation: {methods: [POST]}}]}]}`,
 		`{rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}], to: [{operation: {methods: [GET], paths: ["/cart/*"]}}]}]}`,

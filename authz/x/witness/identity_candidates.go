@@ -60,8 +60,8 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 		}
 	}
 	add(&domains, trustDomain)
-	namespaces = append(namespaces, unrelatedName)
-	accounts = append(accounts, unrelatedServiceAccount)
+	namespaces = append(namespaces, nonMatchingName)
+	accounts = append(accounts, nonMatchingServiceAccount)
 	out := stringCandidates(exact...)
 	for _, d := range domains {
 		for _, n := range namespaces {
@@ -72,18 +72,18 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 	}
 	for _, p := range exact {
 		if id, ok := parseIdentity(p); ok {
-			id.trustDomain = unrelatedValue + ".example"
+			id.trustDomain = nonMatchingValue + ".example"
 			out = append(out, stringCandidates(id.String())...)
 		}
 		out = append(out, stringCandidates(nearMissStrings(p)...)...)
 	}
 	for _, n := range namespaces {
-		out = append(out, stringCandidates(spiffeIdentity{trustDomain, n + "x", unrelatedServiceAccount}.String(),
-			spiffeIdentity{trustDomain, "x" + n, unrelatedServiceAccount}.String())...)
+		out = append(out, stringCandidates(spiffeIdentity{trustDomain, n + "x", nonMatchingServiceAccount}.String(),
+			spiffeIdentity{trustDomain, "x" + n, nonMatchingServiceAccount}.String())...)
 	}
 	out = append(out,
 		stringCandidates(spiffeIdentity{
-			unrelatedValue + ".example", unrelatedName, unrelatedServiceAccount,
+			nonMatchingValue + ".example", nonMatchingName, nonMatchingServiceAccount,
 		}.String())...)
 	return append(out, candidateValue{attributeAbsent: true}) // no identity
 }
@@ -110,12 +110,12 @@ func constraintNamesAndValues(constraints []dnf.Constraint) []struct{ name, valu
 func matchingPrincipals(c, trustDomain string) []string {
 	switch {
 	case c == "*":
-		return []string{spiffeIdentity{trustDomain, unrelatedName, unrelatedServiceAccount}.String()}
+		return []string{spiffeIdentity{trustDomain, nonMatchingName, nonMatchingServiceAccount}.String()}
 	case strings.HasPrefix(c, "*"):
 		rest := strings.TrimPrefix(c[1:], "/")
 		for _, head := range []string{
-			"", trustDomain + "/", trustDomain + "/ns/" + unrelatedName + "/",
-			trustDomain + "/ns/" + unrelatedName + "/sa/",
+			"", trustDomain + "/", trustDomain + "/ns/" + nonMatchingName + "/",
+			trustDomain + "/ns/" + nonMatchingName + "/sa/",
 		} {
 			if _, ok := parseIdentity(head + rest); ok {
 				return []string{head + rest}
@@ -125,10 +125,10 @@ func matchingPrincipals(c, trustDomain string) []string {
 	case strings.HasSuffix(c, "*"):
 		head := c[:len(c)-1]
 		for _, tail := range []string{
-			"", "x", "/sa/" + unrelatedServiceAccount, "sa/" + unrelatedServiceAccount, unrelatedServiceAccount,
-			"/ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount,
-			"ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount,
-			unrelatedName + "/sa/" + unrelatedServiceAccount,
+			"", "x", "/sa/" + nonMatchingServiceAccount, "sa/" + nonMatchingServiceAccount, nonMatchingServiceAccount,
+			"/ns/" + nonMatchingName + "/sa/" + nonMatchingServiceAccount,
+			"ns/" + nonMatchingName + "/sa/" + nonMatchingServiceAccount,
+			nonMatchingName + "/sa/" + nonMatchingServiceAccount,
 		} {
 			if _, ok := parseIdentity(head + tail); ok {
 				return []string{head + tail}
@@ -186,8 +186,8 @@ func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateVa
 			add(&subjects, exampleStringsForPattern(subject)...)
 		}
 	}
-	add(&issuers, "https://"+unrelatedValue+".example")
-	add(&subjects, unrelatedServiceAccount)
+	add(&issuers, "https://"+nonMatchingValue+".example")
+	add(&subjects, nonMatchingServiceAccount)
 	for _, iss := range issuers {
 		for _, sub := range subjects {
 			token(iss, sub)

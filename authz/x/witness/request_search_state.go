@@ -46,13 +46,13 @@ type compiledRuleAlternative struct {
 // An attributeMatcher holds the compiled constraints that one rule alternative
 // places on one request attribute (a [dnf.RequestAttribute]).
 type attributeMatcher struct {
-	attribute              dnf.RequestAttribute
-	matcher                dnf.Matcher
-	clauseMatchers         []dnf.Matcher    // one per values or notValues list
-	candidateValues        []candidateValue // derived from the constraints' constants
-	matchingCandidates     []candidateValue // the candidates that match
-	positiveValueCount     int              // number of positive values
-	matchResultByDedupeKey map[string]bool  // match results by candidateValue.dedupeKey
+	attribute          dnf.RequestAttribute
+	matcher            dnf.Matcher
+	clauseMatchers     []dnf.Matcher    // one per values or notValues list
+	candidateValues    []candidateValue // derived from the constraints' constants
+	matchingCandidates []candidateValue // the candidates that match
+	positiveValueCount int              // number of positive values
+	matchResultCache   map[string]bool  // match results by candidateValue.dedupeKey
 }
 
 func newRequestGenerator(alternatives []dnf.RuleAlternative, o Options) (*requestGenerator, error) {
@@ -83,7 +83,7 @@ func newRequestGenerator(alternatives []dnf.RuleAlternative, o Options) (*reques
 	}
 	s.setDefaults()
 	for _, p := range s.ruleAlternatives {
-		if err := s.compileAlternative(p); err != nil {
+		if err := s.compileRuleAlternative(p); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.Location(), err)
 		}
 	}
@@ -132,9 +132,9 @@ func (s *requestGenerator) setDefaults() {
 	for _, d := range s.constrainedAttributes {
 		switch {
 		case d.Kind == dnf.Source && q.ClientIdentity == "":
-			q.ClientIdentity = spiffeIdentity{s.trustDomain(), unrelatedName, unrelatedServiceAccount}.String()
+			q.ClientIdentity = spiffeIdentity{s.trustDomain(), nonMatchingName, nonMatchingServiceAccount}.String()
 		case d.Kind == dnf.Host && q.Host == "":
-			q.Host = unrelatedName + ".example"
+			q.Host = nonMatchingName + ".example"
 		case d.Kind == dnf.Port && q.Port == 0:
 			if q.Port = 80; len(s.options.Ports) > 0 {
 				q.Port = s.options.Ports[0]
@@ -147,7 +147,7 @@ func (s *requestGenerator) setDefaults() {
 	s.defaultQuery = q
 }
 
-func (s *requestGenerator) compileAlternative(p *compiledRuleAlternative) error {
+func (s *requestGenerator) compileRuleAlternative(p *compiledRuleAlternative) error {
 	target := s.options.Target
 	namespace := p.Policy().Namespace
 	var err error
@@ -155,7 +155,7 @@ func (s *requestGenerator) compileAlternative(p *compiledRuleAlternative) error 
 		return err
 	}
 	for _, d := range p.ConstrainedAttributes() {
-		x := &attributeMatcher{attribute: d, matchResultByDedupeKey: map[string]bool{}}
+		x := &attributeMatcher{attribute: d, matchResultCache: map[string]bool{}}
 		var own, clauses []dnf.Constraint
 		for _, t := range p.Constraints {
 			if t.Attribute != d {
@@ -231,10 +231,10 @@ func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v
 // acceptsCandidate reports whether v satisfies all constraints of x. The result
 // is cached.
 func (s *requestGenerator) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
-	ok, known := x.matchResultByDedupeKey[v.dedupeKey]
+	ok, known := x.matchResultCache[v.dedupeKey]
 	if !known {
 		ok = s.valueMatches(x.matcher, x.attribute, v)
-		x.matchResultByDedupeKey[v.dedupeKey] = ok
+		x.matchResultCache[v.dedupeKey] = ok
 	}
 	return ok
 }

@@ -10,7 +10,7 @@ import (
 
 // TestEnvoyAgrees verifies that a real Envoy returns the expected decisions and
 // that its cost can be measured.
-func TestEnvoyAgrees(t *testing.T) {
+func TestEnvoyReturnsExpectedDecisions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	sizes := []int{1, 300}

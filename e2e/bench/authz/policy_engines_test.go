@@ -4,7 +4,7 @@ import "testing"
 
 // TestEnginesAgree verifies that all engines return the same decisions.
 // Otherwise, comparing their speed would be meaningless.
-func TestEnginesAgree(t *testing.T) {
+func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 	for name, make := range EngineConstructors {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -25,7 +25,7 @@ func TestEnginesAgree(t *testing.T) {
 
 // TestMatchingPolicyIsLast verifies that the policy that allows
 // RequestMatchingLastPolicy is the last one that Envoy evaluates.
-func TestMatchingPolicyIsLast(t *testing.T) {
+func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 	o, err := newAuthzEngine(GenerateRules(300))
 	if err != nil {
 		t.Fatal(err)

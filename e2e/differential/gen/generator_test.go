@@ -13,7 +13,7 @@ const generatedSetCount = 400
 
 // TestSetsCompile verifies that every randomly generated policy set compiles,
 // and that the sets have at least one RBAC filter on average.
-func TestSetsCompile(t *testing.T) {
+func TestGeneratedPolicySetsCompile(t *testing.T) {
 	filters := 0
 	for i := range uint64(generatedSetCount) {
 		w := New(1, i)
@@ -40,7 +40,7 @@ func TestSetsCompile(t *testing.T) {
 
 // TestSameSeedSamePairs verifies that the same seed generates the same policy
 // sets and requests, so that a failed comparison can be reproduced.
-func TestSameSeedSamePairs(t *testing.T) {
+func TestSameSeedGeneratesSameCases(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
 			w := New(3, i)

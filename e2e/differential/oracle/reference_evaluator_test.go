@@ -14,7 +14,7 @@ import (
 // evaluator agrees with package authz if all deviations from Envoy are enabled.
 // It also verifies that each deviation changes at least one outcome. The test
 // needs no Envoy.
-func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
+func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 	changed := map[oracle.EnvoyDeviation]int{}
 	for i := range uint64(3000) {
 		w := gen.New(11, i)

@@ -20,7 +20,7 @@ func listenerByName(t *testing.T, name string) *pair.EnvoyListener {
 
 // TestRemoteAddress verifies the client address that is derived from
 // x-forwarded-for under each listener's trust settings.
-func TestRemoteAddress(t *testing.T) {
+func TestRemoteAddressIsDerivedFromXFF(t *testing.T) {
 	peer := netip.MustParseAddr("127.0.0.2")
 	for _, c := range []struct {
 		listener, forwarded, want string
@@ -48,7 +48,7 @@ func TestRemoteAddress(t *testing.T) {
 	}
 }
 
-func TestView(t *testing.T) {
+func TestToAuthzRequest(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
 	c := &pair.ConnSpec{
@@ -81,7 +81,7 @@ func TestView(t *testing.T) {
 	}
 }
 
-func TestAppendWire(t *testing.T) {
+func TestAppendHTTP1(t *testing.T) {
 	r := &pair.Request{
 		IsHTTP: true, Method: "get", RequestTarget: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
 	}

@@ -29,7 +29,7 @@ func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {
 	for {
-		candidates := shrunkTestCases(p)
+		candidates := simplerTestCases(p)
 		found := -1
 		for chunk := range slices.Chunk(candidates, limit) {
 			i, err := findFailing(chunk)
@@ -49,7 +49,7 @@ func Shrink(
 
 // shrunkTestCases returns the variants of p with one element removed or
 // simplified, largest changes first.
-func shrunkTestCases(p PolicyRequestPair) []PolicyRequestPair {
+func simplerTestCases(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
 	set := func(filters []pair.RBACFilter) {
 		s := *p.PolicySet
@@ -72,20 +72,20 @@ func shrunkTestCases(p PolicyRequestPair) []PolicyRequestPair {
 			with(pair.RBACFilter{Rules: f.Rules})
 			with(pair.RBACFilter{ShadowRules: f.ShadowRules})
 		}
-		for _, rules := range shrunkRBACVariants(f.Rules) {
+		for _, rules := range simplerRBACConfigs(f.Rules) {
 			with(pair.RBACFilter{Rules: rules, ShadowRules: f.ShadowRules})
 		}
-		for _, rules := range shrunkRBACVariants(f.ShadowRules) {
+		for _, rules := range simplerRBACConfigs(f.ShadowRules) {
 			with(pair.RBACFilter{Rules: f.Rules, ShadowRules: rules})
 		}
 	}
-	for _, r := range shrunkRequestVariants(p.Request) {
+	for _, r := range simplerRequests(p.Request) {
 		out = append(out, PolicyRequestPair{p.PolicySet, r})
 	}
 	return out
 }
 
-func shrunkRBACVariants(rules *rbacv3.RBAC) []*rbacv3.RBAC {
+func simplerRBACConfigs(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	var out []*rbacv3.RBAC
 	for name, policy := range rules.GetPolicies() {
 		without := proto.Clone(rules).(*rbacv3.RBAC)
@@ -96,10 +96,10 @@ func shrunkRBACVariants(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 			smaller.Policies[name] = p
 			out = append(out, smaller)
 		}
-		for _, list := range shrunkListVariants(policy.GetPermissions(), shrunkPermissionVariants) {
+		for _, list := range simplerLists(policy.GetPermissions(), simplerPermissions) {
 			with(&rbacv3.Policy{Permissions: list, Principals: policy.GetPrincipals()})
 		}
-		for _, list := range shrunkListVariants(policy.GetPrincipals(), shrunkPrincipalVariants) {
+		for _, list := range simplerLists(policy.GetPrincipals(), simplerPrincipals) {
 			with(&rbacv3.Policy{Permissions: policy.GetPermissions(), Principals: list})
 		}
 	}
@@ -109,7 +109,7 @@ func shrunkRBACVariants(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 // shrunkListVariants returns the variants of list in which one element is
 // removed, or is replaced by a simpler element that the function smaller
 // returns. No variant is empty, because the API does not allow that.
-func shrunkListVariants[M any](list []M, smaller func(M) []M) [][]M {
+func simplerLists[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {
 		if len(list) > 1 {
@@ -124,7 +124,7 @@ func shrunkListVariants[M any](list []M, smaller func(M) []M) [][]M {
 	return out
 }
 
-func shrunkPermissionVariants(m *rbacv3.Permission) []*rbacv3.Permission {
+func simplerPermissions(m *rbacv3.Permission) []*rbacv3.Permission {
 	nothing := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
 	out := []*rbacv3.Permission{nothing}
 	switch rule := m.GetRule().(type) {
@@ -132,28 +132,28 @@ func shrunkPermissionVariants(m *rbacv3.Permission) []*rbacv3.Permission {
 		return nil
 	case *rbacv3.Permission_AndRules:
 		out = append(out, rule.AndRules.GetRules()...)
-		for _, list := range shrunkListVariants(rule.AndRules.GetRules(), shrunkPermissionVariants) {
+		for _, list := range simplerLists(rule.AndRules.GetRules(), simplerPermissions) {
 			out = append(out, &rbacv3.Permission{
 				Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: list}},
 			})
 		}
 	case *rbacv3.Permission_OrRules:
 		out = append(out, rule.OrRules.GetRules()...)
-		for _, list := range shrunkListVariants(rule.OrRules.GetRules(), shrunkPermissionVariants) {
+		for _, list := range simplerLists(rule.OrRules.GetRules(), simplerPermissions) {
 			out = append(out, &rbacv3.Permission{
 				Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: list}},
 			})
 		}
 	case *rbacv3.Permission_NotRule:
 		out = append(out, rule.NotRule)
-		for _, one := range shrunkPermissionVariants(rule.NotRule) {
+		for _, one := range simplerPermissions(rule.NotRule) {
 			out = append(out, &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: one}})
 		}
 	}
 	return out
 }
 
-func shrunkPrincipalVariants(m *rbacv3.Principal) []*rbacv3.Principal {
+func simplerPrincipals(m *rbacv3.Principal) []*rbacv3.Principal {
 	nothing := &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 	out := []*rbacv3.Principal{nothing}
 	switch id := m.GetIdentifier().(type) {
@@ -161,28 +161,28 @@ func shrunkPrincipalVariants(m *rbacv3.Principal) []*rbacv3.Principal {
 		return nil
 	case *rbacv3.Principal_AndIds:
 		out = append(out, id.AndIds.GetIds()...)
-		for _, list := range shrunkListVariants(id.AndIds.GetIds(), shrunkPrincipalVariants) {
+		for _, list := range simplerLists(id.AndIds.GetIds(), simplerPrincipals) {
 			out = append(out, &rbacv3.Principal{
 				Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: list}},
 			})
 		}
 	case *rbacv3.Principal_OrIds:
 		out = append(out, id.OrIds.GetIds()...)
-		for _, list := range shrunkListVariants(id.OrIds.GetIds(), shrunkPrincipalVariants) {
+		for _, list := range simplerLists(id.OrIds.GetIds(), simplerPrincipals) {
 			out = append(out, &rbacv3.Principal{
 				Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: list}},
 			})
 		}
 	case *rbacv3.Principal_NotId:
 		out = append(out, id.NotId)
-		for _, one := range shrunkPrincipalVariants(id.NotId) {
+		for _, one := range simplerPrincipals(id.NotId) {
 			out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: one}})
 		}
 	}
 	return out
 }
 
-func shrunkRequestVariants(r *pair.Request) []*pair.Request {
+func simplerRequests(r *pair.Request) []*pair.Request {
 	var out []*pair.Request
 	with := func(change func(*pair.Request)) {
 		next := *r

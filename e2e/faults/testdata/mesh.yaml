@@ -1,5 +1,5 @@
 # The mesh around the waypoint in the fault tests. istiod generates mesh.json from it:
-# `go test ./fake -run TestMeshOfFaults -update`. Without -update, that test checks that
+# `go test ./fake -run TestFaultTestXDSConfigIsUpToDate -update`. Without -update, that test checks that
 # istiod's output has not changed.
 #
 # There is one Service for each point where the waypoint waits. Pods are in 10.62.0.0/24 here, and

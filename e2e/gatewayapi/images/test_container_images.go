@@ -27,8 +27,8 @@ var (
 
 // These programs are built for Istio's Envoy-based proxy.
 var (
-	pilotAgentProgram = lab.Program{Name: "pilot-agent", Package: "istio.io/istio/pilot/cmd/pilot-agent"}
-	stockEnvoyProgram = lab.Program{Name: "stock", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
+	pilotAgentProgram        = lab.Program{Name: "pilot-agent", Package: "istio.io/istio/pilot/cmd/pilot-agent"}
+	plainEnvoyWrapperProgram = lab.Program{Name: "stock", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
 )
 
 // PrometheusProgram is the program that the [Prometheus] image runs.
@@ -39,10 +39,10 @@ var PrometheusProgram = lab.Program{
 // Programs returns the Go programs that [lab.Main] must build for this
 // package's container images. If withEnvoy is true, the result includes the
 // programs of the [Envoy] image.
-func Programs(withEnvoy bool) []lab.Program {
+func RequiredPrograms(withEnvoy bool) []lab.Program {
 	programs := []lab.Program{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
-		programs = append(programs, pilotAgentProgram, stockEnvoyProgram)
+		programs = append(programs, pilotAgentProgram, plainEnvoyWrapperProgram)
 	}
 	return programs
 }
@@ -50,7 +50,7 @@ func Programs(withEnvoy bool) []lab.Program {
 // Download fetches iptables and, if withEnvoy is true, Envoy, unless the
 // machine already has them. It must be called before [lab.Main], because the
 // lab has no external network access.
-func Download(ctx context.Context, withEnvoy bool) error {
+func DownloadDependencies(ctx context.Context, withEnvoy bool) error {
 	err := netns.RequireIptables()
 	if withEnvoy {
 		_, missing := envoy.Binary(ctx)
@@ -65,8 +65,8 @@ const EnvoyImageName = "gowaypoint.lab/istio-proxy:test"
 
 // Echo returns the image of Istio's echo server, with the same certificates as
 // the upstream image.
-func Echo(ctx context.Context) (runner.Image, error) {
-	certificates, err := IstioPath(ctx, "tests/testdata/certs/dns")
+func IstioEchoServer(ctx context.Context) (runner.Image, error) {
+	certificates, err := PathInIstioModule(ctx, "tests/testdata/certs/dns")
 	if err != nil {
 		return runner.Image{}, err
 	}
@@ -81,7 +81,7 @@ func Echo(ctx context.Context) (runner.Image, error) {
 
 // EchoBasic returns the image of the Gateway API's echo server, which responds
 // to every request with 200. The environment variables in env set its ports.
-func EchoBasic(env ...string) (runner.Image, error) {
+func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
 		Entrypoint:          []string{"/echo-basic"},
 		HostFileByImagePath: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
@@ -95,13 +95,13 @@ func Envoy(ctx context.Context) (runner.Image, error) {
 	if err != nil {
 		return runner.Image{}, err
 	}
-	bootstrap, err := IstioPath(ctx, "tools/packaging/common/envoy_bootstrap.json")
+	bootstrap, err := PathInIstioModule(ctx, "tools/packaging/common/envoy_bootstrap.json")
 	if err != nil {
 		return runner.Image{}, err
 	}
 	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"},
 		HostFileByImagePath: map[string]string{
-			"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": stockEnvoyProgram.Path(),
+			"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": plainEnvoyWrapperProgram.Path(),
 			"/usr/local/bin/stock-envoy":                     binary,
 			"/var/lib/istio/envoy/envoy_bootstrap_tmpl.json": bootstrap,
 		}})
@@ -136,7 +136,7 @@ func withSharedLibraries(i runner.Image) (runner.Image, error) {
 
 // IstioPath returns the absolute path of a file or directory in Istio's Go
 // module.
-func IstioPath(ctx context.Context, path string) (string, error) {
+func PathInIstioModule(ctx context.Context, path string) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "istio.io/istio").Output()
 	if err != nil {
 		return "", fmt.Errorf("looking for Istio's module: %w", err)

@@ -10,7 +10,7 @@ import (
 // TestExcludedTestsExist verifies that Istio still has every excluded test, so
 // that the list is updated when a test is removed or renamed.
 func TestExcludedTestsExist(t *testing.T) {
-	dir, err := images.IstioPath(t.Context(), SuitePath)
+	dir, err := images.PathInIstioModule(t.Context(), IstioTestPackagePath)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ const testBinaryEnvVar = "GOWAYPOINT_ISTIO_TESTS"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	programs := append(images.Programs(true), images.PrometheusProgram)
+	programs := append(images.RequiredPrograms(true), images.PrometheusProgram)
 	// The process is either inside the lab already, or lacks root, which the
 	// lab then reports.
 	if os.Getenv(testBinaryEnvVar) != "" || os.Geteuid() != 0 {
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	}
 	dir, err := os.MkdirTemp("", "istio-tests-")
 	if err == nil {
-		err = errors.Join(images.Download(context.Background(), true), compileIstioTests(dir),
+		err = errors.Join(images.DownloadDependencies(context.Background(), true), compileIstioTests(dir),
 			os.Setenv(testBinaryEnvVar, filepath.Join(dir, "tests")))
 	}
 	code := 1
@@ -69,7 +69,7 @@ func compileIstioTests(dir string) error {
 	}
 	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
 		"-ldflags=-s -w", // go test enforces a timeout
-		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+SuitePath)
+		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+IstioTestPackagePath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	return cmd.Run()
 }
@@ -101,10 +101,10 @@ data:
   deployment: '{"spec": {"template": {"spec": {"containers": [{"name": "istio-proxy", "image": %q}]}}}}'
 `
 
-func TestIstio(t *testing.T) {
+func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Minute)
 	defer cancel()
-	source, err := images.IstioPath(ctx, SuitePath)
+	source, err := images.PathInIstioModule(ctx, IstioTestPackagePath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func TestIstio(t *testing.T) {
 	cmd.Dir = source
 	// A binary built with -trimpath cannot locate its source, so pass the path
 	// explicitly.
-	root := strings.TrimSuffix(source, SuitePath)
+	root := strings.TrimSuffix(source, IstioTestPackagePath)
 	cmd.Env = append(os.Environ(), "REPO_ROOT="+root, "TARGET_OUT="+work, "LOCAL_OUT="+work)
 	var results TestOutputParser
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &results), os.Stderr
@@ -172,7 +172,7 @@ func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image
 		}
 		made[name] = i
 	}
-	echo, err := images.Echo(ctx)
+	echo, err := images.IstioEchoServer(ctx)
 	add("gowaypoint.lab/app:test", echo, err)
 	envoy, err := images.Envoy(ctx)
 	add(images.EnvoyImageName, envoy, err)
@@ -182,7 +182,7 @@ func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image
 		"ghcr.io/prometheus-operator/prometheus-config-reloader:v0.89.0": "8080",
 		"registry.istio.io/testing/fake-registry:1.6":                    "1338",
 	} {
-		i, err := images.EchoBasic("HTTP_PORT="+port, "H2C_PORT=1"+port, "HTTPS_PORT=2"+port)
+		i, err := images.GatewayAPIEchoServer("HTTP_PORT="+port, "H2C_PORT=1"+port, "HTTPS_PORT=2"+port)
 		add(name, i, err)
 	}
 	return made

@@ -12,7 +12,7 @@ import (
 
 // SuitePath is the path, within Istio's module, of the package whose tests are
 // run.
-const SuitePath = "tests/integration/ambient"
+const IstioTestPackagePath = "tests/integration/ambient"
 
 // ListTests returns the sorted names of the tests in dir. It parses the source
 // files, because Istio's tests are behind a build tag and their binary always

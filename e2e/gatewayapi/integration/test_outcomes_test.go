@@ -8,7 +8,7 @@ import (
 	"testing/iotest"
 )
 
-func TestOutcomes(t *testing.T) {
+func TestOutputParserReportsOutcomes(t *testing.T) {
 	output := `=== RUN   TestStripIstioExtensions
     istio.go:1: a line
 --- PASS: TestStripIstioExtensions (0.01s)

@@ -15,10 +15,10 @@ import (
 
 // stockEnvoyBinaryPath is the path of the stock Envoy binary in the lab's proxy
 // image.
-const stockEnvoyBinaryPath = "/usr/local/bin/stock-envoy"
+const plainEnvoyBinaryPath = "/usr/local/bin/stock-envoy"
 
 func main() {
-	code, err := runStockEnvoy(os.Args[1:])
+	code, err := runPlainEnvoy(os.Args[1:])
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "stock:", err)
 		code = 1
@@ -29,7 +29,7 @@ func main() {
 // runStockEnvoy runs an unmodified Envoy with args, the arguments from Istio's
 // pilot-agent, and returns Envoy's exit code. It first removes Istio's
 // extensions from the bootstrap configuration.
-func runStockEnvoy(args []string) (int, error) {
+func runPlainEnvoy(args []string) (int, error) {
 	at := slices.Index(args, "-c") + 1
 	if at == 0 || at == len(args) {
 		return 0, errors.New("no bootstrap among the arguments: -c FILE")
@@ -55,7 +55,7 @@ func runStockEnvoy(args []string) (int, error) {
 	// The kernel sends the death signal when the thread that started Envoy
 	// exits, so keep this thread alive.
 	runtime.LockOSThread()
-	cmd := exec.Command(stockEnvoyBinaryPath, args...) // Istio's agent stops the process
+	cmd := exec.Command(plainEnvoyBinaryPath, args...) // Istio's agent stops the process
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

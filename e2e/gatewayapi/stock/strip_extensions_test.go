@@ -73,7 +73,7 @@ func TestRewriteBootstrap(t *testing.T) {
 	if _, _, err := rewriteBootstrap([]byte(`{}`)); err == nil {
 		t.Error("a bootstrap without the agent's socket was taken")
 	}
-	if _, err := runStockEnvoy([]string{"-c", os.DevNull}); err == nil {
+	if _, err := runPlainEnvoy([]string{"-c", os.DevNull}); err == nil {
 		t.Error("an empty bootstrap was taken")
 	}
 }

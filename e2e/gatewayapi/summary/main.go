@@ -77,7 +77,7 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 	err = t.Execute(&b, map[string]any{
 		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel,
 		"Profiles": conformanceProfileRows(ours, envoy), "Tests": testOutcomeRows(ours, envoy),
-		"Shared":      testsFailedByBoth(ours, envoy),
+		"Shared":      testsFailedByBothProxies(ours, envoy),
 		"Unsupported": unsupportedFeatures(ours),
 	})
 	return b.String(), err
@@ -128,7 +128,7 @@ func testOutcomeRows(ours, envoy *proxyResults) (rows []string) {
 
 // testsFailedByBoth returns the sorted names of the tests that both proxies
 // fail.
-func testsFailedByBoth(ours, envoy *proxyResults) (tests []string) {
+func testsFailedByBothProxies(ours, envoy *proxyResults) (tests []string) {
 	for test, outcome := range ours.outcomeByTest {
 		if outcome == "fails" && envoy.outcomeByTest[test] == "fails" {
 			tests = append(tests, test)

@@ -28,7 +28,7 @@ const helloBootstrap = `{"static_resources": {"listeners": [{
 	}]}]
 }]}}`
 
-func TestStartServesAndStops(t *testing.T) {
+func TestEnvoyStartsServesAndStops(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(helloBootstrap)})

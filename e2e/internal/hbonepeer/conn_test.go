@@ -68,7 +68,7 @@ func echoHandler(s *Stream, authority string) {
 
 // TestEchoBeyondWindowSize verifies that concurrent tunnels each echo more data
 // than any flow control window holds, and then close normally.
-func TestEchoBeyondWindowSize(t *testing.T) {
+func TestTunnelsTransferMoreThanWindowSize(t *testing.T) {
 	c := connectClientToServer(t, echoHandler)
 	const size, tunnels = 20 << 20, 3
 	failed := make(chan error)
@@ -100,7 +100,7 @@ func TestEchoBeyondWindowSize(t *testing.T) {
 // TestCreditReturnedAfterThirdOfWindow verifies that the receiver sends a
 // WINDOW_UPDATE when a third of the flow control window has been read, and not
 // earlier.
-func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
+func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
 	c := receiveWindow{availableBytes: StreamWindowBytes}
 	for sent := 0; ; sent += 1000 {
 		c.availableBytes -= 1000
@@ -149,7 +149,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 // TestReadBeforeReset verifies that Read returns the data received before a
 // reset, and only then the reset error. This matters when a proxy responds and
 // closes immediately.
-func TestReadBeforeReset(t *testing.T) {
+func TestReadReturnsDataBeforeResetError(t *testing.T) {
 	c := connectClientToServer(t, func(s *Stream, _ string) {
 		_, _ = s.Write([]byte("answer")) // the client detects missing data
 		s.Reset(http2.ErrCodeNo)

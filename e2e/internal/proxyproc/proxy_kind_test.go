@@ -23,9 +23,9 @@ import (
 // proxies must share for a comparison to be valid. Allowed requests get status
 // 200, denied requests get Envoy's 403 response, and large bodies arrive
 // complete. The authorization policy must also work for HTTP/2 and plain TCP.
-func TestEnvoyResponses(t *testing.T) { checkAllProtocols(t, proxyproc.Envoy("")) }
+func TestEnvoyAllowsAndDeniesRequests(t *testing.T) { checkAllProtocols(t, proxyproc.Envoy("")) }
 
-func TestNetHTTPResponses(t *testing.T) {
+func TestBaselineProxyAllowsAndDeniesRequests(t *testing.T) {
 	root, err := proxyproc.ModuleRoot(t.Context())
 	testutil.NoError(t, err)
 	binary := filepath.Join(t.TempDir(), "nethttp")
@@ -33,7 +33,7 @@ func TestNetHTTPResponses(t *testing.T) {
 	checkAllProtocols(t, proxyproc.NetHTTPBaseline(binary))
 }
 
-func TestWaypointResponses(t *testing.T) {
+func TestWaypointAllowsAndDeniesRequests(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	checkAllProtocols(t, proxyproc.Waypoint(binary))

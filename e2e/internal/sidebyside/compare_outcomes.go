@@ -99,15 +99,15 @@ func (l *Lab) CompareOutcomes(
 	t testing.TB, outcomes map[*ProxySide][]RequestOutcome, counterSubstrings []string, file string,
 ) {
 	t.Helper()
-	known := ReadDifferences(t, file)
+	known := ReadExpectedDifferences(t, file)
 	for i, envoyResult := range outcomes[l.Envoy] {
 		waypointResult := outcomes[l.Waypoint][i]
 		if testing.Verbose() {
 			t.Logf("%s, %s: %.1000v", envoyResult.CaseName, envoyResult.Request, envoyResult.ObservedValues)
 		}
 		for _, key := range slices.Sorted(maps.Keys(envoyResult.ObservedValues)) {
-			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.ObservedValues[key]),
-				l.Waypoint.MaskNetworkPrefix(waypointResult.ObservedValues[key])
+			a, b := l.Envoy.MaskIPPrefix(envoyResult.ObservedValues[key]),
+				l.Waypoint.MaskIPPrefix(waypointResult.ObservedValues[key])
 			if a != b && !known.MatchAndMarkSeen(envoyResult.CaseName, key, a, b) {
 				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.CaseName,
 					envoyResult.Request, key, a, b)

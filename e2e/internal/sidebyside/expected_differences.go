@@ -29,7 +29,7 @@ type expectedDifference struct {
 
 // ReadDifferences reads a file in the format described at
 // [ExpectedDifferences].
-func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
+func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 	t.Helper()
 	text, err := os.ReadFile(file) // the path is chosen by the test
 	testutil.NoError(t, err)

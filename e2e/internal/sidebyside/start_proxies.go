@@ -176,7 +176,7 @@ func (s *ProxySide) loopbackAddr(host int) netip.Addr {
 // MaskNetworkPrefix replaces the first three octets of this side's IP addresses
 // in text with a fixed placeholder, so that output from Envoy and gowaypoint
 // can be compared.
-func (s *ProxySide) MaskNetworkPrefix(text string) string {
+func (s *ProxySide) MaskIPPrefix(text string) string {
 	return strings.ReplaceAll(text, s.LoopbackNetworkPrefix+".", "net.")
 }
 

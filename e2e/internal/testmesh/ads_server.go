@@ -106,12 +106,12 @@ type Workload struct {
 // NewControlPlane starts a control plane that serves r, the workloads and any
 // additional resources in more. It listens in plaintext on a free port of
 // 127.0.0.1 until it is closed.
-func NewControlPlane(r *Resources, workloads []Workload, more ...*discoveryv3.Resource) (*ControlPlane, error) {
+func NewControlPlane(r *Resources, workloads []Workload, extraResources ...*discoveryv3.Resource) (*ControlPlane, error) {
 	all, err := r.ToXDS()
 	if err != nil {
 		return nil, err
 	}
-	return startControlPlane(slices.Concat(workloadResources(workloads), all, more))
+	return startControlPlane(slices.Concat(workloadResources(workloads), all, extraResources))
 }
 
 // ToXDS returns the resources as xDS messages, in the order that Envoy expects:

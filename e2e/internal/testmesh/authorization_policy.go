@@ -37,7 +37,7 @@ type jsonObject = map[string]any
 func (p Policy) httpRBACRules() ([]byte, error) {
 	return p.encodeRBACRules(func(i int, last bool) []any {
 		allOf := []any{
-			wrapInOrRules(jsonObject{
+			rbacOrPermission(jsonObject{
 				"header": jsonObject{
 					"name":         ":method",
 					"string_match": jsonObject{"exact": cmp.Or(p.AllowedMethod, "GET"), "ignore_case": true},
@@ -45,7 +45,7 @@ func (p Policy) httpRBACRules() ([]byte, error) {
 			}),
 		}
 		if !last {
-			allOf = append(allOf, wrapInOrRules(p.unmatchedPathRule(i)))
+			allOf = append(allOf, rbacOrPermission(p.nonMatchingPathPermission(i)))
 		}
 		return allOf
 	})
@@ -90,7 +90,7 @@ const NearMissRequestPath = "/shop/cart-items/7"
 
 // unmatchedPathRule returns the path rule of the i-th policy, which no request
 // matches.
-func (p Policy) unmatchedPathRule(i int) jsonObject {
+func (p Policy) nonMatchingPathPermission(i int) jsonObject {
 	if !p.UsePathTemplates {
 		return jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}
 	}
@@ -100,6 +100,6 @@ func (p Policy) unmatchedPathRule(i int) jsonObject {
 	}}}
 }
 
-func wrapInOrRules(rule jsonObject) jsonObject {
+func rbacOrPermission(rule jsonObject) jsonObject {
 	return jsonObject{"or_rules": jsonObject{"rules": []any{rule}}}
 }

@@ -142,7 +142,7 @@ func isIstioOnlyFilter(filter any) bool {
 
 // AdaptToStockEnvoy modifies r so that a stock Envoy accepts it from a
 // [ControlPlane]. Envoy then also fetches its secrets over ADS.
-func (r *Resources) AdaptToStockEnvoy() {
+func (r *Resources) AdaptToPlainEnvoy() {
 	removeIstioExtensions(r, jsonObject{"ads": jsonObject{}, "resource_api_version": "V3"})
 }
 

@@ -118,7 +118,7 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 	}
 }
 
-func TestTelemetryIsAdded(t *testing.T) {
+func TestResourcesIncludeTelemetryConfig(t *testing.T) {
 	c := testConfig()
 	c.Telemetry = Telemetry{EnableAccessLog: true, ZipkinCollectorAddr: netip.MustParseAddr("127.0.0.4")}
 	r, err := c.Resources()

@@ -43,7 +43,7 @@ import (
 
 // Providers lists the services that the extension providers in a [Case.Mesh]
 // may refer to, by hostname and namespace.
-var Providers = []Service{
+var ExtensionProviderServices = []Service{
 	{Namespace: "foo", Name: "ext-authz", Hostname: "ext-authz.foo.svc.cluster.local"},
 	{Namespace: "bar", Name: "grpc-authz", Hostname: "grpc-authz.bar.svc.cluster.local"},
 	{Namespace: "foo", Name: "twice", Hostname: "twice.example.com", External: true},
@@ -203,11 +203,11 @@ func buildChain(
 func newPushContext(
 	store model.ConfigStore, m *meshconfig.MeshConfig, keys *model.JwksResolver,
 ) (*model.PushContext, error) {
-	env := &model.Environment{ConfigStore: store, Watcher: fixedMesh{mesh: m}}
+	env := &model.Environment{ConfigStore: store, Watcher: staticMeshWatcher{mesh: m}}
 	env.Init()
 	before := model.NewPushContext()
 	before.Mesh = m
-	for _, s := range Providers {
+	for _, s := range ExtensionProviderServices {
 		byNamespace := before.ServiceIndex.HostnameAndNamespace[host.Name(s.Hostname)]
 		if byNamespace == nil {
 			byNamespace = map[string]*model.Service{}
@@ -254,11 +254,11 @@ func marshalFilter(name string, config *anypb.Any) Filter {
 }
 
 // fixedMesh is a mesh watcher whose MeshConfig never changes.
-type fixedMesh struct {
+type staticMeshWatcher struct {
 	watcher
 	mesh *meshconfig.MeshConfig
 }
 
-func (f fixedMesh) Mesh() *meshconfig.MeshConfig { return f.mesh }
+func (f staticMeshWatcher) Mesh() *meshconfig.MeshConfig { return f.mesh }
 
-func (f fixedMesh) AddMeshHandler(func()) *mesh.WatcherHandlerRegistration { return nil }
+func (f staticMeshWatcher) AddMeshHandler(func()) *mesh.WatcherHandlerRegistration { return nil }

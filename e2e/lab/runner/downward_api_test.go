@@ -28,7 +28,7 @@ func TestExpandVariables(t *testing.T) {
 	}
 }
 
-func TestDownwardAPIFields(t *testing.T) {
+func TestResolveDownwardAPIFieldRef(t *testing.T) {
 	f := downwardAPI{
 		pod: &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
@@ -62,7 +62,7 @@ func TestDownwardAPIFields(t *testing.T) {
 	}
 }
 
-func TestResourceFields(t *testing.T) {
+func TestResolveResourceFieldRef(t *testing.T) {
 	c := &corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse("1500m"), corev1.ResourceMemory: resource.MustParse("1Gi"),
 	}}}

@@ -199,7 +199,7 @@ func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 		p.sandbox = sandbox
 		p.mu.Unlock()
 	}
-	return p.writeOutdatedVolumes(ctx, source, 0)
+	return p.updateStaleVolumes(ctx, source, 0)
 }
 
 // applySysctls applies the sysctls of s in the current network namespace.
@@ -217,7 +217,7 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 }
 
 // writeOutdatedVolumes writes every volume that is not up to date.
-func (p *pod) writeOutdatedVolumes(ctx context.Context, source *volumeSource, generation int) error {
+func (p *pod) updateStaleVolumes(ctx context.Context, source *volumeSource, generation int) error {
 	source.podInfo = p.downwardAPIView()
 	for _, v := range source.podInfo.pod.Spec.Volumes {
 		dir := p.volumeDir(v.Name)
@@ -246,7 +246,7 @@ func (p *pod) volumeDir(name string) string { return filepath.Join(p.dir, "volum
 // ctx is done.
 func (p *pod) refreshVolumes(ctx context.Context, source *volumeSource) {
 	for generation := 1; sleep(ctx, volumeRefreshInterval); generation++ {
-		if err := p.writeOutdatedVolumes(ctx, source, generation); err != nil && ctx.Err() == nil {
+		if err := p.updateStaleVolumes(ctx, source, generation); err != nil && ctx.Err() == nil {
 			p.runner.Logf("refreshing pod %s/%s: %v", p.namespace, p.name, err)
 		}
 	}

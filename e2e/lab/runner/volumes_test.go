@@ -56,7 +56,7 @@ func TestWriteVolumeAtomically(t *testing.T) {
 	}
 }
 
-func TestVolumeContents(t *testing.T) {
+func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "ns", Labels: map[string]string{"app": "x"}}}
 	source := volumeSource{
 		client: fake.NewClientset(&corev1.ConfigMap{

@@ -117,12 +117,12 @@ func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 		return c.Principal != "" && s.Namespace == namespace && s.ServiceAccount == account
 	}
 	lists := []matchResult{
-		matchValuesAndNotValues(m.Principals, m.NotPrincipals, client),
-		matchValuesAndNotValues(m.Namespaces, m.NotNamespaces, within),
-		matchValuesAndNotValues(m.ServiceAccounts, m.NotServiceAccounts, is),
-		matchValuesAndNotValues(m.SourceIps, m.NotSourceIps, cidrMatcher(c.SourceIP)),
-		matchValuesAndNotValues(m.DestinationIps, m.NotDestinationIps, cidrMatcher(c.Destination.Addr())),
-		matchValuesAndNotValues(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool {
+		matchIncludedAndExcluded(m.Principals, m.NotPrincipals, client),
+		matchIncludedAndExcluded(m.Namespaces, m.NotNamespaces, within),
+		matchIncludedAndExcluded(m.ServiceAccounts, m.NotServiceAccounts, is),
+		matchIncludedAndExcluded(m.SourceIps, m.NotSourceIps, cidrMatcher(c.SourceIP)),
+		matchIncludedAndExcluded(m.DestinationIps, m.NotDestinationIps, cidrMatcher(c.Destination.Addr())),
+		matchIncludedAndExcluded(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool {
 			return port == uint32(c.Destination.Port())
 		}),
 	}
@@ -139,7 +139,7 @@ const (
 	matchFailure
 )
 
-func matchValuesAndNotValues[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
+func matchIncludedAndExcluded[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
 	switch {
 	case len(wanted)+len(unwanted) == 0:
 		return matchNotConfigured

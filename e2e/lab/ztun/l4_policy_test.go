@@ -26,7 +26,7 @@ func exactMatch(s string) []*security.StringMatch {
 	return []*security.StringMatch{{MatchType: &security.StringMatch_Exact{Exact: s}}}
 }
 
-func TestAuthorize(t *testing.T) {
+func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 	anyPrincipal := []*security.StringMatch{{MatchType: &security.StringMatch_Presence{Presence: &emptypb.Empty{}}}}
 	front, other := "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/other"
 	for name, c := range map[string]struct {

@@ -75,7 +75,7 @@ func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejec
 
 // A Hop describes where a simulated ztunnel sends an outbound connection: to a
 // waypoint, to a workload, or to an address outside the mesh.
-type Hop struct {
+type OutboundRoute struct {
 	Address string // IP:port to connect to
 	// Authority is the authority of the CONNECT request. If it is empty, the
 	// next hop does not use HBONE and the connection is forwarded unchanged.
@@ -88,9 +88,9 @@ type Hop struct {
 // waypoint, the next hop is the waypoint. Otherwise it is the workload, or any
 // healthy workload of the service. An address that is not in the mesh is passed
 // through, as is every address if d is nil.
-func (d *MeshConfigStore) NextHop(to netip.AddrPort) (Hop, error) {
+func (d *MeshConfigStore) NextHop(to netip.AddrPort) (OutboundRoute, error) {
 	if d == nil {
-		return Hop{Address: to.String()}, nil
+		return OutboundRoute{Address: to.String()}, nil
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -98,20 +98,20 @@ func (d *MeshConfigStore) NextHop(to netip.AddrPort) (Hop, error) {
 		waypoint := pickWaypoint(s)
 		switch {
 		case waypoint != nil:
-			return d.hopViaWaypoint(waypoint, to)
+			return d.routeViaWaypoint(waypoint, to)
 		case s.GetLoadBalancing().GetMode() == workloadapi.LoadBalancing_PASSTHROUGH:
-			return Hop{Address: to.String()}, nil
+			return OutboundRoute{Address: to.String()}, nil
 		}
-		return d.hopToEndpoint(s, uint32(to.Port()))
+		return d.routeToEndpoint(s, uint32(to.Port()))
 	}
 	w := d.workloadByIP(to.Addr())
 	switch {
 	case w == nil:
-		return Hop{Address: to.String()}, nil
+		return OutboundRoute{Address: to.String()}, nil
 	case w.Waypoint != nil:
-		return d.hopViaWaypoint(w.Waypoint, to)
+		return d.routeViaWaypoint(w.Waypoint, to)
 	}
-	return d.hopToWorkload(w, uint32(to.Port()))
+	return d.routeToWorkload(w, uint32(to.Port()))
 }
 
 // serviceByIP returns the service with the longest address prefix that contains
@@ -198,24 +198,24 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 
 // hopViaWaypoint returns a hop to waypoint whose CONNECT authority is the given
 // destination address.
-func (d *MeshConfigStore) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
+func (d *MeshConfigStore) routeViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (OutboundRoute, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
 		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace ||
 			ip != nil && containsAddress(s.Addresses, ip.Address) {
-			hop, err := d.hopToEndpoint(s, waypoint.HboneMtlsPort)
+			hop, err := d.routeToEndpoint(s, waypoint.HboneMtlsPort)
 			if err != nil {
-				return Hop{}, fmt.Errorf("waypoint of %v: %w", to, err)
+				return OutboundRoute{}, fmt.Errorf("waypoint of %v: %w", to, err)
 			}
 			hop.Authority = to.String()
 			return hop, nil
 		}
 	}
-	return Hop{}, fmt.Errorf("the waypoint of %v, %v, is not known", to, waypoint)
+	return OutboundRoute{}, fmt.Errorf("the waypoint of %v, %v, is not known", to, waypoint)
 }
 
 // hopToEndpoint returns a hop to a randomly chosen healthy workload of s.
-func (d *MeshConfigStore) hopToEndpoint(s *workloadapi.Service, port uint32) (Hop, error) {
+func (d *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (OutboundRoute, error) {
 	type target struct {
 		w    *workloadapi.Workload
 		port uint32
@@ -232,23 +232,23 @@ func (d *MeshConfigStore) hopToEndpoint(s *workloadapi.Service, port uint32) (Ho
 		}
 	}
 	if len(targets) == 0 {
-		return Hop{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
+		return OutboundRoute{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
 	}
 	chosen := targets[rand.IntN(len(targets))] // only for load balancing
-	return d.hopToWorkload(chosen.w, chosen.port)
+	return d.routeToWorkload(chosen.w, chosen.port)
 }
 
 // hopToWorkload returns a hop directly to w.
-func (d *MeshConfigStore) hopToWorkload(w *workloadapi.Workload, port uint32) (Hop, error) {
+func (d *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32) (OutboundRoute, error) {
 	ip, err := d.workloadAddress(w)
 	if err != nil {
-		return Hop{}, fmt.Errorf("workload %s: %w", w.Uid, err)
+		return OutboundRoute{}, fmt.Errorf("workload %s: %w", w.Uid, err)
 	}
 	to := netip.AddrPortFrom(ip, uint16(port)).String() // a port fits in uint16
 	if w.TunnelProtocol != workloadapi.TunnelProtocol_HBONE {
-		return Hop{Address: to, PeerIdentity: workloadIdentity(w)}, nil
+		return OutboundRoute{Address: to, PeerIdentity: workloadIdentity(w)}, nil
 	}
-	return Hop{Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: workloadIdentity(w)},
+	return OutboundRoute{Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: workloadIdentity(w)},
 		nil
 }
 

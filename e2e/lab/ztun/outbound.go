@@ -95,7 +95,7 @@ type Outbound struct {
 	Logf func(format string, args ...any)
 
 	mu            sync.Mutex
-	poolByNextHop map[Hop]*Pool // keyed by next hop, with Authority empty
+	poolByNextHop map[OutboundRoute]*Pool // keyed by next hop, with Authority empty
 }
 
 // Serve accepts redirected connections until listener is closed, and then
@@ -139,11 +139,11 @@ func (o *Outbound) Connect(ctx context.Context, to netip.AddrPort) (net.Conn, er
 // Close closes all pooled HBONE connections.
 func (o *Outbound) Close() { o.close() }
 
-func (o *Outbound) connect(ctx context.Context, hop Hop) (net.Conn, error) {
+func (o *Outbound) connect(ctx context.Context, hop OutboundRoute) (net.Conn, error) {
 	if hop.Authority == "" {
 		return o.Dial(ctx, hop.Address)
 	}
-	by := Hop{Address: hop.Address, PeerIdentity: hop.PeerIdentity}
+	by := OutboundRoute{Address: hop.Address, PeerIdentity: hop.PeerIdentity}
 	o.mu.Lock()
 	pool := o.poolByNextHop[by]
 	if pool == nil {
@@ -152,7 +152,7 @@ func (o *Outbound) connect(ctx context.Context, hop Hop) (net.Conn, error) {
 			ResolveNextHop: func(context.Context) (string, error) { return hop.Address, nil },
 		}
 		if o.poolByNextHop == nil {
-			o.poolByNextHop = map[Hop]*Pool{}
+			o.poolByNextHop = map[OutboundRoute]*Pool{}
 		}
 		o.poolByNextHop[by] = pool
 	}

@@ -71,8 +71,8 @@ func newTestMeshConfig() *MeshConfigStore {
 	}
 }
 
-func TestRoute(t *testing.T) {
-	for to, want := range map[string]Hop{
+func TestNextHopForEachDestinationKind(t *testing.T) {
+	for to, want := range map[string]OutboundRoute{
 		"10.96.0.1:80":  {"10.0.0.5:15008", "10.96.0.1:80", serverSPIFFEID},
 		"10.96.0.2:80":  {"10.0.0.5:15008", "10.0.0.5:8080", serverSPIFFEID},
 		"10.96.0.2:81":  {}, // the service has no such port
@@ -84,13 +84,13 @@ func TestRoute(t *testing.T) {
 		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a passthrough service
 	} {
 		got, err := newTestMeshConfig().NextHop(netip.MustParseAddrPort(to))
-		if got != want || (err == nil) != (want != Hop{}) {
+		if got != want || (err == nil) != (want != OutboundRoute{}) {
 			t.Errorf("%s: %+v, %v, want %+v", to, got, err, want)
 		}
 	}
 }
 
-func TestLookup(t *testing.T) {
+func TestLookupHostResolvesServices(t *testing.T) {
 	for host, want := range map[string][]netip.Addr{
 		"With": {netip.MustParseAddr("10.96.0.1")}, "headless": {podIP}, "other": nil,
 		"any.name.example.com": {netip.MustParseAddr("10.97.0.0")},

@@ -98,7 +98,7 @@ func TestTunnelCarriesHTTP(t *testing.T) {
 	if peers := s.PeerIdentities(); len(peers) != 4 || peers[0] != clientSPIFFEID {
 		t.Errorf("the server saw %q", peers)
 	}
-	if _, all := p.GoAwayAndTotalConnCounts(); all != 1 {
+	if _, all := p.ConnCounts(); all != 1 {
 		t.Errorf("%d connections for one client, want 1", all)
 	}
 }
@@ -121,7 +121,7 @@ func TestConnectErrorStatuses(t *testing.T) {
 
 // TestIdentityIsChecked verifies that the client rejects a server with the
 // wrong identity, and that both sides reject a peer from another mesh.
-func TestIdentityIsChecked(t *testing.T) {
+func TestWrongPeerIdentityIsRejected(t *testing.T) {
 	m := newTestCA(t)
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -165,7 +165,7 @@ func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = conn.Close() }()
-		if _, all := p.GoAwayAndTotalConnCounts(); all != i/hbonepeer.MaxTunnelsPerConn+1 {
+		if _, all := p.ConnCounts(); all != i/hbonepeer.MaxTunnelsPerConn+1 {
 			t.Fatalf("%d connections for %d tunnels", all, i+1)
 		}
 	}
@@ -213,7 +213,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if gone, all := p.GoAwayAndTotalConnCounts(); gone == 1 && all == 1 {
+		if gone, all := p.ConnCounts(); gone == 1 && all == 1 {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -224,7 +224,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, all := p.GoAwayAndTotalConnCounts(); all != 2 {
+	if _, all := p.ConnCounts(); all != 2 {
 		t.Errorf("%d connections, want 2", all)
 	}
 	for _, c := range []net.Conn{held, other} {

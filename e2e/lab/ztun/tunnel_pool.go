@@ -143,7 +143,7 @@ func (p *Pool) PeerCertificate() *x509.Certificate {
 
 // GoAwayAndTotalConnCounts returns the number of connections that have received
 // a GOAWAY and the total number of connections opened.
-func (p *Pool) GoAwayAndTotalConnCounts() (goneAway, all int) {
+func (p *Pool) ConnCounts() (goneAway, all int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
@@ -156,7 +156,7 @@ func (p *Pool) GoAwayAndTotalConnCounts() (goneAway, all int) {
 
 // RetireConns stops using the current connections for new tunnels, so that the
 // next tunnel performs a new handshake.
-func (p *Pool) RetireConns() {
+func (p *Pool) StopReusingConns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.connByAddress = nil

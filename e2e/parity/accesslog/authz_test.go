@@ -88,7 +88,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 				Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}},
 		}, nil
 	case "/authz/hangs":
-		close(podClientSyncChannel(s.side, query))
+		close(requestSignalChannel(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}

@@ -382,7 +382,7 @@ func sendFaultRequest(s *sidebyside.ProxySide, f faultCase) (port int, err error
 		if strings.HasPrefix(f.kind, "leaves") {
 			_, query, _ := strings.Cut(f.request, "?")
 			go func() {
-				<-podClientSyncChannel(s, query)
+				<-requestSignalChannel(s, query)
 				cancel()
 			}()
 		}
@@ -461,7 +461,7 @@ func sendFaultRequest(s *sidebyside.ProxySide, f faultCase) (port int, err error
 // and verifies that both log the same value for every operator.
 func TestAccessLogsMatchEnvoy(t *testing.T) {
 	all := readFaultCases(t)
-	podClientSyncChannels.Clear()
+	requestSignalChannels.Clear()
 	operatorFixtures = readFixtures(t)
 	logFilters = readLogFilters(t)
 	logLineFormats = readLogFormats(t)
@@ -504,7 +504,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 func compareFaultLogs(
 	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
 ) {
-	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
+	known := sidebyside.ReadExpectedDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)
 	for _, f := range all {
 		a, b := envoyEntries[ports[lab.Envoy][f.name]], waypointEntries[ports[lab.Waypoint][f.name]]
@@ -515,8 +515,8 @@ func compareFaultLogs(
 			b = jsonObject{}
 		}
 		for _, op := range append([]string{"lines"}, failureLogOperators...) {
-			x, y := lab.Envoy.MaskNetworkPrefix(formatLoggedValue(a[op])),
-				lab.Waypoint.MaskNetworkPrefix(formatLoggedValue(b[op]))
+			x, y := lab.Envoy.MaskIPPrefix(formatLoggedValue(a[op])),
+				lab.Waypoint.MaskIPPrefix(formatLoggedValue(b[op]))
 			if op == "RESPONSE_FLAGS" && x != f.envoyResponseFlags {
 				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyResponseFlags)
 			}

@@ -16,18 +16,18 @@ import (
 // and backend pod. The channel for a query string is closed when the pod hangs
 // in that request. The channel for a path is closed when the client has
 // received the start of the response.
-var podClientSyncChannels sync.Map
+var requestSignalChannels sync.Map
 
-func podClientSyncChannel(s *sidebyside.ProxySide, query string) chan struct{} {
-	c, _ := podClientSyncChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+func requestSignalChannel(s *sidebyside.ProxySide, query string) chan struct{} {
+	c, _ := requestSignalChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // signalResponseStarted notifies the pod that the client has received the start
 // of the response for path. It may be called several times for the same path.
 func signalResponseStarted(s *sidebyside.ProxySide, path string) {
-	if _, loaded := podClientSyncChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
-		close(podClientSyncChannel(s, path))
+	if _, loaded := requestSignalChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
+		close(requestSignalChannel(s, path))
 	}
 }
 
@@ -35,7 +35,7 @@ func signalResponseStarted(s *sidebyside.ProxySide, path string) {
 // the start of the response, which shows that the proxy has forwarded it.
 func awaitResponseStarted(s *sidebyside.ProxySide, path string) {
 	select {
-	case <-podClientSyncChannel(s, path):
+	case <-requestSignalChannel(s, path):
 	case <-time.After(responseTimeout): // the log comparison will fail
 	}
 }
@@ -65,7 +65,7 @@ func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
 		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
 		case "hang": // until the proxy closes the connection
 			if r.URL.RawQuery != "" {
-				close(podClientSyncChannel(s, r.URL.RawQuery))
+				close(requestSignalChannel(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -88,7 +88,7 @@ func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
 				awaitResponseStarted(s, r.URL.RequestURI())
-				close(podClientSyncChannel(s, r.URL.RawQuery))
+				close(requestSignalChannel(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false

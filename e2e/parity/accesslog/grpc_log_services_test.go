@@ -227,7 +227,7 @@ var nondeterministicFieldPattern = regexp.MustCompile(
 func compareLogServiceEntries(
 	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
 ) {
-	known := sidebyside.ReadDifferences(t, "testdata/services.txt")
+	known := sidebyside.ReadExpectedDifferences(t, "testdata/services.txt")
 	fields := func(s *sidebyside.ProxySide, logger, name string) map[string]string {
 		v, _ := logServiceByProxy.Load(s.Name)
 		service := v.(*logService)
@@ -238,7 +238,7 @@ func compareLogServiceEntries(
 			if nondeterministicFieldPattern.MatchString(path) {
 				value = "…"
 			}
-			out[path] = s.MaskNetworkPrefix(value)
+			out[path] = s.MaskIPPrefix(value)
 		}
 		return out
 	}

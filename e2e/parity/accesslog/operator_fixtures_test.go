@@ -64,7 +64,7 @@ func regexpReplacer(pairs ...string) func(string) string {
 // defaultRequestKey is the request name under which [operatorFixtureFile]
 // records an operator's value for all requests that are not listed
 // individually.
-const defaultRequestKey = "others"
+const otherRequestsFixtureKey = "others"
 
 func readFixtures(t *testing.T) []*formatOperatorFixture {
 	t.Helper()
@@ -123,10 +123,10 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 func (f *formatOperatorFixture) expectedLogValues(request string) (envoyValue, waypointValue string) {
 	envoyValue, ok := f.envoyValueByRequest[request]
 	if !ok {
-		envoyValue = f.envoyValueByRequest[defaultRequestKey]
+		envoyValue = f.envoyValueByRequest[otherRequestsFixtureKey]
 	}
 	if waypointValue, ok = f.waypointValueByRequest[request]; !ok {
-		if waypointValue, ok = f.waypointValueByRequest[defaultRequestKey]; !ok {
+		if waypointValue, ok = f.waypointValueByRequest[otherRequestsFixtureKey]; !ok {
 			waypointValue = envoyValue
 		}
 	}
@@ -147,12 +147,12 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 			b.WriteString("  " + f.valueNormalizerName)
 		}
 		b.WriteByte('\n')
-		writeValuesWithRequestNames(&b, "", f.envoyValueByRequest, requests)
+		writeRequestsGroupedByValue(&b, "", f.envoyValueByRequest, requests)
 		if len(f.waypointValueByRequest) > 0 {
 			for _, line := range f.differenceReason {
 				b.WriteString("\t" + line + "\n")
 			}
-			writeValuesWithRequestNames(&b, "ours, ", f.waypointValueByRequest, requests)
+			writeRequestsGroupedByValue(&b, "ours, ", f.waypointValueByRequest, requests)
 		}
 	}
 	// The file is checked in.
@@ -164,7 +164,7 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 // writeValuesWithRequestNames writes one line for each distinct value, listing
 // the requests that have it. Envoy's most frequent value is written under
 // [defaultRequestKey].
-func writeValuesWithRequestNames(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
+func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string
 	requestsByValue := map[string][]string{}
 	for _, r := range requests {
@@ -179,7 +179,7 @@ func writeValuesWithRequestNames(b *bytes.Buffer, prefix string, values map[stri
 	for i, v := range order {
 		names := strings.Join(requestsByValue[v], " ")
 		if i == len(order)-1 && prefix == "" && len(requestsByValue[v]) > 1 {
-			names = defaultRequestKey
+			names = otherRequestsFixtureKey
 		}
 		fmt.Fprintf(b, "\t%s%s: %s\n", prefix, names, v)
 	}

@@ -45,7 +45,7 @@ const http2Port, tlsPort = 8081, 8443
 
 // logFormatVariants lists the four variants of a log format, namely JSON and
 // text, each with and without omit_empty_values.
-var logFormatVariants = []struct {
+var logEncodings = []struct {
 	name       string
 	json, omit bool
 }{
@@ -63,7 +63,7 @@ var operatorFixtures []*formatOperatorFixture
 // formatOperatorLoggers returns a logger for each of the [logFormatVariants].
 // Each logs every operator to a separate file.
 func formatOperatorLoggers(s *sidebyside.ProxySide) (all []any) {
-	for _, form := range logFormatVariants {
+	for _, form := range logEncodings {
 		var names []string
 		object := jsonObject{}
 		for _, f := range operatorFixtures {
@@ -166,7 +166,7 @@ func compareFormatOperatorValues(
 		}
 		// If the proxies agree in JSON, they must also agree in the other log
 		// forms.
-		for i := 1; i < len(logFormatVariants); i++ {
+		for i := 1; i < len(logEncodings); i++ {
 			for name := range ports[lab.Envoy] {
 				if envoyLogs[0][name] != nil {
 					continue
@@ -187,8 +187,8 @@ func compareFormatOperatorValues(
 					f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
 				// Control characters differ, as described in
 				// docs/reference/envoy-differences.md.
-				if a != b && (logFormatVariants[i].json || f.format != "%QUERY_PARAM(ctl)%") {
-					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logFormatVariants[i].name, a, b)
+				if a != b && (logEncodings[i].json || f.format != "%QUERY_PARAM(ctl)%") {
+					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logEncodings[i].name, a, b)
 					break // other requests likely differ in the same way
 				}
 			}
@@ -210,8 +210,8 @@ func readOperatorLogs(
 	t *testing.T, s *sidebyside.ProxySide, all []*formatOperatorFixture,
 ) []map[string]valueByFormatOperator {
 	t.Helper()
-	out := make([]map[string]valueByFormatOperator, len(logFormatVariants))
-	for i, form := range logFormatVariants {
+	out := make([]map[string]valueByFormatOperator, len(logEncodings))
+	for i, form := range logEncodings {
 		out[i] = map[string]valueByFormatOperator{}
 		for _, line := range readLogLines(t, filepath.Join(s.TempDir, form.name)) {
 			v := valueByFormatOperator{}
@@ -275,7 +275,7 @@ func (f *formatOperatorFixture) normalizedValue(
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return logValueNormalizers[f.valueNormalizerName](s.MaskNetworkPrefix(v))
+	return logValueNormalizers[f.valueNormalizerName](s.MaskIPPrefix(v))
 }
 
 // flushLogsAndStop stops both proxies after they have written their logs. Envoy

@@ -74,7 +74,7 @@ func (s *rateLimitServer) ShouldRateLimit(
 			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower"),
 		}, nil
 	case "/limit-hangs":
-		close(podClientSyncChannel(s.side, query))
+		close(requestSignalChannel(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}

@@ -223,7 +223,7 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 	}, err
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestBodyFiltersMatchEnvoy(t *testing.T) {
 	var groups []filterChainCase
 	sidebyside.ReadYAML(t, "testdata/groups.yaml", &groups)
 	for _, g := range groups {

@@ -91,7 +91,7 @@ func startTLSServer(t *testing.T, s *sidebyside.ProxySide) (address, ca string) 
 		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestTLSOriginationMatchesEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	lab := sidebyside.Start(t, sidebyside.Options{

@@ -207,7 +207,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	}, err
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestExtAuthzMatchesEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	for _, c := range f.Cases {

@@ -109,7 +109,7 @@ var ignoredHeaders = []string{"x-request-id", "x-forwarded-proto", "x-envoy-upst
 	"tracestate", "x-envoy-attempt-count", "user-agent", "date", "server",
 	"x-envoy-expected-rq-timeout-ms", "accept-encoding"}
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestExtProcMatchesEnvoy(t *testing.T) {
 	var cases []filterCase
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &cases)
 	processors := map[string]*extProcServer{}
@@ -143,7 +143,7 @@ func TestSameAsEnvoy(t *testing.T) {
 					if c.FilterConfig["observability_mode"] == true {
 						p.awaitStream()
 					}
-					o["shown"] = s.MaskNetworkPrefix(p.awaitReceivedMessages())
+					o["shown"] = s.MaskIPPrefix(p.awaitReceivedMessages())
 					outcomes = append(outcomes, sidebyside.RequestOutcome{
 						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 					})

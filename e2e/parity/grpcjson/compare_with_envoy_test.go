@@ -144,7 +144,7 @@ func (s *shopService) serve(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: s})
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 	s := newShopService(t)
 	text, err := os.ReadFile("testdata/requests.txt")
 	if err != nil {

@@ -202,7 +202,7 @@ func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebysid
 	}
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	issuer, tokens := newIssuer(t), map[string]string{}

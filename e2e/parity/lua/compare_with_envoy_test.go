@@ -109,7 +109,7 @@ func luaExpressionCases(t *testing.T) (cases []scriptCase) {
 	return cases
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestLuaFilterMatchesEnvoy(t *testing.T) {
 	var cases []scriptCase
 	sidebyside.ReadYAML(t, "testdata/scripts.yaml", &cases)
 	cases = append(cases, luaExpressionCases(t)...)

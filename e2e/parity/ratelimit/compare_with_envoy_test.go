@@ -207,7 +207,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	return out, err
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	services := map[string]*rateLimitServer{}

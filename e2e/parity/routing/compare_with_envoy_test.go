@@ -128,7 +128,7 @@ func sendRequest(client *http.Client, host, request string) (map[string]string, 
 	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(text)}, err
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestRoutingMatchesEnvoy(t *testing.T) {
 	var settings []routingScenario
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &settings)
 	for _, s := range settings {

@@ -117,7 +117,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 					if c.stricter && s == lab.Waypoint {
 						want = "closed"
 					}
-					if got := sendFirstBytes(t, s, c.firstBytes); got != want {
+					if got := sendInitialBytesOnTunnel(t, s, c.firstBytes); got != want {
 						t.Errorf("%s, %s, %s: %s, want %s", s.Name, action, c.title, got, want)
 					}
 				})
@@ -148,7 +148,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 
 // sendFirstBytes opens a tunnel and sends firstBytes in two writes. It returns
 // "passes" if the pod responded, and "closed" otherwise.
-func sendFirstBytes(t *testing.T, s *sidebyside.ProxySide, firstBytes string) string {
+func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxySide, firstBytes string) string {
 	t.Helper()
 	c, err := s.Client().OpenTunnel(sidebyside.ServiceAuthority)
 	if err != nil { // the reset arrived before the 200 was seen

@@ -69,8 +69,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
 	for end := time.Now().Add(testutil.WaitLimit); ; { // a delayed proxy may send its last spans late
-		awaitSpansSettled(all)
-		known = sidebyside.ReadDifferences(t, "testdata/differences.txt")
+		waitUntilNoNewSpans(all)
+		known = sidebyside.ReadExpectedDifferences(t, "testdata/differences.txt")
 		found = unexpectedDifferences(lab, all, responses, configs, requests, known)
 		if !slices.ContainsFunc(found, func(d [4]string) bool { return d[1] == "spans" }) || time.Now().After(end) {
 			break
@@ -230,7 +230,7 @@ func observedHeadersAndSpans(
 	}
 	ids := newIDMaskingReplacer(out, sentValues)
 	for k, v := range out {
-		out[k] = s.MaskNetworkPrefix(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
+		out[k] = s.MaskIPPrefix(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
 			if strings.Contains(sentValues, id) {
 				return id
 			}

@@ -266,7 +266,7 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 
 // awaitSpansSettled waits until no new span has arrived for 1.5 seconds. Both
 // proxies flush their spans at least once a second.
-func awaitSpansSettled(all map[*sidebyside.ProxySide]*trafficRecorder) {
+func waitUntilNoNewSpans(all map[*sidebyside.ProxySide]*trafficRecorder) {
 	count := func() (n int) {
 		for _, s := range all {
 			n += s.spanCount()

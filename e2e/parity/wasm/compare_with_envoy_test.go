@@ -87,7 +87,7 @@ func buildGoPlugin(t *testing.T) string {
 	return out
 }
 
-func TestSameAsEnvoy(t *testing.T) {
+func TestWasmPluginsMatchEnvoy(t *testing.T) {
 	var requests map[string][]string
 	sidebyside.ReadYAML(t, "testdata/requests.yaml", &requests)
 	for _, language := range []string{"rust", "go"} {

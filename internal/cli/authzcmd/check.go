@@ -12,7 +12,7 @@ import (
 )
 
 func checkCommand() *cobra.Command {
-	var q checkRun
+	var q checkCmdState
 	c := &cobra.Command{
 		Use:   "check -f <files> [--source …] [--method …] [--path …]",
 		Short: "Check whether policies allow a request",
@@ -40,7 +40,7 @@ the input is not enough to decide.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.addFileArgs(args)
-			versions, err := q.loadManifestVariants(cmd)
+			versions, err := q.loadManifestsPerOverlay(cmd)
 			if err == nil {
 				err = q.checkExcludesMatched()
 			}
@@ -48,7 +48,7 @@ the input is not enough to decide.`,
 				return err
 			}
 			if len(versions) > 1 {
-				return q.checkManifestVariants(cmd, versions)
+				return q.checkEachOverlay(cmd, versions)
 			}
 			q.manifests = versions[0].Set
 			r, all, err := q.evaluate(cmd)
@@ -67,7 +67,7 @@ the input is not enough to decide.`,
 // manifests, such as a kustomize overlay or an environment. It prints a single
 // result if all variants agree, and one result per variant otherwise. If the
 // variants have different exit codes, the command exits with exitError.
-func (q *checkRun) checkManifestVariants(cmd *cobra.Command, versions []manifest.ManifestVariant) error {
+func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
 	for i, v := range versions {
@@ -152,7 +152,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 	switch r.Decision {
 	case "DENY":
 		return exitStatus(exitDenied)
-	case decisionDepends:
+	case undeterminedDecision:
 		return exitStatus(exitError)
 	}
 	return nil
@@ -164,7 +164,7 @@ func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
 	writeCustomAuditDryRunResults(w, r)
 	writeClosestRule(w, "  ", r.ClosestAllowRule)
-	if r.Decision == decisionDepends {
+	if r.Decision == undeterminedDecision {
 		writePossibleDecisions(w, r)
 	}
 }
@@ -224,7 +224,7 @@ func writeCustomAuditDryRunResults(w io.Writer, r *checkResult) {
 
 // String returns a one-line explanation of why the condition does not match.
 func (r *matchReason) String() string {
-	if r.Attribute == ruleCountPseudoAttribute {
+	if r.Attribute == noRulesPlaceholderAttribute {
 		return noRulesMessage
 	}
 	if r.AnyOf == nil {

@@ -72,7 +72,7 @@ func decisionFromProxies(r *checkResult) string {
 	out := pathOutcome(r.PossibleDecisions[0].ResultsPerProxy)
 	for i := range r.PossibleDecisions {
 		if pathOutcome(r.PossibleDecisions[i].ResultsPerProxy) != out {
-			return decisionDepends
+			return undeterminedDecision
 		}
 	}
 	return out

@@ -65,7 +65,7 @@ type checkResult struct {
 
 // decisionDepends is the decision reported when the input is not enough to
 // choose between ALLOW and DENY.
-const decisionDepends = "DEPENDS"
+const undeterminedDecision = "DEPENDS"
 
 // A proxyInfo identifies a proxy that evaluates the request.
 type proxyInfo struct {
@@ -239,7 +239,7 @@ func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, actio
 
 // ruleCountPseudoAttribute is a placeholder attribute name. It is reported as
 // the reason for a mismatch when a policy has no rules.
-const ruleCountPseudoAttribute = "the number of rules"
+const noRulesPlaceholderAttribute = "the number of rules"
 
 // noRulesMessage is the text output for a matchReason whose attribute is
 // ruleCountPseudoAttribute.
@@ -248,7 +248,7 @@ const noRulesMessage = "the policy has no rules"
 // allowsNothing reports whether p is the result for a policy without rules. It
 // returns false if p is nil.
 func (p *ruleResult) allowsNothing() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountPseudoAttribute
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == noRulesPlaceholderAttribute
 }
 
 // convertMatchReasons rewrites the reasons why RBAC conditions did or did not
@@ -260,7 +260,7 @@ func (s *proxyAuthzContext) convertMatchReasons(source authz.Source, list []auth
 		// istiod translates a policy without rules to one RBAC rule that never
 		// matches.
 		if r.Attribute == "any" && r.AnyOf == nil {
-			return []matchReason{{Attribute: ruleCountPseudoAttribute, ExpectedValue: "at least 1", ActualValue: "0"}}
+			return []matchReason{{Attribute: noRulesPlaceholderAttribute, ExpectedValue: "at least 1", ActualValue: "0"}}
 		}
 		if r.AnyOf != nil {
 			var any [][]matchReason

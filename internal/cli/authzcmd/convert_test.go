@@ -76,7 +76,7 @@ func parseManifests(t *testing.T, text string) *manifest.Set {
 // recovered from sidecar filters. The selector has the original labels if
 // convert generated the filters, and a placeholder if they are from a
 // config_dump.
-func TestConvertForSidecars(t *testing.T) {
+func TestConvertRecoversSidecarPolicies(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
 	if err := os.WriteFile(file, []byte(`apiVersion: v1
 kind: Namespace

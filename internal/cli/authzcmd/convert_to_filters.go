@@ -23,7 +23,7 @@ import (
 )
 
 // A convertRun holds the flags of one run of "waypoint authz convert".
-type convertRun struct {
+type convertCmdState struct {
 	inputFlags
 	targetFlags
 	chainName    string
@@ -31,7 +31,7 @@ type convertRun struct {
 }
 
 func convertCommand() *cobra.Command {
-	var v convertRun
+	var v convertCmdState
 	c := &cobra.Command{
 		Use:   "convert -f <files>",
 		Short: "Convert policies to Envoy filters, or Envoy filters to policies",
@@ -66,14 +66,14 @@ the rules.`,
 	return c
 }
 
-func (v *convertRun) run(cmd *cobra.Command) error {
+func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if v.outputFormat != "" && v.outputFormat != "json" && v.outputFormat != "yaml" {
 		return fmt.Errorf("invalid --output %q: must be json or yaml", v.outputFormat)
 	}
 	if err := v.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadAndCheckExcludes(cmd)
+	set, err := v.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ type convertedChain struct {
 // convertToFilters translates the policies in set to Envoy filters. For each
 // selected Service or workload, it returns the filters of its waypoint, and of
 // the sidecars and gateways that enforce policies with a pod selector.
-func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
+func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}
 	if targets := proxypath.Targets(set); v.TargetName == "" && len(targets) > 0 {
@@ -196,7 +196,7 @@ func podTargetName(w *istio.Workload) string {
 	return "Pod/" + w.Namespace + "/" + cmp.Or(strings.Join(labels, ","), "*")
 }
 
-func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target) (*convertedChain, error) {
+func (v *convertCmdState) filtersForTarget(set *manifest.Set, target *manifest.Target) (*convertedChain, error) {
 	out := &convertedChain{TargetName: manifest.ObjectName(target.Object), Protocol: "HTTP"}
 	if target.TCP {
 		out.Protocol = "TCP"

@@ -32,7 +32,7 @@ type recoveredPolicy struct {
 
 // printPolicies reconstructs and prints the AuthorizationPolicies from which
 // the selected filter chains in set were generated.
-func (v *convertRun) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
+func (v *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
 	var chains []*manifest.FilterChain
 	for i := range set.FilterChains {
 		if c := &set.FilterChains[i]; strings.Contains(c.String(), v.chainName) && (v.chainName != "" || c.HasRBAC()) {

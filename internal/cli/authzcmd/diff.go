@@ -29,7 +29,7 @@ import (
 // A diffRun holds the flags and state of one run of "waypoint authz diff". In
 // its two-element arrays, index 0 is the old input and index 1 is the new
 // input.
-type diffRun struct {
+type diffCmdState struct {
 	inputFlags
 	targetFlags
 	pathNormalization    string
@@ -57,7 +57,7 @@ type diffRun struct {
 }
 
 func diffCommand() *cobra.Command {
-	var r diffRun
+	var r diffCmdState
 	c := &cobra.Command{
 		Use:   "diff <old> <new>",
 		Short: "Find requests whose decision changes between two sets of policies",
@@ -108,7 +108,7 @@ type targetDiff struct {
 	CheckCommandLines []string `json:"commands"`
 }
 
-func (r *diffRun) run(cmd *cobra.Command, args []string) error {
+func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
 	switch {
 	case r.outputFormat != "text" && r.outputFormat != "json" && r.outputFormat != "markdown":
 		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.outputFormat)
@@ -128,29 +128,29 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	}
 	r.manifestCache = manifest.NewParseCache() // the two inputs are mostly the same
 	r.buildKustomizeOverlays, r.quiet = true, true
-	var sides [2][]manifest.ManifestVariant
+	var sides [2][]manifest.OverlayManifests
 	for i, arg := range args {
 		r.oldAndNewInputNames[i], r.files = arg, []string{arg}
 		var err error
-		if sides[i], err = r.loadManifestVariants(cmd); err != nil {
+		if sides[i], err = r.loadManifestsPerOverlay(cmd); err != nil {
 			return err
 		}
 	}
-	if err := r.buildSameKustomizeOverlays(cmd, &sides); err != nil {
+	if err := r.buildMissingOverlays(cmd, &sides); err != nil {
 		return err
 	}
 	r.manifestCache = nil // release the cache, which is large
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
-	return r.compareVariants(cmd, r.pairOldAndNewVariants(cmd, sides))
+	return r.compareOverlays(cmd, r.matchOldAndNewOverlays(cmd, sides))
 }
 
 // buildSameKustomizeOverlays makes both inputs of the diff include the same
 // kustomize overlays. If an overlay patches policies in only one input, it is
 // built in the other input too. An added or removed patch then shows up as a
 // change.
-func (r *diffRun) buildSameKustomizeOverlays(cmd *cobra.Command, sides *[2][]manifest.ManifestVariant) error {
+func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]manifest.OverlayManifests) error {
 	for i, side := range *sides {
 		for _, v := range side {
 			relativeDir, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath)
@@ -159,7 +159,7 @@ func (r *diffRun) buildSameKustomizeOverlays(cmd *cobra.Command, sides *[2][]man
 			}
 			other := filepath.Join(r.oldAndNewInputNames[1-i], relativeDir)
 			if _, err := os.Stat(other); err != nil ||
-				slices.ContainsFunc(sides[1-i], func(o manifest.ManifestVariant) bool {
+				slices.ContainsFunc(sides[1-i], func(o manifest.OverlayManifests) bool {
 					return o.OverlayPath == other
 				}) {
 				continue
@@ -171,11 +171,11 @@ func (r *diffRun) buildSameKustomizeOverlays(cmd *cobra.Command, sides *[2][]man
 			if err != nil {
 				return err
 			}
-			if r.variant != "" { // compare only the selected variant
+			if r.overlayName != "" { // compare only the selected variant
 				sides[1-i] = nil
 			}
 			sides[1-i] = append(sides[1-i],
-				manifest.ManifestVariant{OverlayPath: other, IsBuiltOverlay: true, Set: set})
+				manifest.OverlayManifests{OverlayPath: other, IsBuiltOverlay: true, Set: set})
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ func (r *diffRun) buildSameKustomizeOverlays(cmd *cobra.Command, sides *[2][]man
 
 // A manifestVariantPair holds the old and the new resources of one variant
 // (overlay or environment) of the input.
-type manifestVariantPair struct {
+type oldAndNewOverlay struct {
 	relativeDir        string
 	oldAndNewManifests [2]*manifest.Set
 }
@@ -192,18 +192,18 @@ type manifestVariantPair struct {
 // input with the variant of the new input that has the same relative directory.
 // If one input has a single variant, that variant is paired with every variant
 // of the other input.
-func (r *diffRun) pairOldAndNewVariants(cmd *cobra.Command, sides [2][]manifest.ManifestVariant) []manifestVariantPair {
-	relativeDir := func(i int, v manifest.ManifestVariant) string {
+func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []oldAndNewOverlay {
+	relativeDir := func(i int, v manifest.OverlayManifests) string {
 		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
 			return rest
 		}
 		return ""
 	}
-	var out []manifestVariantPair
+	var out []oldAndNewOverlay
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
-			at := slices.IndexFunc(other, func(o manifest.ManifestVariant) bool {
+			at := slices.IndexFunc(other, func(o manifest.OverlayManifests) bool {
 				return relativeDir(1-i, o) == relativeDir(i, v)
 			})
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
@@ -215,7 +215,7 @@ func (r *diffRun) pairOldAndNewVariants(cmd *cobra.Command, sides [2][]manifest.
 				// side, or has no counterpart.
 				continue
 			}
-			pair := manifestVariantPair{relativeDir: relativeDir(i, v)}
+			pair := oldAndNewOverlay{relativeDir: relativeDir(i, v)}
 			pair.oldAndNewManifests[i], pair.oldAndNewManifests[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
@@ -225,8 +225,8 @@ func (r *diffRun) pairOldAndNewVariants(cmd *cobra.Command, sides [2][]manifest.
 
 // A variantDiffReport is the output of "waypoint authz diff" for one or more
 // overlays or environments that have the same decision changes.
-type variantDiffReport struct {
-	variantDirs           []string
+type overlayDiffReport struct {
+	overlayDirs           []string
 	changeKey, outputText string
 	exitCode              int
 }
@@ -235,28 +235,28 @@ type variantDiffReport struct {
 // environment in pairs, and prints the decision changes. Variants with
 // identical changes are reported together. Variants without changes are omitted
 // unless no variant has any.
-func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []manifestVariantPair) error {
-	var all []*variantDiffReport
+func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []oldAndNewOverlay) error {
+	var all []*overlayDiffReport
 	for _, pair := range pairs {
 		variantRun := *r
 		if variantRun.oldAndNewManifests = pair.oldAndNewManifests; len(pairs) > 1 {
-			variantRun.variant = pair.relativeDir
+			variantRun.overlayName = pair.relativeDir
 		}
 		one, err := variantRun.buildReport()
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(all, func(o *variantDiffReport) bool {
+		if i := slices.IndexFunc(all, func(o *overlayDiffReport) bool {
 			return o.changeKey == one.changeKey && o.exitCode == one.exitCode
 		}); i >= 0 {
 			one = all[i]
 		} else {
 			all = append(all, one)
 		}
-		one.variantDirs = append(one.variantDirs, cmp.Or(pair.relativeDir, "the base files"))
+		one.overlayDirs = append(one.overlayDirs, cmp.Or(pair.relativeDir, "the base files"))
 	}
 	if some := slices.DeleteFunc(slices.Clone(all),
-		func(o *variantDiffReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
+		func(o *overlayDiffReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
 		all = some
 	}
 	if len(all) > 1 && r.outputFormat == "json" {
@@ -267,7 +267,7 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []manifestVariantPai
 		if r.outputFormat != "json" && len(pairs) > 1 {
 			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{
 				"text": "with %s:\n", "markdown": "# With %s\n\n",
-			}[r.outputFormat], strings.Join(one.variantDirs, ", "))
+			}[r.outputFormat], strings.Join(one.overlayDirs, ", "))
 		}
 		fmt.Fprint(cmd.OutOrStdout(), one.outputText)
 	}
@@ -283,7 +283,7 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []manifestVariantPai
 
 // buildReport compares the old and the new resources in r.manifestSets and
 // returns the formatted output and the exit code.
-func (r *diffRun) buildReport() (*variantDiffReport, error) {
+func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 	var err error
 	for i, set := range r.oldAndNewManifests {
 		if r.oldAndNewPathNormalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
@@ -295,7 +295,7 @@ func (r *diffRun) buildReport() (*variantDiffReport, error) {
 		return nil, err
 	}
 	r.skippedFiles = r.relevantSkippedFiles(found)
-	out := &variantDiffReport{changeKey: r.skippedFiles.fileList()}
+	out := &overlayDiffReport{changeKey: r.skippedFiles.fileList()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
@@ -334,7 +334,7 @@ func hasDecisionChanges(found []*targetDiff) bool {
 // that may affect the diff. These are the files that differ between the old and
 // the new input. Unchanged files are included if they apply to the same target
 // as an edited policy, because they can hide the effect of the edit.
-func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
+func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) skippedInput {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
@@ -354,7 +354,7 @@ func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.ChangedInDiff, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
+				k.ChangedInDiff, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactEnforcingProxies
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
 					return set.SkippedInputAffects(&k.SkippedInput, o)
@@ -378,7 +378,7 @@ func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 
 // targetNames returns the targets to compare: the one named by --for, or else
 // all targets of both inputs.
-func (r *diffRun) targetNames() ([]string, error) {
+func (r *diffCmdState) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
 		for i := range r.oldAndNewManifests { // the target may exist in only one input
@@ -413,7 +413,7 @@ func (r *diffRun) targetNames() ([]string, error) {
 
 // proxyPathOptions returns the options for finding the proxies on the path to
 // the named target.
-func (r *diffRun) proxyPathOptions(name string, tcp bool) proxypath.Options {
+func (r *diffCmdState) proxyPathOptions(name string, tcp bool) proxypath.Options {
 	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
 	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
@@ -421,7 +421,7 @@ func (r *diffRun) proxyPathOptions(name string, tcp bool) proxypath.Options {
 
 // compareTargets returns the decision changes for all targets. Targets that
 // have the same policies are compared once and share a result.
-func (r *diffRun) compareTargets() ([]*targetDiff, error) {
+func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 	targets, err := r.targetNames()
 	if err != nil {
 		return nil, err
@@ -481,7 +481,7 @@ type targetPolicyFingerprint struct {
 	err                     error
 }
 
-func (r *diffRun) policyFingerprints(target string) (out []targetPolicyFingerprint) {
+func (r *diffCmdState) policyFingerprints(target string) (out []targetPolicyFingerprint) {
 	for _, tcp := range r.protocolsToCompare(target) {
 		sides, _ := r.oldAndNewTargetConfigs(target, tcp)
 		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool {
@@ -512,8 +512,8 @@ func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 // servicePorts returns the ports that the named Service has in either input:
 // its non-HTTP ports if tcp is true, and its HTTP ports otherwise. It returns
 // nil if there are none or if neither input has the Service.
-func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
-	o, err := manifest.ParseObjectIn(name, r.namespace)
+func (r *diffCmdState) servicePorts(name string, tcp bool) []uint16 {
+	o, err := manifest.ParseObjectInNamespace(name, r.namespace)
 	if err != nil {
 		return nil
 	}
@@ -535,7 +535,7 @@ func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 // protocolsToCompare returns the protocols to compare for the named target, as
 // false for HTTP and true for TCP. It returns both if the target is a Service
 // in the input that has both kinds of port.
-func (r *diffRun) protocolsToCompare(name string) []bool {
+func (r *diffCmdState) protocolsToCompare(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:
 		return []bool{true}
@@ -550,7 +550,7 @@ func (r *diffRun) protocolsToCompare(name string) []bool {
 // oldAndNewTargetConfigs returns the old and the new configuration of the named
 // Service or workload, and the options for comparing them with
 // [policydiff.Compare].
-func (r *diffRun) oldAndNewTargetConfigs(
+func (r *diffCmdState) oldAndNewTargetConfigs(
 	name string, tcp bool,
 ) (sides [2]policydiff.PolicyRevision, o policydiff.Options) {
 	o.MaxRequests, o.ExtraClientIdentities = r.maxRequestsPerTarget, r.extraClientIdentities
@@ -568,7 +568,7 @@ func (r *diffRun) oldAndNewTargetConfigs(
 
 // findChangedPolicies sets r.changedPolicies to the policies that differ
 // between the two inputs. It returns an error if any policy is invalid.
-func (r *diffRun) findChangedPolicies() error {
+func (r *diffCmdState) findChangedPolicies() error {
 	r.changedPolicies = map[string]bool{}
 	for i, set := range r.oldAndNewManifests {
 		var errs []error
@@ -594,7 +594,7 @@ func (r *diffRun) findChangedPolicies() error {
 
 // checkCommandLine returns the "waypoint authz check" command that evaluates q
 // for target against the new input.
-func (r *diffRun) checkCommandLine(target string, q *query.Query) string {
+func (r *diffCmdState) checkCommandLine(target string, q *query.Query) string {
 	s := "waypoint authz check -f " + query.ShellQuote(r.oldAndNewInputNames[1]) + " --for " + query.ShellQuote(target)
 	if r.Waypoint != "" {
 		s += " --waypoint " + query.ShellQuote(r.Waypoint)
@@ -614,8 +614,8 @@ func (r *diffRun) checkCommandLine(target string, q *query.Query) string {
 	if r.istioVersion != "" {
 		s += " --istio " + query.ShellQuote(r.istioVersion)
 	}
-	if r.variant != "" {
-		s += " --variant " + query.ShellQuote(r.variant)
+	if r.overlayName != "" {
+		s += " --variant " + query.ShellQuote(r.overlayName)
 	}
 	return s + " " + q.ShellArgs()
 }

@@ -7,7 +7,7 @@ import (
 
 // TestDiffWhenOnlyAnAnnotationChanges verifies that diff reports the effect of
 // istio.io/dry-run, although the policy's spec is the same on both sides.
-func TestDiffWhenOnlyAnAnnotationChanges(t *testing.T) {
+func TestDiffDetectsDryRunAnnotationChange(t *testing.T) {
 	const spec, diff = cartTargetRef + denyAdminSpec, "diff a.yaml b.yaml"
 	enforced, dryRun := policyYAML("no-admin", spec), dryRunPolicy("no-admin", spec)
 	notDryRun := strings.Replace(dryRun, `"true"`, `"false"`, 1)

@@ -24,7 +24,7 @@ type decisionChangeRow struct {
 // writeMarkdown writes the diff as a pull request comment. It lists the
 // requests that gain access first, then those that lose access, and then the
 // remaining changes and notes.
-func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
+func (r *diffCmdState) writeMarkdown(w io.Writer, found []*targetDiff) {
 	var gains, losses, others []decisionChangeRow
 	for _, d := range found {
 		for i := range d.Changes {

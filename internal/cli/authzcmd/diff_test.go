@@ -134,7 +134,7 @@ spec:
 
 // TestDiffComparesEachVariant verifies that a repository with several variants
 // is compared variant by variant, and that identical changes are reported once.
-func TestDiffComparesEachVariant(t *testing.T) {
+func TestDiffComparesEachOverlay(t *testing.T) {
 	policy := func(name, client string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
 			", namespace: shop}\nspec:\n" +

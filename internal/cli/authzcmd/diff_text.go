@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
+func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
 	changes, requests, truncated := 0, 0, false
 	edits := map[string]bool{} // true if the edit affects any target
 	var order []string
@@ -73,7 +73,7 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 // notComparedNotes returns a message for each part of the input whose effect
 // the diff does not show. These are targets and files that were not evaluated,
 // policies that apply to no compared target, and RequestAuthentications.
-func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
+func (r *diffCmdState) notComparedNotes(found []*targetDiff) []string {
 	compared := map[string]bool{}
 	for _, d := range found {
 		for _, e := range d.PolicyEdits {

@@ -18,7 +18,7 @@ import (
 // A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	requestAsSeenByProxy checkRun // the request as this proxy sees it
+	requestAsSeenByProxy checkCmdState // the request as this proxy sees it
 	// proxy is nil for a filter chain from a config_dump, and when no proxy
 	// enforces any policy.
 	proxy *proxypath.Proxy
@@ -45,7 +45,7 @@ func (o *proxyPathDecision) decidingProxy() *proxyDecision {
 // evaluateProxyPaths evaluates the request on each sequence of proxies that it
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
-func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
+func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
 	pods, err := q.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
@@ -108,7 +108,7 @@ func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPa
 // It returns no notes if the user specified the client. Either that client is
 // not such a gateway, or the request that the user described has already been
 // rewritten.
-func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
+func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
 	if q.ClientIdentity != "" || q.Query.TCP {
 		return nil, nil
 	}
@@ -135,7 +135,7 @@ func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Objec
 // newProxyDecision compiles the policies of proxy p and returns a proxyDecision
 // that is ready for evaluation. If first is true, it compiles all policies in
 // the input, so that all errors are reported.
-func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
+func (q *checkCmdState) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	a := &proxyDecision{requestAsSeenByProxy: *q, proxy: p}
 	s := &proxyAuthzContext{
 		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
@@ -221,7 +221,7 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 // evaluateWithoutEnforcingProxy returns the decision for a request that passes
 // no proxy with policies. It still compiles the policies, so that errors in the
 // input are reported.
-func (q *checkRun) evaluateWithoutEnforcingProxy(plan *proxypath.Plan) (*proxyDecision, error) {
+func (q *checkCmdState) evaluateWithoutEnforcingProxy(plan *proxypath.Plan) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
 			Version: q.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
@@ -267,7 +267,7 @@ func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 		}
 	}
 	if pathsDisagree {
-		out = checkResult{Decision: decisionDepends, Target: first.Target, Request: first.Request}
+		out = checkResult{Decision: undeterminedDecision, Target: first.Target, Request: first.Request}
 		out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
 		if path.variesByPod {
 			out.Reason = "the decision differs between pods"
@@ -289,12 +289,12 @@ func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 	}
 	switch {
 	case all[0].variesByPod:
-	case out.Decision == decisionDepends &&
+	case out.Decision == undeterminedDecision &&
 		slices.ContainsFunc(all, func(o proxyPathDecision) bool { return proxypath.IsPortCondition(o.condition) }):
 		out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
 		out.Notes = append(out.Notes,
 			"specify the port with --port, and pass only the PeerAuthentications that are applied")
-	case out.Decision == decisionDepends:
+	case out.Decision == undeterminedDecision:
 		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
 			"plane mode with --pods ambient or --pods sidecar")
 	case len(all) > 1:

@@ -21,7 +21,7 @@ import (
 
 // A checkRun holds the flags and state of one run of "waypoint authz check" or
 // "waypoint authz explain": the input, the target and the request to evaluate.
-type checkRun struct {
+type checkCmdState struct {
 	inputFlags
 	evalFlags
 	requestFlags
@@ -29,12 +29,12 @@ type checkRun struct {
 	maxExplainedRules int // rules to explain per action; 0 for all
 	// hasNearestFlag is true if the user passed --nearest, which then also
 	// limits actions with few rules.
-	hasNearestFlag bool
-	manifests      *manifest.Set
-	authzContext   *proxyAuthzContext
+	explainedRuleLimitIsSet bool
+	manifests               *manifest.Set
+	authzContext            *proxyAuthzContext
 }
 
-func (q *checkRun) register(c *cobra.Command) {
+func (q *checkCmdState) register(c *cobra.Command) {
 	q.inputFlags.register(c)
 	q.evalFlags.register(c)
 	q.requestFlags.register(c)
@@ -56,12 +56,12 @@ const (
 
 // explainedRuleLimit returns the maximum number of policy rules that "waypoint
 // authz explain" shows for each action, such as ALLOW or DENY.
-func (q *checkRun) explainedRuleLimit() int {
+func (q *checkCmdState) explainedRuleLimit() int {
 	maxRules := 0
 	for i := range q.authzContext.authzChain {
 		maxRules = max(maxRules, q.authzContext.authzChain[i].Shadow.Len(), q.authzContext.authzChain[i].Enforced.Len())
 	}
-	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.hasNearestFlag {
+	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.explainedRuleLimitIsSet {
 		return math.MaxInt
 	}
 	return q.maxExplainedRules
@@ -70,11 +70,11 @@ func (q *checkRun) explainedRuleLimit() int {
 // evaluate loads the manifests and evaluates the request against their
 // policies. It returns the overall result, and a decision for each sequence of
 // proxies that the request may pass through.
-func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
+func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
 	if q.outputFormat != "text" && q.outputFormat != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
 	}
-	q.hasNearestFlag = c.Flags().Changed("nearest")
+	q.explainedRuleLimitIsSet = c.Flags().Changed("nearest")
 	if q.maxExplainedRules < 0 {
 		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
 	}
@@ -84,7 +84,7 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 	}
 	q.evalFlags.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
 	if q.manifests == nil {
-		if q.manifests, err = q.loadAndCheckExcludes(c); err != nil {
+		if q.manifests, err = q.loadManifestsAndCheckExcludes(c); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -107,7 +107,7 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 			return nil, nil, err
 		}
 		out.Notes = append(out.Notes, notes...)
-		out.accountForSkippedInput(q.manifests, target)
+		out.adjustDecisionForSkippedFiles(q.manifests, target)
 	}
 	return out, all, nil
 }
@@ -115,7 +115,7 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision
 // evaluateConfigDumpChains evaluates the request against the selected filter
 // chain of a config_dump. If several chains have the same name, it returns the
 // result of the first, or an error if their decisions differ.
-func (q *checkRun) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathDecision, error) {
+func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathDecision, error) {
 	subjects, err := q.configDumpChainContexts(q.manifests, q.Port)
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ const nulInPathReason = "the path contains a NUL byte, so the request is rejecte
 
 // newResult returns a result in which the target, the notes and the warnings
 // are set, but not the decision.
-func (q *checkRun) newResult() *checkResult {
+func (q *checkCmdState) newResult() *checkResult {
 	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
 	if s.requestedServicePort != 0 {
@@ -163,7 +163,7 @@ func (q *checkRun) newResult() *checkResult {
 // evaluateChain evaluates the request against a single filter chain instead of
 // a sequence of proxies. The chain is either one from a config_dump, or the
 // empty chain that is used when no proxy enforces a policy.
-func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
+func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	s, out := q.authzContext, q.newResult()
 	rejected, err := q.simulateJWTFilter(out)
 	if err != nil {
@@ -186,7 +186,7 @@ func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 
 // describeDecision evaluates request against the chain and adds the decision to
 // out, with its reasons and hints.
-func (q *checkRun) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
+func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.authzContext
 	x := s.authzChain.ExplainTop(request, q.explainedRuleLimit())
 	s.fillDecision(out, &x)
@@ -213,7 +213,7 @@ func (out *checkResult) setRejected(status int, because string) {
 // simulateJWTFilter simulates the JWT filter and sets the request's claims. It
 // reports whether the filter would reject the request, in which case it records
 // the rejection in out.
-func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
+func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.Rule
 	// No proxy here sees HTTP or tokens.
 	if q.authzContext.hasNoEnforcingProxy || q.authzContext.isZtunnel() {
@@ -289,7 +289,7 @@ func (s *proxyAuthzContext) describeTarget() targetInfo {
 	return i
 }
 
-func (q *checkRun) describeRequest(r *authz.Request) requestInfo {
+func (q *checkCmdState) describeRequest(r *authz.Request) requestInfo {
 	i := requestInfo{SourceIdentity: q.Identity(), Port: q.Port, SNI: q.ServerName}
 	if r.SourceIP.IsValid() {
 		i.SourceIP = r.SourceIP.String()
@@ -422,7 +422,7 @@ func (s *proxyAuthzContext) unknownPortNotes(port uint16) []string {
 // missingAttributeNotes returns a note that lists the request attributes that
 // the policies use but the user did not specify. It returns nil if there are
 // none.
-func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
+func (q *checkCmdState) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
 	var names, flags []string
 	unknown := false
 	note := func(e *authz.Explanation) {

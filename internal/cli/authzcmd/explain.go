@@ -16,7 +16,7 @@ import (
 )
 
 func explainCommand() *cobra.Command {
-	var q checkRun
+	var q checkCmdState
 	c := &cobra.Command{
 		Use:   "explain -f <files> [--source …] [--method …] [--path …]",
 		Short: "Explain, rule by rule, why a request is allowed or denied",
@@ -68,7 +68,7 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 			}
 		}
 	}
-	if out.Decision != decisionDepends {
+	if out.Decision != undeterminedDecision {
 		out.ResultsPerAction = representativeProxyPath(all).decidingProxy().ResultsPerAction
 	}
 	first := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
@@ -209,7 +209,7 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyPathDecision) {
 	} else if r.ResponseCodeDetails != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatResponseDetails(r.ResponseCodeDetails))
 	}
-	if len(all) > 1 && r.Decision != decisionDepends { // all paths have the same decision
+	if len(all) > 1 && r.Decision != undeterminedDecision { // all paths have the same decision
 		all = []proxyPathDecision{*representativeProxyPath(all)}
 	}
 	for i := range all {
@@ -380,7 +380,7 @@ func writeMatchReasons(w io.Writer, reasons []matchReason, matched bool, indent 
 			continue
 		}
 		switch {
-		case r.Attribute == ruleCountPseudoAttribute:
+		case r.Attribute == noRulesPlaceholderAttribute:
 			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)

@@ -25,8 +25,8 @@ type inputFlags struct {
 	verbose                bool
 	// quiet suppresses the warnings about skipped files, for commands that
 	// report those files themselves.
-	quiet   bool
-	variant string
+	quiet       bool
+	overlayName string
 	// buildKustomizeOverlays makes each kustomize overlay that patches policies
 	// a separate variant.
 	buildKustomizeOverlays bool
@@ -42,7 +42,7 @@ func (in *inputFlags) register(c *cobra.Command) {
 	f.StringArrayVar(&in.excludePatterns, "exclude", nil,
 		"path, name or glob pattern of files and directories to skip, such "+
 			"as testdata or '*-staging.yaml' (repeatable)")
-	f.StringVar(&in.variant, "variant", "",
+	f.StringVar(&in.overlayName, "variant", "",
 		"overlay or file to use when the input defines the same resources more than once, such as overlays/prod")
 	f.StringVarP(&in.namespace, "namespace", "n", "default", "namespace for resources that do not specify one")
 	f.BoolVarP(&in.verbose, "verbose", "v", false, "also list the files and resources that were ignored")
@@ -70,7 +70,7 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 // the files and resources that were ignored. It returns an error if the input
 // has several variants and --variant does not choose one.
 func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
-	all, err := in.loadManifestVariants(cmd)
+	all, err := in.loadManifestsPerOverlay(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -88,11 +88,11 @@ func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 // loadManifestVariants reads the manifest files and returns one set of
 // Kubernetes resources for each kustomize overlay or environment that they
 // contain.
-func (in *inputFlags) loadManifestVariants(cmd *cobra.Command) ([]manifest.ManifestVariant, error) {
+func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.OverlayManifests, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
-	all, err := manifest.LoadVariants(in.files, manifest.Options{
+	all, err := manifest.LoadPerOverlay(in.files, manifest.Options{
 		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache,
 		SkipUnreadableInput: true,
 		BuildOverlays:       in.buildKustomizeOverlays,
@@ -103,7 +103,7 @@ func (in *inputFlags) loadManifestVariants(cmd *cobra.Command) ([]manifest.Manif
 			}
 			return b, err
 		},
-	}, in.variant)
+	}, in.overlayName)
 	if err != nil {
 		return nil, in.annotateLoadError(err)
 	}
@@ -114,7 +114,7 @@ func (in *inputFlags) loadManifestVariants(cmd *cobra.Command) ([]manifest.Manif
 // printInputWarnings writes notes and warnings to standard error about the
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
-func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.ManifestVariant) {
+func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.OverlayManifests) {
 	in.matchedExcludePatterns = append(in.matchedExcludePatterns, set.MatchedExcludePatterns...)
 	if set.NonManifestInputCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
@@ -125,7 +125,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 	in.warnDuplicateResources(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
-		return slices.ContainsFunc(others, func(v manifest.ManifestVariant) bool {
+		return slices.ContainsFunc(others, func(v manifest.OverlayManifests) bool {
 			return v.OverlayPath == dir && v.IsBuiltOverlay
 		})
 	})
@@ -148,7 +148,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 // loadAndCheckExcludes reads the manifests that the flags select, and returns
 // an error if an --exclude pattern matched no file. It is for commands that
 // read only one set of manifests.
-func (in *inputFlags) loadAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
+func (in *inputFlags) loadManifestsAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err
@@ -195,7 +195,7 @@ func (in *inputFlags) warnDuplicateResources(cmd *cobra.Command, set *manifest.S
 				"them)\n", len(set.DefinitionConflicts)-maxListedItems)
 			return
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.HandlingDescription)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.ResolutionMessage)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // A lintRun holds the flags of one run of "waypoint authz lint".
-type lintRun struct {
+type lintCmdState struct {
 	inputFlags
 	disabledRules []string
 	showRules     bool
@@ -23,7 +23,7 @@ type lintRun struct {
 }
 
 func lintCommand() *cobra.Command {
-	var r lintRun
+	var r lintCmdState
 	c := &cobra.Command{
 		Use:   "lint -f <files>",
 		Short: "Find errors and risky patterns in policies",
@@ -66,7 +66,7 @@ is invalid or has policies that could not be read.`,
 	return c
 }
 
-func (r *lintRun) run(cmd *cobra.Command) error {
+func (r *lintCmdState) run(cmd *cobra.Command) error {
 	known := lint.Rules()
 	switch {
 	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.outputFormat):
@@ -113,8 +113,8 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 
 // collectFindings lints every variant of the input and returns the findings
 // without duplicates.
-func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
-	all, err := r.loadManifestVariants(cmd)
+func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
+	all, err := r.loadManifestsPerOverlay(cmd)
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,7 @@ func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 
 // TestKustomizeOverlays verifies that an overlay that patches a policy is
 // treated as a variant of the input, and that findings point to the patch.
-func TestKustomizeOverlays(t *testing.T) {
+func TestPoliciesPatchedByOverlaysAreEvaluated(t *testing.T) {
 	repository := func(root, patches string) map[string]string {
 		return map[string]string{
 			root + "/base/kustomization.yaml": "resources: [p.yaml]\n",

@@ -97,7 +97,7 @@ func isUnderAnyRoot(path string, roots []string) bool {
 }
 
 func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.Plan, error) {
-	set, err := in.loadAndCheckExcludes(cmd)
+	set, err := in.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ func runMigrate(t *testing.T, mesh, outputDir string, args ...string) (string, i
 	return runAuthz(t, append([]string{"migrate", file, "-n", "shop", "--output-dir", outputDir}, args...)...)
 }
 
-func TestMigrate(t *testing.T) {
+func TestMigrateCommandOutput(t *testing.T) {
 	byNamespace := sidecarPolicy("ALLOW", "{from: [{source: {namespaces: [web]}}]}")
 	byPath := sidecarPolicy("DENY", `{to: [{operation: {paths: [/admin], ports: ["8080"]}}]}`)
 	for name, tt := range map[string]struct {

@@ -14,7 +14,7 @@ import (
 // addPathBypassWarning adds a warning to out if the request's path is allowed
 // as written but a backend could interpret it as a denied path. It tries each
 // stronger path normalization mode, and then the most lenient interpretation.
-func (q *checkRun) addPathBypassWarning(out *checkResult) {
+func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 	if out.Decision != "ALLOW" || q.TCP {
 		return
 	}
@@ -25,7 +25,7 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 			continue
 		}
 		if r, err := q.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
-			q.warnIfReinterpretedPathDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
+			q.warnIfNormalizedPathDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
@@ -35,7 +35,7 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	other := *q
 	other.Path = decodePathLeniently(out.Request.Path)
 	if r, err := other.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnIfReinterpretedPathDenied(out, r,
+		q.warnIfNormalizedPathDenied(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
@@ -44,7 +44,7 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 // policies deny r. The request r is a copy of the user's request, with the path
 // normalized as a backend might normalize it. The result reports whether a
 // warning was added.
-func (q *checkRun) warnIfReinterpretedPathDenied(out *checkResult, r *authz.Request, advice string) bool {
+func (q *checkCmdState) warnIfNormalizedPathDenied(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.authzContext.authzChain.Decide(r)
 	if d.Allowed {
 		return false

@@ -19,7 +19,7 @@ import (
 )
 
 // A readyRun holds the flags of one run of "waypoint authz ready".
-type readyRun struct {
+type readyCmdState struct {
 	inputFlags
 	prometheus                           prometheusFlags
 	requiredStablePeriod, lookbackPeriod model.Duration
@@ -29,7 +29,7 @@ type readyRun struct {
 
 func readyCommand() *cobra.Command {
 	// A week is long enough for weekly jobs.
-	r := readyRun{requiredStablePeriod: model.Duration(7 * 24 * time.Hour)}
+	r := readyCmdState{requiredStablePeriod: model.Duration(7 * 24 * time.Hour)}
 	c := &cobra.Command{
 		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
 		Short: "Check against Prometheus whether policies are safe to enforce",
@@ -60,7 +60,7 @@ and otherwise 1.`,
 	return c
 }
 
-func (r *readyRun) run(cmd *cobra.Command, args []string) error {
+func (r *readyCmdState) run(cmd *cobra.Command, args []string) error {
 	r.addFileArgs(args)
 	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.requiredStablePeriod)
 	switch {
@@ -73,7 +73,7 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 			"--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
 	}
 	if r.target != "" {
-		o, err := manifest.ParseObjectIn(r.target, r.namespace)
+		o, err := manifest.ParseObjectInNamespace(r.target, r.namespace)
 		if err != nil {
 			return fmt.Errorf("--for: %w", err)
 		}
@@ -126,8 +126,8 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
-	set, err := r.loadAndCheckExcludes(cmd)
+func (r *readyCmdState) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
+	set, err := r.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // A replayRun holds the flags of one run of "waypoint authz replay".
-type replayRun struct {
+type replayCmdState struct {
 	inputFlags
 	targetFlags
 	accessLogFlags
@@ -45,7 +45,7 @@ type replayResult struct {
 }
 
 func replayCommand() *cobra.Command {
-	var r replayRun
+	var r replayCmdState
 	c := &cobra.Command{
 		Use:   "replay -f <policies> <access.log>…",
 		Short: "Replay an access log against policies",
@@ -87,7 +87,7 @@ if some are denied, changed or undecided, 2 on an error.`,
 	return c
 }
 
-func (r *replayRun) run(cmd *cobra.Command, files []string) error {
+func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	if r.outputFormat != "text" && r.outputFormat != "json" {
 		return fmt.Errorf("invalid --output %q: must be text or json", r.outputFormat)
 	}
@@ -206,7 +206,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 
 // loadPolicies loads and validates the policies that the given input flags
 // select, which are either the current policies or those of --before.
-func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Replayer, error) {
+func (r *replayCmdState) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Replayer, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err

@@ -52,7 +52,7 @@ func skippedInputForMesh(set *manifest.Set) skippedInput {
 	}
 	out := append(skippedInput{}, skippedInputFor(set)...)
 	for i := range out {
-		out[i].AffectsResult = out[i].Impact >= manifest.ImpactTopology
+		out[i].AffectsResult = out[i].Impact >= manifest.ImpactEnforcingProxies
 	}
 	return out
 }
@@ -60,7 +60,7 @@ func skippedInputForMesh(set *manifest.Set) skippedInput {
 // parseTargetFlag parses name, the value of --for, and returns the target in a
 // one-element slice. It returns nil if name is not a valid target.
 func parseTargetFlag(name, namespace string) []istio.Object {
-	o, err := manifest.ParseObjectIn(name, namespace)
+	o, err := manifest.ParseObjectInNamespace(name, namespace)
 	if err != nil {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Sk
 // that could not be evaluated might reverse it. Additional policies cannot
 // override a matching DENY policy, and additional DENY policies cannot override
 // any denial.
-func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest.Target) {
+func (r *checkResult) adjustDecisionForSkippedFiles(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
@@ -135,14 +135,14 @@ func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest
 			SkippedInput: *k, AffectsResult: !isFinal && set.SkippedInputAffects(k, target.Object, target.Gateway),
 		})
 	}
-	if !r.SkippedInput.affectsResult() || r.Decision == decisionDepends {
+	if !r.SkippedInput.affectsResult() || r.Decision == undeterminedDecision {
 		return
 	}
 	r.PossibleDecisions = []conditionalDecision{{
 		Condition: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
 		DecidingPolicy: r.DecidingPolicy, ClosestAllowRule: r.ClosestAllowRule, DecidingProxy: r.DecidingProxy,
 	}}
-	r.Decision, r.Reason = decisionDepends, "the decision depends on input that could not be read"
+	r.Decision, r.Reason = undeterminedDecision, "the decision depends on input that could not be read"
 	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",
 		nil, nil, nil, nil
 }

@@ -101,7 +101,7 @@ func TestJUnitReportsSkippedInput(t *testing.T) {
 	}
 }
 
-func TestSkippedInputThatCannotChangeTheDecision(t *testing.T) {
+func TestIrrelevantSkippedFilesKeepDecision(t *testing.T) {
 	withExtraFile := func(text string) map[string]string {
 		return mergeFiles(filesFromManifests(allowGetPolicy()), map[string]string{"x.yaml": text})
 	}
@@ -134,7 +134,7 @@ func TestSkippedInputThatCannotChangeTheDecision(t *testing.T) {
 	})
 }
 
-func TestDiffOfSkippedInput(t *testing.T) {
+func TestDiffReportsSkippedFiles(t *testing.T) {
 	sides := func(common, a, b map[string]string) map[string]string {
 		out := map[string]string{}
 		for side, own := range map[string]map[string]string{"a/": a, "b/": b} {
@@ -181,7 +181,7 @@ func TestDiffOfSkippedInput(t *testing.T) {
 	})
 }
 
-func TestMissingGateway(t *testing.T) {
+func TestCheckWithGatewayMissingFromManifests(t *testing.T) {
 	patch := "apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {name: edge}\n"
 	forEdge := strings.Replace(waypointTargetRef, "waypoint", "edge", 1)
 	sameNamespace := policyYAML("same", "rules: [{from: [{source: {namespaces: [shop]}}]}]")

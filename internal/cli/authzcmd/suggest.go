@@ -60,7 +60,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadAndCheckExcludes(cmd); err != nil {
+				if s.Mesh, err = in.loadManifestsAndCheckExcludes(cmd); err != nil {
 					return err
 				}
 			}

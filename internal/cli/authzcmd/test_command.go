@@ -17,7 +17,7 @@ import (
 )
 
 // A testRun holds the flags and state of one run of "waypoint authz test".
-type testRun struct {
+type testCmdState struct {
 	inputFlags
 	targetFlags
 	pathNormalization, podDataplaneModeFlag string
@@ -27,7 +27,7 @@ type testRun struct {
 }
 
 func testCommand() *cobra.Command {
-	var r testRun
+	var r testCmdState
 	c := &cobra.Command{
 		Use:   "test -f <files> <cases.yaml>…",
 		Short: "Run test cases against policies and report rule coverage",
@@ -82,7 +82,7 @@ const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or 
 	"(default: from " +
 	"MeshConfig, or BASE)"
 
-func (r *testRun) run(cmd *cobra.Command, files []string) error {
+func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 	if err := r.parseIstioVersion(); err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	if r.manifests, err = r.loadAndCheckExcludes(cmd); err != nil {
+	if r.manifests, err = r.loadManifestsAndCheckExcludes(cmd); err != nil {
 		return err
 	}
 	if len(r.manifests.Policies) == 0 {
@@ -139,7 +139,7 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 
 // caseTargets returns the targets of the test cases, or nil if any target is
 // unknown.
-func (r *testRun) caseTargets(cases []policytest.Case) []istio.Object {
+func (r *testCmdState) caseTargets(cases []policytest.Case) []istio.Object {
 	var targets []istio.Object
 	seen := map[string]bool{}
 	for i := range cases {

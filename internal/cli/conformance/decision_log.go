@@ -46,7 +46,7 @@ func WatchDecisions(ctx context.Context, address string) (*DecisionLog, error) {
 		defer func() { _ = resp.Body.Close() }() // the body was only read
 		lines := bufio.NewScanner(resp.Body)
 		for lines.Scan() {
-			var l admin.TapLine
+			var l admin.TapStreamMessage
 			if json.Unmarshal(lines.Bytes(), &l) != nil || l.Request == nil {
 				continue
 			}

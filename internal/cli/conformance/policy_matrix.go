@@ -12,7 +12,7 @@ const MatrixNamePrefix = "conformance-"
 
 // A matrixRule is a named AuthorizationPolicy rule that exercises one field
 // with one match type.
-type matrixRule struct{ name, yaml string }
+type singleFieldRule struct{ name, yaml string }
 
 // sourceRule returns the YAML of a rule with a single "from" field.
 // operationRule and conditionRule do the same for "to" and "when".
@@ -30,9 +30,9 @@ func conditionRule(key, values, value string) string {
 
 // matrixRules returns a rule for each AuthorizationPolicy field that can be
 // tested with an HTTP request, and for each match type that the field supports.
-func matrixRules() []matrixRule {
-	var all []matrixRule
-	add := func(name, rule string) { all = append(all, matrixRule{name, rule}) }
+func allSingleFieldRules() []singleFieldRule {
+	var all []singleFieldRule
+	add := func(name, rule string) { all = append(all, singleFieldRule{name, rule}) }
 	each := func(name string, values map[string]string, write func(value string) string) {
 		for _, kind := range []string{"exact", "prefix", "suffix", "any", "template", "templates"} {
 			if v := values[kind]; v != "" {
@@ -80,7 +80,7 @@ func matrixRules() []matrixRule {
 	}
 	add("both", sourceRule("namespaces", "web")+"\n    "+operationRule("methods", "GET"))
 	// Map iteration order is random.
-	slices.SortFunc(all, func(a, b matrixRule) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(all, func(a, b singleFieldRule) int { return strings.Compare(a.name, b.name) })
 	return all
 }
 
@@ -95,7 +95,7 @@ func negatedField(field string) string { return "not" + strings.ToUpper(field[:1
 // endpoint would look the same as a denial.
 func PolicyMatrixManifests(namespace, gateway string) string {
 	var out strings.Builder
-	for _, c := range matrixRules() {
+	for _, c := range allSingleFieldRules() {
 		for _, action := range []string{"ALLOW", "DENY"} {
 			name := MatrixNamePrefix + strings.ToLower(action) + "-" + c.name
 			fmt.Fprintf(&out, `apiVersion: v1

@@ -75,7 +75,7 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 				r.Description, decisionName(r.ExpectAllowed), r.ExpectedDecisionReason, r.Explanation, r.ID)
 		}
 	}
-	writeOmittedRequests(w, planWithSkippedAsOmissions(p, results))
+	writeOmittedRequests(w, planOfUntestedRequests(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
 		len(results), CountOutcome(results, OutcomeAsExpected), CountOutcome(results, OutcomeMismatch),
 		CountOutcome(results, OutcomeFailed))
@@ -103,7 +103,7 @@ func (p *Plan) WriteTable(w io.Writer) error {
 // planWithSkippedAsOmissions returns a plan that lists all requests that were
 // not tested: the omissions of p, and the results with the outcome
 // [OutcomeNotTried].
-func planWithSkippedAsOmissions(p *Plan, results []Result) *Plan {
+func planOfUntestedRequests(p *Plan, results []Result) *Plan {
 	all := &Plan{OmittedRequests: slices.Clone(p.OmittedRequests)}
 	for i := range results {
 		if r := &results[i]; r.Outcome == OutcomeNotTried {

@@ -357,7 +357,7 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 // same reason.
 type candidateRequest struct {
 	Request
-	decisionKey string
+	decisionReasonKey string
 }
 
 func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
@@ -375,9 +375,9 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
-	d.ExpectedDecisionReason, d.Policy, d.decisionKey = describeDecision(&x)
+	d.ExpectedDecisionReason, d.Policy, d.decisionReasonKey = describeDecision(&x)
 	if q.TCP {
-		d.decisionKey = "TCP " + d.decisionKey
+		d.decisionReasonKey = "TCP " + d.decisionReasonKey
 	}
 	if s := x.Verdict.Source; s.Name != "" {
 		d.MatchingPolicy = s.Namespace + "/" + s.Name
@@ -411,7 +411,7 @@ func (j *serviceRequestPlanner) useExistingServiceAccount(
 		q := d.Query
 		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
 		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" &&
-			policyTarget.decisionKey == d.decisionKey &&
+			policyTarget.decisionReasonKey == d.decisionReasonKey &&
 			policyTarget.ExpectAllowed == d.ExpectAllowed {
 			return policyTarget, ""
 		}
@@ -466,8 +466,8 @@ func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	seen := map[string]int{}
 	order := make([]int, len(all))
 	for i, d := range all {
-		round[i], order[i] = seen[d.decisionKey], i
-		seen[d.decisionKey]++
+		round[i], order[i] = seen[d.decisionReasonKey], i
+		seen[d.decisionReasonKey]++
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(round[a], round[b]) })
 	order = order[:min(limit, len(order))]

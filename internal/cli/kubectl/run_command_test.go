@@ -51,7 +51,7 @@ func TestGetDecodesJSON(t *testing.T) {
 	}
 }
 
-func TestRunErrors(t *testing.T) {
+func TestRunReportsKubectlErrors(t *testing.T) {
 	const command = "kubectl get 'a b': "
 	const forbidden = `User "u" cannot list resource "pods" in API group ""`
 	const escaped = `User \"u\" cannot create resource \"pods/portforward\"`
@@ -77,7 +77,7 @@ func TestRunErrors(t *testing.T) {
 	}
 }
 
-func TestMissingKubectl(t *testing.T) {
+func TestMissingKubectlGivesInstallHint(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	_, runErr := DefaultCommand.Run(t.Context(), "", "version")
 	for _, err := range []error{runErr, DefaultCommand.Stream(t.Context(), func(string) {}, "version")} {
@@ -112,7 +112,7 @@ func TestCancelKillsStream(t *testing.T) {
 	}
 }
 
-func TestForward(t *testing.T) {
+func TestForwardPortReturnsLocalAddress(t *testing.T) {
 	installFakeKubectl(t, `[ "$*" = "port-forward -n shop --address 127.0.0.1 pod/a :15000" ] || exit 1
 echo "Some other output"
 echo "Forwarding from 127.0.0.1:40123 -> 15000"

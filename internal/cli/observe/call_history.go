@@ -58,25 +58,25 @@ type CallHistory struct {
 	stepDuration time.Duration
 	stepCount    int
 
-	countsByCallEdge map[traffic.ClientDestinationPair]*callEdgeCounts
+	countsByClientAndDestination map[traffic.ClientDestinationPair]*clientDestinationCounts
 	// scrapedStepsByProxy records the steps in which Prometheus has a sample
 	// from a proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
 	// ztunnelProxyKey for all ztunnels.
-	scrapedStepsByProxy map[string]timeStepSet
+	scrapedStepsByProxy map[string]queryStepSet
 }
 
 const ztunnelProxyKey = "ztunnel"
 
-type timeStepSet []bool
+type queryStepSet []bool
 
-func (s timeStepSet) addAll(other timeStepSet) {
+func (s queryStepSet) addAll(other queryStepSet) {
 	for i, has := range other {
 		s[i] = s[i] || has
 	}
 }
 
-type callEdgeCounts struct {
-	stepsWithCalls                  timeStepSet
+type clientDestinationCounts struct {
+	stepsWithCalls                  queryStepSet
 	callCount                       float64
 	hasAllowedCalls, hasDeniedCalls bool // whether such an outcome was recorded
 }
@@ -101,8 +101,8 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 	}
 	h := &CallHistory{
 		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)), stepDuration: o.QueryStep,
-		countsByCallEdge:    map[traffic.ClientDestinationPair]*callEdgeCounts{},
-		scrapedStepsByProxy: map[string]timeStepSet{},
+		countsByClientAndDestination: map[traffic.ClientDestinationPair]*clientDestinationCounts{},
+		scrapedStepsByProxy:          map[string]queryStepSet{},
 	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.QueryStep) + 1
 	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
@@ -232,10 +232,10 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
 		e.Port = uint16(port)
 	}
-	c := h.countsByCallEdge[e]
+	c := h.countsByClientAndDestination[e]
 	if c == nil {
-		c = &callEdgeCounts{stepsWithCalls: make(timeStepSet, h.stepCount)}
-		h.countsByCallEdge[e] = c
+		c = &clientDestinationCounts{stepsWithCalls: make(queryStepSet, h.stepCount)}
+		h.countsByClientAndDestination[e] = c
 	}
 	// ztunnel can count a connection as opened before it applies its policies,
 	// so the outcome of a connection is known only once it is closed.
@@ -259,7 +259,7 @@ func (h *CallHistory) addProxySamples(s *model.SampleStream) {
 			strings.Join(parts[:max(len(parts)-2, 1)], "-")
 	}
 	if h.scrapedStepsByProxy[name] == nil {
-		h.scrapedStepsByProxy[name] = make(timeStepSet, h.stepCount)
+		h.scrapedStepsByProxy[name] = make(queryStepSet, h.stepCount)
 	}
 	for _, sample := range s.Values {
 		h.scrapedStepsByProxy[name][h.stepAt(sample.Timestamp.Time())] = true
@@ -267,11 +267,11 @@ func (h *CallHistory) addProxySamples(s *model.SampleStream) {
 }
 
 func (h *CallHistory) computeCallsAndGaps() {
-	scraped := make(timeStepSet, h.stepCount)
+	scraped := make(queryStepSet, h.stepCount)
 	for steps := range maps.Values(h.scrapedStepsByProxy) {
 		scraped.addAll(steps)
 	}
-	for e, c := range h.countsByCallEdge {
+	for e, c := range h.countsByClientAndDestination {
 		scraped.addAll(c.stepsWithCalls)
 		h.Calls = append(h.Calls, traffic.ObservedCall{
 			ClientDestinationPair: e, Denied: c.hasDeniedCalls && !c.hasAllowedCalls,
@@ -293,7 +293,7 @@ func (h *CallHistory) computeCallsAndGaps() {
 // scraped marks the query steps that have one, and the argument from is the
 // first step to consider. The last step has only just begun, so it is never a
 // gap.
-func (h *CallHistory) scrapeGaps(scraped timeStepSet, from int) (gaps []traffic.Period) {
+func (h *CallHistory) scrapeGaps(scraped queryStepSet, from int) (gaps []traffic.Period) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {
 		case scraped[i]:

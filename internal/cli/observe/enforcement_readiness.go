@@ -202,7 +202,7 @@ func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.P
 func (c *ReadinessCheck) checkScrapeGaps(
 	s *callDestination, h *CallHistory, enforcers []proxypath.Proxy,
 ) (firstScraped int) {
-	scraped := map[string]timeStepSet{}
+	scraped := map[string]queryStepSet{}
 	for _, p := range enforcers {
 		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, ztunnelProxyKey
 		if p.Enforcer != istio.ByZtunnel {
@@ -212,12 +212,12 @@ func (c *ReadinessCheck) checkScrapeGaps(
 			name, reporter = "the waypoint", traffic.ReporterWaypoint
 		}
 		if scraped[name] == nil {
-			scraped[name] = make(timeStepSet, h.stepCount)
+			scraped[name] = make(queryStepSet, h.stepCount)
 		}
 		scraped[name].addAll(h.scrapedStepsByProxy[proxy])
 		for _, call := range s.calls {
 			if call.Reporter == reporter {
-				scraped[name].addAll(h.countsByCallEdge[call.ClientDestinationPair].stepsWithCalls)
+				scraped[name].addAll(h.countsByClientAndDestination[call.ClientDestinationPair].stepsWithCalls)
 			}
 		}
 	}

@@ -33,8 +33,8 @@ func dumpJSON(active, warming []string) string {
 }
 
 const (
-	failClosedClusterFieldJSON = `, "connection_pool_per_downstream_connection": true`
-	reportedClusterFieldJSON   = `, "ignore_health_on_host_removal": true`
+	failClosedClusterFieldJSON  = `, "connection_pool_per_downstream_connection": true`
+	unsupportedClusterFieldJSON = `, "ignore_health_on_host_removal": true`
 )
 
 func checkDump(t *testing.T, text string) *Result {
@@ -57,8 +57,8 @@ func checkServiceCounts(t *testing.T, r *Result, want [3]int) {
 // service and its DestinationRule, and that the most severe one comes first.
 func TestCheckClassifiesServices(t *testing.T) {
 	r := checkDump(t, dumpJSON([]string{
-		clusterJSON("orders", reportedClusterFieldJSON+failClosedClusterFieldJSON), clusterJSON("cart", ""),
-		clusterJSON("reviews", reportedClusterFieldJSON),
+		clusterJSON("orders", unsupportedClusterFieldJSON+failClosedClusterFieldJSON), clusterJSON("cart", ""),
+		clusterJSON("reviews", unsupportedClusterFieldJSON),
 	}, nil))
 	var got []string
 	for _, s := range r.Services {
@@ -102,7 +102,7 @@ func TestReadAcceptsSavedFormats(t *testing.T) {
 	}
 }
 
-func TestReadRejectsOtherInput(t *testing.T) {
+func TestReadConfigDumpRejectsInvalidInput(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"configs": []}`: "contains no listeners",
 		`{"configs": [`:   "is not an Envoy config_dump",

@@ -73,7 +73,7 @@ func Fetch(ctx context.Context, url string) ([]byte, error) {
 // ReadTap calls emit for each line of the /tap stream at url, including the
 // empty first line and the heartbeats. It returns when the stream ends or emit
 // fails, and always returns a non-nil error.
-func ReadTap(ctx context.Context, url string, emit func(*admin.TapLine) error) error {
+func ReadTap(ctx context.Context, url string, emit func(*admin.TapStreamMessage) error) error {
 	body, err := openURL(ctx, url)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func ReadTap(ctx context.Context, url string, emit func(*admin.TapLine) error) e
 	// A line has several fields of up to 512 bytes.
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
-		var line admin.TapLine
+		var line admin.TapStreamMessage
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
 			return fmt.Errorf("%s: %w", url, err)
 		}

@@ -12,7 +12,7 @@ import (
 
 // topSample returns a /top response with n requests that each took micros
 // microseconds.
-func topSample(since int64, n, micros uint64) *admin.TopSnapshot {
+func newTopSnapshot(since int64, n, micros uint64) *admin.TopSnapshot {
 	return &admin.TopSnapshot{
 		CountingSince: time.Unix(since, 0),
 		RouteCounts: []metrics.RouteCounts{{
@@ -27,10 +27,10 @@ func topSample(since int64, n, micros uint64) *admin.TopSnapshot {
 func TestTotalsAddHistograms(t *testing.T) {
 	totals := newCounterTotals()
 	// Another client was already watching.
-	totals.addSnapshotDelta(&admin.TopSnapshot{}, topSample(1, 500, 9000))
+	totals.addSnapshotDelta(&admin.TopSnapshot{}, newTopSnapshot(1, 500, 9000))
 	totals.hasInitialSample = true
-	totals.addSnapshotDelta(topSample(1, 500, 9000), topSample(1, 502, 9000))
-	totals.addSnapshotDelta(&admin.TopSnapshot{}, topSample(2, 98, 1000)) // A new pod.
+	totals.addSnapshotDelta(newTopSnapshot(1, 500, 9000), newTopSnapshot(1, 502, 9000))
+	totals.addSnapshotDelta(&admin.TopSnapshot{}, newTopSnapshot(2, 98, 1000)) // A new pod.
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}
@@ -49,8 +49,8 @@ func TestTotalsAddHistograms(t *testing.T) {
 func TestTotalsSurviveCounterReset(t *testing.T) {
 	totals := newCounterTotals()
 	totals.hasInitialSample = true
-	totals.addSnapshotDelta(&admin.TopSnapshot{}, topSample(1, 10, 1000))
-	totals.addSnapshotDelta(topSample(1, 10, 1000), topSample(2, 15, 1000))
+	totals.addSnapshotDelta(&admin.TopSnapshot{}, newTopSnapshot(1, 10, 1000))
+	totals.addSnapshotDelta(newTopSnapshot(1, 10, 1000), newTopSnapshot(2, 15, 1000))
 	if got := totals.snapshot().RouteCounts[0].Requests; got != 25 {
 		t.Errorf("requests = %d, want 25", got)
 	}

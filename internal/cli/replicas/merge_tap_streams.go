@@ -14,7 +14,7 @@ import (
 // that stream.
 type tapEvent struct {
 	sourceReplica *replica
-	line          *admin.TapLine
+	line          *admin.TapStreamMessage
 	err           error
 }
 
@@ -23,7 +23,7 @@ type tapEvent struct {
 // report whenever the number of replicas that are streaming changes. Both are
 // called from the calling goroutine. Tap returns nil when ctx is canceled, and
 // an error if emit fails or no replica accepts the stream.
-func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLine) error,
+func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
 	report func(*admin.ReplicaCoverage),
 ) error {
 	var streams sync.WaitGroup
@@ -91,7 +91,7 @@ func (s *Set) streamTap(ctx context.Context, r *replica, filter url.Values, even
 		s.mu.Unlock()
 		err := errors.New("the connection was lost")
 		if tunnel != nil {
-			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapLine) error {
+			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapStreamMessage) error {
 				line.Pod = r.podName
 				return send(tapEvent{sourceReplica: r, line: line})
 			})

@@ -73,7 +73,7 @@ func parseState(t *testing.T, objects string) *NamespaceState {
 
 // stateAfter returns the state of the namespace f after steps have been
 // applied.
-func stateAfter(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
+func stateAfterSteps(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 	t.Helper()
 	now := f.snapshot()
 	for i := range steps {
@@ -169,7 +169,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 					continue
 				}
 				lost, err := f.PoliciesUnenforcedAfter(steps)
-				next := stateAfter(t, f, steps)
+				next := stateAfterSteps(t, f, steps)
 				if got := next.describeCartWaypoints(); err != nil || got != want {
 					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
 						mutatingCommands(steps))
@@ -191,7 +191,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 // TestUnenforcedAfter verifies that a policy is reported as unenforced, before
 // anything changes, if its waypoint would be deleted or would stop handling
 // Service traffic.
-func TestUnenforcedAfter(t *testing.T) {
+func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	loses := func(f *NamespaceState, steps []Step) string {
 		t.Helper()
 		lost, err := f.PoliciesUnenforcedAfter(steps)
@@ -211,7 +211,7 @@ func TestUnenforcedAfter(t *testing.T) {
 		t.Errorf("the namespace's label stays:\n%s", got)
 	}
 	steps, _, err = Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
-	f = stateAfter(t, f, steps)
+	f = stateAfterSteps(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("%v %s", err, got)
 	}
@@ -230,13 +230,13 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.crossNamespaceWaypointUsers = []kubeObject{}
+	f.waypointUsersInOtherNamespaces = []kubeObject{}
 	var other kubeObject
 	if err := json.Unmarshal(
 		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
-	f.crossNamespaceWaypointUsers = append(f.crossNamespaceWaypointUsers, other)
+	f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, other)
 	steps, _, err := f.planDelete("own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0

@@ -47,7 +47,7 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
 	for _, list := range [][]kubeObject{
-		services, f.serviceAndWorkloadEntries, f.crossNamespaceWaypointUsers, {f.Namespace},
+		services, f.serviceAndWorkloadEntries, f.waypointUsersInOtherNamespaces, {f.Namespace},
 	} {
 		for i := range list {
 			o := &list[i]

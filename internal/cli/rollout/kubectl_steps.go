@@ -64,7 +64,7 @@ func (s *Step) ShellCommand(k kubectl.Command) string {
 	case s.pauseDuration > 0:
 		return strings.Join(s.Args, " ")
 	case s.awaitedReadiness != nil:
-		for _, args := range slices.Backward(s.awaitedReadiness.kubectlArgsBeforeRolloutStatus()) {
+		for _, args := range slices.Backward(s.awaitedReadiness.waitForImageCommands()) {
 			line = k.CommandLine(args...) + "\n" + line
 		}
 	case s.RepeatUntil != nil && s.RepeatUntil.MustBeAbsent:

@@ -30,7 +30,7 @@ type NamespaceState struct {
 	gatewayExtensions []kubeObject // objects of extensionKinds
 	// crossNamespaceWaypointUsers are the objects in other namespaces whose
 	// labels name a waypoint of this namespace.
-	crossNamespaceWaypointUsers []kubeObject
+	waypointUsersInOtherNamespaces []kubeObject
 
 	networkPolicies []kubeObject
 	// extensionReadErrors are the errors from reading resources that could deny
@@ -107,7 +107,7 @@ func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.
 		}
 		for _, o := range all.Items {
 			if o.namespace() != f.namespaceName() {
-				f.crossNamespaceWaypointUsers = append(f.crossNamespaceWaypointUsers, o)
+				f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, o)
 			}
 		}
 	}

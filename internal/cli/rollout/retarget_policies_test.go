@@ -96,7 +96,7 @@ func TestDeleteRestoresPodWaypoint(t *testing.T) {
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("%v\n%s", err, got)
 	}
-	f = stateAfter(t, f, steps)
+	f = stateAfterSteps(t, f, steps)
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
 	f.Pods[0].Metadata.Annotations = map[string]string{previousWaypointAnnotation: "old"}
 	steps, _, err = f.planDelete("cart-waypoint")

@@ -18,7 +18,7 @@ const healthyShopNamespaceJSON = `
 
 // unpassedChecks returns the checks of r that did not pass, as space-separated
 // name=result pairs.
-func unpassedChecks(t *testing.T, r *StatusReport) string {
+func formatFailuresAndWarnings(t *testing.T, r *StatusReport) string {
 	t.Helper()
 	var words []string
 	for _, c := range r.Checks {
@@ -32,7 +32,7 @@ func unpassedChecks(t *testing.T, r *StatusReport) string {
 	return strings.Join(words, " ")
 }
 
-func TestStatusOfTraffic(t *testing.T) {
+func TestStatusDetectsTrafficBypassingWaypoint(t *testing.T) {
 	for _, c := range []struct{ name, from, to, want string }{
 		{"healthy", "", "", ""},
 		{"namespace left the mesh", `"istio.io/dataplane-mode":"ambient",`, "", "enrollment=failed"},
@@ -53,13 +53,13 @@ func TestStatusOfTraffic(t *testing.T) {
 	} {
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
 		r.checkTrafficUsesWaypoint(parseState(t, strings.Replace(healthyShopNamespaceJSON, c.from, c.to, 1)))
-		if got := unpassedChecks(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
+		if got := formatFailuresAndWarnings(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
 			t.Errorf("%s: got %q and OK %v, want %q\n%+v", c.name, got, r.OK, c.want, r.Checks)
 		}
 	}
 }
 
-func TestStatusOfImages(t *testing.T) {
+func TestStatusDetectsWrongImage(t *testing.T) {
 	for _, c := range []struct {
 		name, annotation string
 		workload         *waypointWorkload
@@ -77,7 +77,7 @@ func TestStatusOfImages(t *testing.T) {
 		r, gateway := &StatusReport{}, &kubeObject{}
 		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}
 		r.checkWaypointPods(gateway, c.workload)
-		if got := unpassedChecks(t, r); got != c.want {
+		if got := formatFailuresAndWarnings(t, r); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -85,7 +85,7 @@ func TestStatusOfImages(t *testing.T) {
 
 // TestStatusOfReplicas verifies that one unhealthy replica fails the status
 // even if another replica is healthy.
-func TestStatusOfReplicas(t *testing.T) {
+func TestStatusFailsIfAnyReplicaIsUnhealthy(t *testing.T) {
 	certs := func(validFor time.Duration) string {
 		return fmt.Sprintf(`{"certificates":[{"cert_chain":[{"expiration_time":%q}]}]}`,
 			time.Now().Add(validFor).Format(time.RFC3339))
@@ -115,7 +115,7 @@ func TestStatusOfReplicas(t *testing.T) {
 		}
 		r := &StatusReport{}
 		r.checkProxies(proxies)
-		if got := unpassedChecks(t, r); got != c.want {
+		if got := formatFailuresAndWarnings(t, r); got != c.want {
 			t.Errorf("/%s is %s: got %q, want %q", c.path, c.body, got, c.want)
 		}
 	}

@@ -24,7 +24,7 @@ func (f *NamespaceState) PoliciesUnenforcedAfter(steps []Step) ([]proxypath.Enfo
 		}
 	}
 	var out []proxypath.EnforcementLoss
-	for _, after := range now.canaryClusterStates() {
+	for _, after := range now.statesWithAndWithoutCanary() {
 		set, err := after.toManifestSet()
 		if err != nil {
 			return nil, err
@@ -52,7 +52,7 @@ func (f *NamespaceState) snapshot() objectSet {
 	s := objectSet{}
 	for _, list := range [][]kubeObject{
 		{f.Namespace}, f.Pods, f.Services, f.serviceAndWorkloadEntries, f.gateways, f.policies,
-		f.crossNamespaceWaypointUsers,
+		f.waypointUsersInOtherNamespaces,
 	} {
 		for i := range list {
 			o := &list[i]
@@ -102,7 +102,7 @@ func mergePatch(to, patch jsonObject) jsonObject {
 // canaryClusterStates returns the cluster states in which policy enforcement
 // must be checked. The first is s itself. If any Service has a canary waypoint,
 // the second is a copy in which each canary is the Service's primary waypoint.
-func (s objectSet) canaryClusterStates() []objectSet {
+func (s objectSet) statesWithAndWithoutCanary() []objectSet {
 	shared := maps.Clone(s)
 	second := false
 	for key, o := range s {

@@ -154,7 +154,7 @@ func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
 // kubectlArgsBeforeRolloutStatus returns the arguments of the kubectl commands
 // that a printed script must run before "kubectl rollout status". Without those
 // commands, the status could describe the previous container image.
-func (r *readinessCondition) kubectlArgsBeforeRolloutStatus() (calls [][]string) {
+func (r *readinessCondition) waitForImageCommands() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
 			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,

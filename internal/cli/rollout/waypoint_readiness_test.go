@@ -137,7 +137,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 		if got := strings.Join(awaited, " "); err != nil || got != c.want {
 			t.Errorf("%s %d%% waits for %q (error %v), want %q", c.command, c.percent, got, err, c.want)
 		}
-		f = stateAfter(t, f, steps)
+		f = stateAfterSteps(t, f, steps)
 	}
 }
 
@@ -168,15 +168,15 @@ func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
 			if s.pauseDuration == 0 {
 				continue
 			}
-			interrupted := stateAfter(t, f, steps[:i])
+			interrupted := stateAfterSteps(t, f, steps[:i])
 			states = append(states, interrupted.describeCartWaypoints())
 			again, _, err := Apply(interrupted, o)
-			if got := stateAfter(t, interrupted, again).describeCartWaypoints(); err != nil ||
+			if got := stateAfterSteps(t, interrupted, again).describeCartWaypoints(); err != nil ||
 				!strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
 			}
 		}
-		f = stateAfter(t, f, steps)
+		f = stateAfterSteps(t, f, steps)
 		if got := strings.Join(append(states, f.describeCartWaypoints()), " | "); got != c.want {
 			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
 		}

@@ -15,7 +15,7 @@ import (
 
 // A Window holds a waypoint's traffic statistics for the interval between two
 // readings of its /top admin endpoint. Scripts rely on its JSON form.
-type Window struct {
+type IntervalStats struct {
 	NodeID  string    `json:"node"`
 	EndTime time.Time `json:"at"`
 	// DurationSeconds is the length of the interval.
@@ -65,8 +65,8 @@ type FailureStats struct {
 // NewWindow returns the traffic statistics for the interval between an earlier
 // and a later /top sample. A counter that was reset in between is counted from
 // zero.
-func NewWindow(from, to *admin.TopSnapshot) Window {
-	w := Window{
+func NewIntervalStats(from, to *admin.TopSnapshot) IntervalStats {
+	w := IntervalStats{
 		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
 		Routes:   []RouteStats{},
 		Policies: []PolicyStats{},
@@ -105,7 +105,7 @@ func NewWindow(from, to *admin.TopSnapshot) Window {
 	return w
 }
 
-func (w *Window) computeFailureStats(from, to *admin.TopSnapshot) {
+func (w *IntervalStats) computeFailureStats(from, to *admin.TopSnapshot) {
 	type kind struct{ cause, cluster, service, route, id string }
 	of := func(f *diagnosis.FailureCount) kind {
 		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.GroupID}
@@ -128,7 +128,7 @@ func (w *Window) computeFailureStats(from, to *admin.TopSnapshot) {
 	})
 }
 
-func (w *Window) computePolicyStats(from, to *admin.TopSnapshot) {
+func (w *IntervalStats) computePolicyStats(from, to *admin.TopSnapshot) {
 	before := map[admin.PolicyDecisionCount]uint64{}
 	for _, p := range from.PolicyDecisionCounts {
 		n := p.Decisions
@@ -157,7 +157,9 @@ func (w *Window) computePolicyStats(from, to *admin.TopSnapshot) {
 	})
 }
 
-func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.DurationSeconds, 0.001) }
+func (w *IntervalStats) perSecond(n uint64) float64 {
+	return float64(n) / max(w.DurationSeconds, 0.001)
+}
 
 // subtractHistograms returns the first latency histogram minus the second. Both
 // must be sorted by bucket bound.

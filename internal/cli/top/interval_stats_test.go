@@ -13,7 +13,7 @@ import (
 
 // TestWindowTable verifies the table for two samples that are ten seconds
 // apart.
-func TestWindowTable(t *testing.T) {
+func TestIntervalStatsTable(t *testing.T) {
 	since := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	key := func(service, route string) metrics.RouteKey {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
@@ -44,7 +44,7 @@ func TestWindowTable(t *testing.T) {
 			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 557},
 			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 105},
 		}}
-	w := NewWindow(from, to)
+	w := NewIntervalStats(from, to)
 	const want = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
 
   REQ/S  ERRORS  DENIED/S      P50      P99  ROUTE
@@ -99,7 +99,7 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 			from.FailureCounts[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},
 	}
-	w := NewWindow(from, to)
+	w := NewIntervalStats(from, to)
 	const want = `
   FAILURES/S  SINCE START  CAUSE
          5.0           52  no_endpoints: Service a.shop has no endpoint

@@ -11,7 +11,7 @@ import (
 
 // Table formats the traffic statistics in w as text tables of routes, policies
 // and failure causes. Each table has at most maxRows rows.
-func (w *Window) Table(maxRows int) string {
+func (w *IntervalStats) Table(maxRows int) string {
 	var b bytes.Buffer
 	var requests, errors, denied uint64
 	for i := range w.Routes {

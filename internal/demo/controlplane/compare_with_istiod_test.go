@@ -66,7 +66,7 @@ func loadMesh(t *testing.T, file string) *manifests.Mesh {
 
 // TestSameAsIstiod verifies that the demo's control plane generates the same
 // resources as istiod, field by field, apart from pod addresses.
-func TestSameAsIstiod(t *testing.T) {
+func TestXDSResourcesMatchIstiod(t *testing.T) {
 	mesh := loadMesh(t, "testdata/istiod.yaml")
 	first := netip.MustParseAddr("10.244.0.2") // as in the recorded cluster
 	for _, p := range mesh.Pods {

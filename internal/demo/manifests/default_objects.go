@@ -37,7 +37,7 @@ type partialKubeObject struct {
 }
 
 // labeledPod is the namespace and the labels of a pod, or of a pod selector.
-type labeledPod struct {
+type namespacedPodLabels struct {
 	namespace string
 	labels    map[string]string
 }
@@ -54,8 +54,8 @@ type manifestIndex struct {
 	externalHosts               map[string]bool
 	subsetLabelsByService       map[string][]map[string]string // labels by Service key
 	referencedServiceAccounts   []Account
-	pods                        []labeledPod
-	policySelectors             []labeledPod // of policies
+	pods                        []namespacedPodLabels
+	policySelectors             []namespacedPodLabels // of policies
 	generatedObjectDescriptions []string
 }
 
@@ -132,9 +132,9 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 	case r.Kind == "Gateway":
 		o.hasWaypoint = o.hasWaypoint || handlesServices(spec.GatewayClassName, outline.Metadata.Labels)
 	case r.Kind == "Pod":
-		o.pods = append(o.pods, labeledPod{r.Namespace, outline.Metadata.Labels})
+		o.pods = append(o.pods, namespacedPodLabels{r.Namespace, outline.Metadata.Labels})
 	case r.Group() == "apps":
-		o.pods = append(o.pods, labeledPod{r.Namespace, spec.Template.Metadata.Labels})
+		o.pods = append(o.pods, namespacedPodLabels{r.Namespace, spec.Template.Metadata.Labels})
 	case r.Kind == "ServiceEntry":
 		for _, host := range spec.Hosts {
 			namespace, name, _ := o.hostParser.parseServiceHost(host, r.Namespace)
@@ -167,7 +167,7 @@ func (o *manifestIndex) collectReferences(r *manifest.Resource) {
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
-			o.policySelectors = append(o.policySelectors, labeledPod{r.Namespace, spec.Selector.MatchLabels})
+			o.policySelectors = append(o.policySelectors, namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
 		}
 	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
 	default:
@@ -287,7 +287,7 @@ func (o *manifestIndex) generateMissingManifests() []byte {
 	selectorLabels := map[string]map[string]string{}
 	for _, s := range o.policySelectors {
 		name := firstNonEmptyLabel(s.labels, "", "app", "app.kubernetes.io/name")
-		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool {
+		if name != "" && !slices.ContainsFunc(o.pods, func(p namespacedPodLabels) bool {
 			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)
 		}) {
 			o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: s.namespace})

@@ -12,7 +12,7 @@ const useWaypointLabel = "istio.io/use-waypoint"
 
 // recordTargets records the Gateways and Services that d targets, if d is a
 // policy or an extension.
-func (r *meshReader) recordTargets(d *manifestDocument) {
+func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 	if !isPolicyOrExtension(d.Resource) {
 		return
 	}
@@ -46,7 +46,7 @@ func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
 	var elsewhere Waypoint
 	for _, w := range r.policyTargetGateways {
-		if forServices, defined := r.isServiceWaypointByGateway[w]; w == r.mesh.Waypoint || defined && !forServices {
+		if forServices, defined := r.gatewayHandlesServices[w]; w == r.mesh.Waypoint || defined && !forServices {
 			continue
 		}
 		if w.Namespace == s.Namespace {
@@ -80,7 +80,7 @@ func (r *meshReader) enrollServices() error {
 			verb, other)
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
-		if forServices, defined := r.isServiceWaypointByGateway[other]; forServices ||
+		if forServices, defined := r.gatewayHandlesServices[other]; forServices ||
 			!defined && r.userDefinesNoWaypoint {
 			r.alternativeWaypoint = cmp.Or(r.alternativeWaypoint, other)
 		}

@@ -40,7 +40,7 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 		return err
 	}
 	self, forServices := Waypoint{d.Namespace, d.Name}, handlesServices(spec.GatewayClassName, d.Labels)
-	r.isServiceWaypointByGateway[self] = forServices
+	r.gatewayHandlesServices[self] = forServices
 	if forServices {
 		r.waypointNamespaces[d.Namespace], r.userDefinesNoWaypoint = true, d.file.BuiltIn
 	}

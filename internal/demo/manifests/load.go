@@ -97,12 +97,12 @@ type meshReader struct {
 	hostParser           hostParser
 	usesBuiltInManifests bool // the input includes the built-in manifests
 
-	builtInNamespaces          map[string]bool
-	isServiceWaypointByGateway map[Waypoint]bool // whether each is a waypoint for Services
-	waypointNamespaces         map[string]bool   // namespaces with a waypoint for Services
-	userDefinesNoWaypoint      bool              // the user defines no waypoint
-	policyTargetGateways       []Waypoint        // by policies and extensions
-	policyTargetServices       map[string]bool   // by Service key
+	builtInNamespaces      map[string]bool
+	gatewayHandlesServices map[Waypoint]bool // whether each is a waypoint for Services
+	waypointNamespaces     map[string]bool   // namespaces with a waypoint for Services
+	userDefinesNoWaypoint  bool              // the user defines no waypoint
+	policyTargetGateways   []Waypoint        // by policies and extensions
+	policyTargetServices   map[string]bool   // by Service key
 	// alternativeWaypoint is a waypoint that a Service would use, if none uses
 	// the demo's.
 	alternativeWaypoint Waypoint
@@ -124,8 +124,8 @@ func Load(files []File) (*Mesh, error) {
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
 		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
-		builtInNamespaces:          map[string]bool{},
-		isServiceWaypointByGateway: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
+		builtInNamespaces:      map[string]bool{},
+		gatewayHandlesServices: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
 		policyTargetServices: map[string]bool{},
 	}
 }
@@ -134,7 +134,7 @@ func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
 		r.hostParser.recordNamespaceAndHosts(d.Resource)
-		r.recordTargets(d)
+		r.recordPolicyTargets(d)
 	}
 	// Other objects refer to the waypoint, so Gateways are read first.
 	for _, gateways := range []bool{true, false} {
@@ -150,7 +150,7 @@ func (r *meshReader) load(files []File) (*Mesh, error) {
 	if err := r.readPolicies(sources); err != nil {
 		return nil, err
 	}
-	if err := r.completeMesh(); err != nil {
+	if err := r.resolveReferences(); err != nil {
 		return nil, err
 	}
 	r.mesh.Warnings = r.warnings.lines()
@@ -258,7 +258,7 @@ func (r *meshReader) readObject(d *manifestDocument) error {
 
 // completeMesh resolves the references between objects and completes the mesh.
 // It returns all errors that it finds.
-func (r *meshReader) completeMesh() error {
+func (r *meshReader) resolveReferences() error {
 	if r.mesh.Waypoint.Name == "" {
 		return errNoWaypoint
 	}

@@ -59,7 +59,7 @@ func (r *meshReader) checkPolicies() []error {
 		}
 	}
 	for _, a := range r.mesh.RequestAuthentications {
-		if len(manifest.TargetRefsIn(a.Namespace, a.Spec)) == 0 {
+		if len(manifest.TargetRefsInNamespace(a.Namespace, a.Spec)) == 0 {
 			r.warnings.add("RequestAuthentication "+a.Namespace+"/"+a.Name,
 				"not enforced because it has no targetRefs, and ztunnel does not verify tokens")
 		}

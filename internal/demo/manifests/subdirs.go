@@ -62,7 +62,7 @@ func objectKey(r *manifest.Resource) string { return r.Group() + " " + r.String(
 // FaultySubdirectories returns the names of the manifest subdirectories that
 // cause problems. Such a subdirectory contains a file that the error loadErr
 // mentions, or an object that has conflicting definitions. loadErr may be nil.
-func FaultySubdirectories(files []File, loadErr error) map[string]bool {
+func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
 	versions, places := map[string]map[string]bool{}, map[string][]string{}
 	for _, f := range files {

@@ -95,7 +95,7 @@ type exampleRunner struct {
 	lastExitCode int
 	// commandWithUncheckedExitCode is the last command, unless "echo $?" has
 	// printed its exit code.
-	commandWithUncheckedExitCode string
+	lastUncheckedCommand string
 }
 
 // runMarkdown runs the examples in text and returns text with the expected
@@ -197,17 +197,17 @@ func (r *exampleRunner) runConsoleBlock(body string) (string, error) {
 // checkLastExitCode returns an error if the last command exited with a code
 // above 1 and no "echo $?" followed it.
 func (r *exampleRunner) checkLastExitCode() error {
-	if r.commandWithUncheckedExitCode != "" && r.lastExitCode > 1 {
+	if r.lastUncheckedCommand != "" && r.lastExitCode > 1 {
 		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant",
-			r.commandWithUncheckedExitCode, r.lastExitCode)
+			r.lastUncheckedCommand, r.lastExitCode)
 	}
-	r.commandWithUncheckedExitCode = ""
+	r.lastUncheckedCommand = ""
 	return nil
 }
 
 func (r *exampleRunner) runCommand(command string) (string, error) {
 	if command == "echo $?" {
-		r.commandWithUncheckedExitCode = ""
+		r.lastUncheckedCommand = ""
 		return fmt.Sprintln(r.lastExitCode), nil
 	}
 	if err := r.checkLastExitCode(); err != nil {
@@ -238,7 +238,7 @@ func (r *exampleRunner) runCommand(command string) (string, error) {
 	if into != "" {
 		stdout = &file
 	}
-	r.lastExitCode, r.commandWithUncheckedExitCode = r.main(words[1:], stdin, stdout, &out), command
+	r.lastExitCode, r.lastUncheckedCommand = r.main(words[1:], stdin, stdout, &out), command
 	if into != "" {
 		if err := os.WriteFile(into, file.Bytes(), 0o600); err != nil {
 			return "", err

@@ -39,8 +39,8 @@ type Filter struct {
 // A filterSelection holds the filters that the matcher selected for a request,
 // and the number of them that have run.
 type filterSelection struct {
-	filters         []filter.HTTP
-	filtersRunCount int
+	filters             []filter.HTTP
+	executedFilterCount int
 }
 
 func (f *Filter) selectFilters(x *filter.Exchange) *filterSelection {
@@ -60,7 +60,7 @@ func (f *Filter) Request(x *filter.Exchange) filter.Action {
 	s := f.selectFilters(x)
 	x.SetPerFilterValue(f, s)
 	for _, inner := range s.filters {
-		s.filtersRunCount++
+		s.executedFilterCount++
 		if action := inner.Request(x); action != filter.Continue {
 			return action
 		}
@@ -81,9 +81,9 @@ func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).runRespon
 // runResponseFilters passes the response through the filters in reverse order.
 func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
-		if r, ok := inner.(filter.Responder); ok && i < s.filtersRunCount {
+		if r, ok := inner.(filter.Responder); ok && i < s.executedFilterCount {
 			r.Response(x)
-		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.filtersRunCount {
+		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.executedFilterCount {
 			b.OnLocalReply(x)
 		}
 		if x.HasReply() {

@@ -45,7 +45,7 @@ type gradientController struct {
 	measuringMinRTT              bool
 	limitBeforeMinRTTMeasurement float64       // limit to restore after the measurement
 	minRTT                       time.Duration // latency at minimal concurrency
-	updatesAtMinLimit            int           // consecutive updates that kept minConcurrencyLimit
+	consecutiveUpdatesAtMinLimit int           // consecutive updates that kept minConcurrencyLimit
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
@@ -142,14 +142,14 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	limit := g.concurrencyLimit * slope
 	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minConcurrencyLimit), g.maxConcurrencyLimit))
 	if limit == g.minConcurrencyLimit && g.concurrencyLimit == g.minConcurrencyLimit {
-		g.updatesAtMinLimit++
+		g.consecutiveUpdatesAtMinLimit++
 	} else {
-		g.updatesAtMinLimit = 0
+		g.consecutiveUpdatesAtMinLimit = 0
 	}
 	g.concurrencyLimit = limit
 	// The measured minRTT may be wrong.
-	if g.updatesAtMinLimit >= maxUpdatesAtMinLimit && g.minRTTInterval > 0 {
-		g.updatesAtMinLimit = 0
+	if g.consecutiveUpdatesAtMinLimit >= maxUpdatesAtMinLimit && g.minRTTInterval > 0 {
+		g.consecutiveUpdatesAtMinLimit = 0
 		g.startMinRTTMeasurement(now)
 	}
 }

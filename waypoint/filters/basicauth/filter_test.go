@@ -23,7 +23,7 @@ func inlineSource(s string) *corev3.DataSource {
 
 func basicAuthHeader(s string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(s)) }
 
-func TestCredentials(t *testing.T) {
+func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 	config := &basicv3.BasicAuth{Users: inlineSource(htpasswd), ForwardUsernameHeader: "X-User"}
 	for _, c := range []struct {
 		name, authorization string
@@ -76,7 +76,7 @@ func TestCredentials(t *testing.T) {
 // TestAllowMissing verifies that allow_missing admits a request without Basic
 // credentials, which another filter may authenticate, but still denies wrong
 // credentials.
-func TestAllowMissing(t *testing.T) {
+func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{
 		Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true,
 	})

@@ -21,14 +21,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
 )
 
-var webPeer = &telemetry.Peer{Workload: "web", Namespace: "shop"}
+var sampleClientWorkload = &telemetry.Peer{Workload: "web", Namespace: "shop"}
 
 func newTestRegistry() (filter.Registry, *metrics.Registry) {
 	m := metrics.NewRegistry(metrics.MeshOptions{}, slog.New(slog.DiscardHandler))
 	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, MeshMetrics: m.Mesh,
 		LookupPeer: func(a netip.Addr) *telemetry.Peer {
 			if a == netip.MustParseAddr("10.0.0.1") {
-				return webPeer
+				return sampleClientWorkload
 			}
 			return nil
 		}}), m
@@ -168,7 +168,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	if denied != "rbac_access_denied_matched_policy[none]" {
 		t.Errorf("TCP: %q", denied)
 	}
-	if c.Peer != webPeer {
+	if c.Peer != sampleClientWorkload {
 		t.Errorf("the client is %+v", c.Peer)
 	}
 

@@ -23,7 +23,7 @@ const (
 	minTokenInterval = time.Microsecond
 	// maxRefillTime is the longest time that an empty bucket may take to fill.
 	// It keeps the arithmetic far from overflow.
-	maxRefillTime = 366 * 24 * time.Hour
+	maxBucketRefillTime = 366 * 24 * time.Hour
 )
 
 // Config is the pluginConfig of the WasmPlugin.
@@ -57,11 +57,11 @@ type compiledLimit struct {
 	name, summary string
 	// bucketSharingKey is equal for limits that can share their buckets across
 	// a push.
-	bucketSharingKey string
-	rate             bucketRate
-	groupBy          requestGrouping
-	dryRun           bool
-	matchConditions  authz.Chain // nil if the limit applies to all requests
+	bucketReuseKey  string
+	rate            bucketRate
+	groupBy         requestGrouping
+	dryRun          bool
+	matchConditions authz.Chain // nil if the limit applies to all requests
 
 	tokenBuckets  *bucketTable
 	exceededCount *atomic.Uint64
@@ -111,9 +111,9 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.Rate)
 	case burst < 1 || burst != math.Trunc(burst):
 		return nil, fmt.Errorf("burst: invalid value %v: must be a whole number of at least 1", burst)
-	case interval > float64(maxRefillTime):
+	case interval > float64(maxBucketRefillTime):
 		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.Rate)
-	case burst*interval > float64(maxRefillTime):
+	case burst*interval > float64(maxBucketRefillTime):
 		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.Rate)
 	}
 	l := &compiledLimit{rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.Rate)}
@@ -127,7 +127,7 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 		return nil, err
 	}
 	conditions, err := json.Marshal(spec.Match)
-	l.bucketSharingKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
+	l.bucketReuseKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }
 

@@ -78,9 +78,9 @@ func (r *Registry) Extension(plugin string) extend.Extension {
 		seen := map[string]int{}
 		for _, limit := range limits {
 			limit.tokenBuckets = getOrCreate(&r.bucketTables,
-				bucketTableKey{plugin, limit.bucketSharingKey, seen[limit.bucketSharingKey]})
+				bucketTableKey{plugin, limit.bucketReuseKey, seen[limit.bucketReuseKey]})
 			limit.exceededCount = getOrCreate(&r.exceededCounters, CounterKey{plugin, limit.name, limit.dryRun})
-			seen[limit.bucketSharingKey]++
+			seen[limit.bucketReuseKey]++
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
@@ -123,7 +123,7 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 			continue
 		}
 		// A request without a value is limited by client.
-		key := bucketKey{bucketHash: owner, clientServiceHash: owner}
+		key := bucketKey{bucketHash: owner, clientAndServiceHash: owner}
 		if scope, value, ok := limit.groupBy.groupingValue(r); ok {
 			key.bucketHash = l.hashBucketID(service, scope, value)
 		}

@@ -86,7 +86,7 @@ func sendRequest(f filter.HTTP, spec string) string {
 
 // TestLimits runs scripted scenarios. Each step is "REQUEST => RESULT", "wait
 // DURATION" or "push CONFIG".
-func TestLimits(t *testing.T) {
+func TestRateLimitsAllowAndRejectRequests(t *testing.T) {
 	for name, steps := range map[string][]string{
 		"the burst defaults to the count": {"push limits: [{rate: 2/m}]",
 			"=> ok", "as=other/client => ok", "=> 30", "wait 29s", "=> 1", "wait 1s", "=> ok", "=> 30"},
@@ -148,7 +148,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestRejectionReply(t *testing.T) {
+func TestRejectionNamesClientAndLimit(t *testing.T) {
 	const client = "spiffe://cluster.local/ns/web/sa/front"
 	for config, want := range map[string]string{
 		`{rate: 1/h}`: client + " exceeded the rate limit limits[0] (1/h) of WasmPlugin shop.limits",
@@ -221,7 +221,7 @@ func TestInvalidConfigNamesTheField(t *testing.T) {
 
 // TestPushDuringTraffic verifies that a limit holds while requests run on both
 // the old and the new version of the filter during a push.
-func TestPushDuringTraffic(t *testing.T) {
+func TestLimitIsEnforcedDuringConfigPush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRegistry()
 		first := mustCompile(t, r, "limits: [{rate: 100/s}]")
@@ -252,9 +252,9 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 	}
 	keys := 1_000_000
 	if testing.Short() {
-		keys = 2 * maxBuckets
+		keys = 2 * maxTokenBuckets
 	}
-	for total, want := range map[string]int{"1000000/s": maxBuckets / 2, "100/h": 99} {
+	for total, want := range map[string]int{"1000000/s": maxTokenBuckets / 2, "100/h": 99} {
 		synctest.Test(t, func(t *testing.T) {
 			f := mustCompile(t, newRegistry(), `limits: [{rate: `+total+`}, {rate: 1/m, per: "header:x-user"}]`)
 			sendRequest(f, "user=ann")
@@ -291,16 +291,16 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 // TestFullTableUsesSpareBucket verifies that when there are more clients than
 // the rate limiter has token buckets, the remaining clients share one fallback
 // bucket.
-func TestFullTableUsesSpareBucket(t *testing.T) {
+func TestExcessClientsShareFallbackBucket(t *testing.T) {
 	var buckets bucketTable
 	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0
-	for client := uint64(1); client <= 2*maxBuckets; client++ {
+	for client := uint64(1); client <= 2*maxTokenBuckets; client++ {
 		if key, wait := buckets.findBucketAndWaitTime(bucketKey{client, client}, r, 0); wait == 0 {
 			buckets.takeToken(key, r, 0)
 			allowed++
 		}
 	}
-	if allowed != maxBuckets+1 || len(buckets.buckets) != maxBuckets {
+	if allowed != maxTokenBuckets+1 || len(buckets.buckets) != maxTokenBuckets {
 		t.Errorf("%d requests were allowed with %d buckets", allowed, len(buckets.buckets))
 	}
 }

@@ -51,7 +51,7 @@ type Condition struct {
 // policyPathPrefix matches the field path prefix, such as
 // "rules[0].from[0].source.", in an AuthorizationPolicy validation error. The
 // name of a field of [Match] follows that prefix.
-var policyPathPrefix = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
+var policyFieldPathPrefixPattern = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
 // compile translates m into a policy that allows the matching requests. It
 // returns nil if m is empty. namespace is the WasmPlugin's namespace.
@@ -70,7 +70,7 @@ func (m Match) compile(namespace string) (authz.Chain, error) {
 		}},
 	}, istio.Target{Gateway: gateway})
 	if err != nil {
-		return nil, errors.New(policyPathPrefix.ReplaceAllString(err.Error(), ""))
+		return nil, errors.New(policyFieldPathPrefixPattern.ReplaceAllString(err.Error(), ""))
 	}
 	return rules.Chain()
 }

@@ -6,7 +6,7 @@ const (
 	// maxBuckets is the maximum number of buckets of one limit, which then use
 	// about 2 MiB. Only buckets that are refilling count, because a full bucket
 	// is equivalent to a new one.
-	maxBuckets = 1 << 15
+	maxTokenBuckets = 1 << 15
 	// fullBucketSweepInterval is the minimum time between two searches of a
 	// table for full buckets. A sweep of the largest table takes about a
 	// millisecond.
@@ -25,14 +25,14 @@ type bucketKey struct {
 	bucketHash uint64
 	// clientServiceHash identifies the client and the Service of the request.
 	// It is also the ID of that client's overflow bucket.
-	clientServiceHash uint64
+	clientAndServiceHash uint64
 }
 
 // A bucket is a token bucket, represented by the time at which it will be full
 // again.
 type bucket struct {
-	fullAt            time.Duration
-	clientServiceHash uint64 // of the request that created it
+	fullAt               time.Duration
+	clientAndServiceHash uint64 // of the request that created it
 }
 
 // A bucketTable holds the token buckets of one rate limit. The zero value is
@@ -50,7 +50,7 @@ type bucketTable struct {
 	overflowBucketFullAt time.Duration
 
 	lastSweep          time.Duration
-	sweepAtBucketCount int // the number of buckets at which the next sweep is worthwhile
+	nextSweepThreshold int // the number of buckets at which the next sweep is worthwhile
 }
 
 // overflowBucketKey is the key of the fallback token bucket, which all clients
@@ -77,21 +77,21 @@ func (t *bucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, now tim
 // client's shared overflow bucket, or the fallback bucket that all clients
 // share.
 func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
-	if (!t.canAddBucket(key.clientServiceHash) || len(t.buckets) >= t.sweepAtBucketCount) &&
+	if (!t.canAddBucket(key.clientAndServiceHash) || len(t.buckets) >= t.nextSweepThreshold) &&
 		now-t.lastSweep >= fullBucketSweepInterval {
 		t.removeFullBuckets(now)
 	}
-	if t.canAddBucket(key.clientServiceHash) {
+	if t.canAddBucket(key.clientAndServiceHash) {
 		return key
 	}
-	if _, ok := t.buckets[key.clientServiceHash]; ok || len(t.buckets) < maxBuckets {
-		return bucketKey{bucketHash: key.clientServiceHash, clientServiceHash: key.clientServiceHash}
+	if _, ok := t.buckets[key.clientAndServiceHash]; ok || len(t.buckets) < maxTokenBuckets {
+		return bucketKey{bucketHash: key.clientAndServiceHash, clientAndServiceHash: key.clientAndServiceHash}
 	}
 	return overflowBucketKey
 }
 
 func (t *bucketTable) canAddBucket(owner uint64) bool {
-	return t.bucketCountByClientService[owner] < maxBuckets-len(t.buckets)
+	return t.bucketCountByClientService[owner] < maxTokenBuckets-len(t.buckets)
 }
 
 // removeFullBuckets removes the token buckets that have completely refilled, to
@@ -102,11 +102,11 @@ func (t *bucketTable) removeFullBuckets(now time.Duration) {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.bucketCountByClientService[b.clientServiceHash]--; t.bucketCountByClientService[b.clientServiceHash] == 0 {
-			delete(t.bucketCountByClientService, b.clientServiceHash)
+		if t.bucketCountByClientService[b.clientAndServiceHash]--; t.bucketCountByClientService[b.clientAndServiceHash] == 0 {
+			delete(t.bucketCountByClientService, b.clientAndServiceHash)
 		}
 	}
-	t.lastSweep, t.sweepAtBucketCount = now, 2*len(t.buckets)
+	t.lastSweep, t.nextSweepThreshold = now, 2*len(t.buckets)
 }
 
 // takeToken removes a token from the bucket with the given key, which
@@ -121,8 +121,8 @@ func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) 
 		if t.buckets == nil {
 			t.buckets, t.bucketCountByClientService = map[uint64]bucket{}, map[uint64]int{}
 		}
-		b.clientServiceHash = key.clientServiceHash
-		t.bucketCountByClientService[key.clientServiceHash]++
+		b.clientAndServiceHash = key.clientAndServiceHash
+		t.bucketCountByClientService[key.clientAndServiceHash]++
 	}
 	b.fullAt = max(b.fullAt, now) + r.tokenInterval
 	t.buckets[key.bucketHash] = b

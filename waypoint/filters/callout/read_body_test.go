@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func TestWholeBodyFollowsConfiguredLimit(t *testing.T) {
+func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 	for _, c := range []struct {
 		name                   string
 		listener, filter, size int
@@ -40,7 +40,7 @@ func TestWholeBodyFollowsConfiguredLimit(t *testing.T) {
 	}
 }
 
-func TestWholeResponseBodyWithoutMemory(t *testing.T) {
+func TestReadWholeBodyReplies503WhenOutOfMemory(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	x.Response, filtertest.CallbacksOf(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
 	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {

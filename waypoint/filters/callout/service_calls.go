@@ -29,7 +29,7 @@ var ErrAborted = errors.New("client disconnected")
 // timeout, or never if timeout is 0. The context is canceled with the cause
 // [ErrAborted] when the request is aborted. If x has already been aborted, Call
 // returns ErrAborted without running the function.
-func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
+func CallExternalService(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 	if !x.OnAbort(func() { cancel(ErrAborted) }) {
@@ -42,7 +42,7 @@ func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Conte
 // WaitUnlessAborted blocks until it receives from the channel ready. It returns
 // [ErrAborted] if the request x is aborted first.
 func WaitUnlessAborted(x *filter.Exchange, ready <-chan struct{}) error {
-	return Call(x, 0, func(ctx context.Context) error {
+	return CallExternalService(x, 0, func(ctx context.Context) error {
 		select {
 		case <-ready:
 			return nil
@@ -101,7 +101,7 @@ func PayloadTooLargeReply(reason string) filter.Reply {
 type Fraction struct{ Numerator, Denominator uint64 }
 
 // AllRequests is the [Fraction] that selects every request.
-var AllRequests = Fraction{100, 100}
+var FractionOfAllRequests = Fraction{100, 100}
 
 // RuntimeFraction returns the default value of f, or fallback if f is nil. The
 // runtime key is ignored, because this proxy has no runtime layer.

@@ -67,20 +67,20 @@ var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation
 // negotiationKey is the key under which a request's [encodingNegotiation] is
 // stored with [filter.Exchange.SetPerFilterValue]. A separate key is needed
 // because all compressor filters of the chain share that value.
-type negotiationKey struct{}
+type negotiationStateKey struct{}
 
 func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {
-	c, ok := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation)
+	c, ok := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation)
 	if !ok {
 		c = negotiationPool.Get().(*encodingNegotiation)
-		x.SetPerFilterValue(negotiationKey{}, c)
+		x.SetPerFilterValue(negotiationStateKey{}, c)
 	}
 	c.candidateCompressors = append(c.candidateCompressors, m)
 }
 
 func releaseEncodingNegotiation(x *filter.Exchange) {
-	if c, ok := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation); ok {
-		x.SetPerFilterValue(negotiationKey{}, nil)
+	if c, ok := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation); ok {
+		x.SetPerFilterValue(negotiationStateKey{}, nil)
 		for i := range c.candidateCompressors {
 			m := &c.candidateCompressors[i]
 			for _, e := range m.encoders {
@@ -94,7 +94,7 @@ func releaseEncodingNegotiation(x *filter.Exchange) {
 }
 
 func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *candidateCompressor) {
-	c, ok := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation)
+	c, ok := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation)
 	if !ok {
 		return nil, nil
 	}

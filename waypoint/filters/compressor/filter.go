@@ -267,7 +267,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		return
 	}
 	h, d := &x.Response.Fields, &f.responseConfig
-	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), unreportedSkipReason
+	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), skipReasonWithoutStatusHeader
 	if longEnough {
 		reason = f.reasonToSkipCompression(x.Response)
 	} else if m.compressesResponses {
@@ -288,14 +288,14 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	} else {
 		d.notCompressedCount.Inc()
 	}
-	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unreportedSkipReason {
+	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != skipReasonWithoutStatusHeader {
 		h.Append("x-envoy-compression-status", m.codec.encoding+";"+reason)
 	}
 }
 
 // unreportedSkipReason means that a response is not compressed, for a reason
 // that has no value in the x-envoy-compression-status header.
-const unreportedSkipReason = "-"
+const skipReasonWithoutStatusHeader = "-"
 
 // reasonToSkipCompression returns the reason why a sufficiently long response
 // must not be compressed, regardless of the client's Accept-Encoding. It
@@ -304,16 +304,16 @@ func (f *httpFilter) reasonToSkipCompression(response *message.Head) string {
 	h := &response.Fields
 	switch {
 	case response.Upgrade != "":
-		return unreportedSkipReason
+		return skipReasonWithoutStatusHeader
 	case !f.responseConfig.allowsContentType(h):
 		return "ContentTypeNotAllowed"
 	case hasToken(h, "cache-control", "no-transform"):
-		return unreportedSkipReason
+		return skipReasonWithoutStatusHeader
 	case f.disableOnEtag && !f.weakenEtag && hasHeader(h, "etag"):
 		f.counters.skippedForETag.Inc()
 		return "EtagNotAllowed"
 	case hasHeader(h, "content-encoding"):
-		return unreportedSkipReason
+		return skipReasonWithoutStatusHeader
 	case slices.Contains(f.uncompressibleStatusCodes, uint32(response.Status)):
 		// A status has three digits.
 		return "StatusCodeNotAllowed"

@@ -72,17 +72,17 @@ func callFinishOnFilters(chain []filter.HTTP, x *filter.Exchange) {
 
 // TestPooledNegotiationIsReset verifies that the encoding selected for one
 // request does not leak to the next.
-func TestPooledNegotiationIsReset(t *testing.T) {
+func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 	chain := []filter.HTTP{
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
 	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
-	c := x.PerFilterValue(negotiationKey{}).(*encodingNegotiation)
+	c := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}
 	callFinishOnFilters(chain, x)
-	if dirty := UnclearedFields(c); len(dirty) > 0 || x.PerFilterValue(negotiationKey{}) != nil {
+	if dirty := UnclearedFields(c); len(dirty) > 0 || x.PerFilterValue(negotiationStateKey{}) != nil {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -146,7 +146,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 
 // TestAcceptEncoding verifies that a chain with zstd followed by gzip selects
 // the same encoding as Envoy.
-func TestAcceptEncoding(t *testing.T) {
+func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 	stats := metrics.NewStats()
 	chain := []filter.HTTP{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
 	for accept, want := range map[string]string{
@@ -182,7 +182,7 @@ func headerValue(h *header.Fields, name string) string {
 
 // TestStatusHeader verifies that x-envoy-compression-status reports the same
 // reasons as in Envoy.
-func TestStatusHeader(t *testing.T) {
+func TestCompressionStatusHeaderMatchesEnvoy(t *testing.T) {
 	chain := []filter.HTTP{
 		buildFilter(t, metrics.NewStats(), "gzip",
 			`,"response_direction_config":{"status_header_enabled":true,"disable_on_etag_header":true}`),

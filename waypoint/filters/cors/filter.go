@@ -75,7 +75,7 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 		forwardUnmatchedPreflights: xdsvalue.ValueOr(c.GetForwardNotMatchingPreflights(), true),
 	}
 	p.enabledFraction, p.shadowEnabledFraction = p.compileFraction("filter_enabled", c.GetFilterEnabled(),
-		callout.AllRequests),
+		callout.FractionOfAllRequests),
 		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
 	var err error
 	if p.allowedOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{

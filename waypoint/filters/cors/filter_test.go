@@ -125,7 +125,7 @@ func TestCORS(t *testing.T) {
 	}
 }
 
-func TestOriginCounters(t *testing.T) {
+func TestValidAndInvalidOriginsAreCounted(t *testing.T) {
 	stats := metrics.NewStats()
 	shadow := `{"allow_origin_string_match":[{"exact":"https://a.example"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`
 	for _, p := range []string{istiodPolicy, shadow} {
@@ -178,7 +178,7 @@ func TestOriginMatchers(t *testing.T) {
 	}
 }
 
-func TestUnsupportedConfig(t *testing.T) {
+func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	for _, m := range []string{`{"custom":{"name":"x"}}`, `{"safe_regex":{"regex":"("}}`} {
 		if _, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+m+`]}`)); err == nil {
 			t.Errorf("%s compiled", m)

@@ -50,7 +50,7 @@ type policy struct {
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 	p := &policy{
-		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.FractionOfAllRequests),
 		shadowEnabledFraction: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
 	}
 	var err error

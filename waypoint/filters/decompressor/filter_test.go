@@ -143,7 +143,7 @@ func TestDecompressBody(t *testing.T) {
 
 // TestStreaming verifies that a flushed event is readable before more input
 // arrives, and that the decoder's memory stays reserved until the request ends.
-func TestStreaming(t *testing.T) {
+func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
 	for _, c := range testEncodings() {
 		var compressed bytes.Buffer
 		w := c.newWriter(&compressed)
@@ -167,7 +167,7 @@ func TestStreaming(t *testing.T) {
 	}
 }
 
-func TestRequestHeaders(t *testing.T) {
+func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 	const common = `, "request_direction_config": {"common_config": {%s}}`
 	for _, c := range []struct {
 		settings string

@@ -161,7 +161,7 @@ func (f *httpFilter) applyResult(
 	if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
 		return f.rejectInvalidResponse(x, routeCluster, err.Error())
 	}
-	f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
+	f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
 	return x.Reply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body,
 		ResponseCodeDetails: responseCodeDetailsError,
 		ResponseFlag:        telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
@@ -203,7 +203,7 @@ func (f *httpFilter) storeMetadata(x *filter.Exchange, a *checkResult, elapsed t
 	}
 }
 
-const failedReasonPrefix = "the authorization service failed: "
+const serviceFailureReasonPrefix = "the authorization service failed: "
 
 func deniedReason(status int) string {
 	return "denied by the authorization service with status " + strconv.Itoa(status)

@@ -93,7 +93,7 @@ func TestCheckResponseIsApplied(t *testing.T) {
 		{`,"failure_mode_allow":true`, `{"status":{"code":7},"error_response":{}}`, passes + "x-pod=1"},
 	} {
 		w.setResponse(c.response)
-		if got := runAndDescribe(w.grpcFilter("grpc", c.config), New("GET", "/?b=2", "x-a: 1")); got != c.want {
+		if got := runFilterAndFormatResult(w.grpcFilter("grpc", c.config), New("GET", "/?b=2", "x-a: 1")); got != c.want {
 			t.Errorf("%s%s:\n got %s\nwant %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -126,7 +126,7 @@ func TestAllowedQueryCharacters(t *testing.T) {
 
 // TestInvalidResponseReason verifies that the failure reason for an invalid
 // response names the offending mutation.
-func TestInvalidResponseReason(t *testing.T) {
+func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 	w := newTestEnv(t)
 	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
 	for _, c := range []struct{ config, response, want string }{
@@ -200,7 +200,7 @@ func TestDecisionIsRecorded(t *testing.T) {
 // TestPolicyTiming verifies that the time spent on policies is measured only if
 // telemetry needs it, and that the measurement starts at the first policy
 // filter.
-func TestPolicyTiming(t *testing.T) {
+func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
 	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
@@ -217,7 +217,7 @@ func TestPolicyTiming(t *testing.T) {
 
 // TestDurationMetadata verifies that ext_authz_duration is set only if the
 // request is allowed and the service has returned metadata.
-func TestDurationMetadata(t *testing.T) {
+func TestDurationMetadataIsSetOnlyOnAllow(t *testing.T) {
 	w := newTestEnv(t)
 	for response, want := range map[string]bool{
 		`{"dynamic_metadata":{"a":"b"}}`:                     true,
@@ -253,7 +253,7 @@ func TestPerClusterCounters(t *testing.T) {
 		x := New("GET", "/")
 		CallbacksOf(x).Cluster = c.cluster
 		w.grpcFilter("grpc", c.config).Request(x)
-		if got := w.countersWithValueOne(); got != c.want {
+		if got := w.namesOfCountersEqualToOne(); got != c.want {
 			t.Errorf("%s%s: counted %s, want %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -261,7 +261,7 @@ func TestPerClusterCounters(t *testing.T) {
 
 // countersWithValueOne returns the names of the counters whose value is 1,
 // separated by spaces.
-func (w *testEnv) countersWithValueOne() string {
+func (w *testEnv) namesOfCountersEqualToOne() string {
 	w.t.Helper()
 	var all strings.Builder
 	if err := w.stats.WriteText(&all, nil); err != nil {

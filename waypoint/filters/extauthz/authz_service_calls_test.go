@@ -153,7 +153,7 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 // TestCountersForUndeniedConnections verifies that an allowed connection counts
 // as a decision, that a client disconnect is not a failure of the service, and
 // that a connection that matches no policy is only counted as disabled.
-func TestCountersForUndeniedConnections(t *testing.T) {
+func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 	gone, leave := context.WithCancel(t.Context())
 	leave()
 	for _, c := range []struct {
@@ -174,7 +174,7 @@ func TestCountersForUndeniedConnections(t *testing.T) {
 		for l, n := range w.deps.AuthzDecisionMetrics.All {
 			decided += fmt.Sprint(l.Policy, " ", l.Result(), " ", n)
 		}
-		if got := w.countersWithValueOne(); got != c.counted || decided != c.decided {
+		if got := w.namesOfCountersEqualToOne(); got != c.counted || decided != c.decided {
 			t.Errorf("counted %q and %q, want %q and %q", got, decided, c.counted, c.decided)
 		}
 	}
@@ -249,7 +249,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 // TestMetadataFromHeaders verifies that the service's response headers become
 // metadata whether it allows or denies the request.
 // x-envoy-auth-headers-to-remove is never passed on.
-func TestMetadataFromHeaders(t *testing.T) {
+func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusForbidden} {
 		w := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
 			for _, name := range []string{"x-a", "x-b", headersToRemoveHeader} {
@@ -273,7 +273,7 @@ func TestMetadataFromHeaders(t *testing.T) {
 // TestTruncatedHTTPResponse verifies that a truncated response is a failure of
 // the service unless its status is a denial. The client receives none of its
 // body.
-func TestTruncatedHTTPResponse(t *testing.T) {
+func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 	for status, want := range map[int]string{
 		200: responseCodeDetailsError, 201: responseCodeDetailsDenied, 499: responseCodeDetailsDenied,
 		500: responseCodeDetailsError,
@@ -303,7 +303,7 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 // TestContextExtensionsWithoutRoute verifies that the service receives the
 // context_extensions that apply to a request even if they are not attached to a
 // route.
-func TestContextExtensionsWithoutRoute(t *testing.T) {
+func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
 	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},

@@ -62,7 +62,7 @@ func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool,
 
 // attributeConfig selects the request headers and the route metadata that are
 // sent to the authorization service.
-type attributeConfig struct {
+type checkRequestConfig struct {
 	allowAllHeaders                   bool // a gRPC service without allowed_headers
 	allowedHeaders, disallowedHeaders route.NameMatcher
 	encodeRawHeaders                  bool // encode_raw_headers
@@ -71,8 +71,8 @@ type attributeConfig struct {
 	routeMetadataNamespaces, typedRouteMetadataNamespaces []string
 }
 
-func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
-	a = attributeConfig{
+func newCheckRequestConfig(c *authzv3.ExtAuthz) (a checkRequestConfig, err error) {
+	a = checkRequestConfig{
 		encodeRawHeaders: c.GetEncodeRawHeaders(), routeMetadataNamespaces: c.GetRouteMetadataContextNamespaces(),
 		typedRouteMetadataNamespaces: c.GetRouteTypedMetadataContextNamespaces(),
 	}
@@ -92,9 +92,9 @@ func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
 // shouldSendHeader reports whether the named request header is sent to the
 // authorization service. If the last argument is true, the header does not have
 // to be in allowed_headers, and is sent unless it is in disallowed_headers.
-func (a *attributeConfig) shouldSendHeader(name string, always bool) bool {
+func (a *checkRequestConfig) shouldSendHeader(name string, ignoreAllowList bool) bool {
 	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) &&
-		(a.allowAllHeaders || always || a.allowedHeaders.Match(name))
+		(a.allowAllHeaders || ignoreAllowList || a.allowedHeaders.Match(name))
 }
 
 // buildCheckRequest returns the CheckRequest that describes the request x to a
@@ -139,7 +139,7 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 // addHeaders copies the allowed headers of h to the HTTP attributes of a check
 // request. Repeated headers are joined with commas unless encode_raw_headers is
 // set.
-func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
+func (a *checkRequestConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
 	add := func(name, value string) {
 		if a.encodeRawHeaders {
 			http.HeaderMap.Headers = append(http.HeaderMap.Headers,

@@ -84,7 +84,7 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	})
 	changed := false
 	touch := func(name string) {
-		if f.clearRouteHeaders == nil || f.clearRouteHeaders[name] {
+		if f.headersThatClearRouteCache == nil || f.headersThatClearRouteCache[name] {
 			changed = true
 		}
 	}

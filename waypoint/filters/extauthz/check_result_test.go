@@ -163,7 +163,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 
 // TestUnknownAppendAction verifies that a header with an unknown append_action
 // is skipped, or makes the response invalid if validate_mutations is set.
-func TestUnknownAppendAction(t *testing.T) {
+func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(
 		`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
@@ -230,7 +230,7 @@ func TestRouteDisablesFilter(t *testing.T) {
 
 // TestInvalidResponseHeaders verifies that invalid response headers from the
 // service are skipped, or fail the request if validate_mutations is set.
-func TestInvalidResponseHeaders(t *testing.T) {
+func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
 	for config, want := range map[string]filter.Action{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {

@@ -44,7 +44,7 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-var update = flag.Bool("update", false, "rewrite testdata/cases.txt")
+var updateGolden = flag.Bool("update", false, "rewrite testdata/cases.txt")
 
 // parityCasesFile holds the test cases that the end-to-end tests compare with a
 // real Envoy. This package's results for the cases are in testdata/cases.txt,
@@ -156,7 +156,7 @@ func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (ne
 // TestSharedCases runs the cases in parityCasesFile and compares the results
 // with testdata/cases.txt. It uses simulated time, because some cases have a
 // timeout of 0.3 s that only a hanging service may exceed.
-func TestSharedCases(t *testing.T) { synctest.Test(t, runParityCases) }
+func TestEnvoyParityCasesMatchGoldenFile(t *testing.T) { synctest.Test(t, runParityCases) }
 
 func runParityCases(t *testing.T) {
 	text, err := os.ReadFile(parityCasesFile)
@@ -206,16 +206,16 @@ func runParityCases(t *testing.T) {
 			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"plans": plan}}}
 		for _, request := range c.Requests {
 			s.lastRequest.Store("nobody")
-			x := parseExchange(request)
+			x := newExchangeFromText(request)
 			CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster, CallbacksOf(x).PerRouteConfig = r, "pod",
 				r.FilterConfig("authz", nil)
-			outcome := runAndDescribe(f, x)
-			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviate(s.lastRequest.Load().(string)),
-				abbreviate(outcome))
+			outcome := runFilterAndFormatResult(f, x)
+			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviateLongString(s.lastRequest.Load().(string)),
+				abbreviateLongString(outcome))
 		}
 	}
 	const file = "testdata/cases.txt"
-	if *update {
+	if *updateGolden {
 		if err := os.WriteFile(file, []byte(got.String()), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -245,7 +245,7 @@ func asJSON(t *testing.T, o jsonObject) string {
 }
 
 // abbreviate replaces the middle of a long string with the string's length.
-func abbreviate(s string) string {
+func abbreviateLongString(s string) string {
 	if len(s) <= 4000 {
 		return s
 	}
@@ -254,7 +254,7 @@ func abbreviate(s string) string {
 
 // parseExchange builds an exchange from a request in the form "header=value ...
 // METHOD /path body", which the end-to-end tests also use.
-func parseExchange(request string) *filter.Exchange {
+func newExchangeFromText(request string) *filter.Exchange {
 	method, path, body := http.MethodGet, "", ""
 	var headers []string
 	for _, w := range strings.Fields(request) {
@@ -298,7 +298,7 @@ func formatHeaders(list []string) (all string) {
 
 // runAndDescribe passes a request through the filter and returns a description
 // of the result.
-func runAndDescribe(f filter.HTTP, x *filter.Exchange) string {
+func runFilterAndFormatResult(f filter.HTTP, x *filter.Exchange) string {
 	lines := func(h *header.Fields) (all string) {
 		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })
 		return all

@@ -101,13 +101,13 @@ type httpFilter struct {
 	errorStatus       int
 	addFailOpenHeader bool // failure_mode_allow_header_add
 
-	checkAttributeConfig  attributeConfig
-	validateMutations     bool
-	mutationRules         *callout.MutationRules
-	clearRouteCache       bool
-	clearRouteHeaders     map[string]bool
-	ignoreServiceMetadata bool // enable_dynamic_metadata_ingestion is false
-	maxDeniedBodyBytes    int  // 0 means no limit
+	checkAttributeConfig       checkRequestConfig
+	validateMutations          bool
+	mutationRules              *callout.MutationRules
+	clearRouteCache            bool
+	headersThatClearRouteCache map[string]bool
+	ignoreServiceMetadata      bool // enable_dynamic_metadata_ingestion is false
+	maxDeniedBodyBytes         int  // 0 means no limit
 
 	counters filterCounters
 }
@@ -118,21 +118,21 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	}
 	f := &httpFilter{
 		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
-		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.FractionOfAllRequests),
 		denyWhenDisabled:    c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
 		addFailOpenHeader:   c.GetFailureModeAllowHeaderAdd(),
 		validateMutations:   c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
-		clearRouteHeaders:     lowercaseSet(c.GetClearRouteCacheHeaders()),
-		ignoreServiceMetadata: !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
-		maxDeniedBodyBytes:    int(c.GetMaxDeniedResponseBodyBytes()),
-		counters:              newCounters(o.Stats, base, c.GetStatPrefix()),
+		headersThatClearRouteCache: lowercaseSet(c.GetClearRouteCacheHeaders()),
+		ignoreServiceMetadata:      !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
+		maxDeniedBodyBytes:         int(c.GetMaxDeniedResponseBodyBytes()),
+		counters:                   newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
 	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
-	if f.checkAttributeConfig, err = newAttributeConfig(c); err != nil {
+	if f.checkAttributeConfig, err = newCheckRequestConfig(c); err != nil {
 		return nil, err
 	}
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {

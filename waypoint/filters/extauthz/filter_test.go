@@ -138,7 +138,7 @@ func (w *testEnv) grpcFilter(cluster, config string) filter.HTTP {
 
 // TestFailsClosed verifies that a request passes only if the service allows it,
 // or if the service fails and failure_mode_allow is set.
-func TestFailsClosed(t *testing.T) {
+func TestServiceFailureDeniesByDefault(t *testing.T) {
 	w := newTestEnv(t)
 	for _, c := range []struct {
 		cluster, response, details string
@@ -267,7 +267,7 @@ func TestShadowMode(t *testing.T) {
 // TestHTTPDenialWithIncompleteBody verifies that an HTTP service has denied a
 // request once its response headers arrive. An oversized or truncated body does
 // not turn the denial into a failure.
-func TestHTTPDenialWithIncompleteBody(t *testing.T) {
+func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("content-length", "3000000")
 		w.WriteHeader(http.StatusUnauthorized)

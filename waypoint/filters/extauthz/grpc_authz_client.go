@@ -33,7 +33,7 @@ func (s *grpcService) clusterName() string { return s.Cluster }
 
 func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error) {
 	r := &servicev3.CheckResponse{}
-	err := callout.Call(x, s.timeout, func(ctx context.Context) error {
+	err := callout.CallExternalService(x, s.timeout, func(ctx context.Context) error {
 		return s.Call(ctx, f.Clusters, grpcCheckMethodPath, f.buildCheckRequest(x, q), r, x.InjectTrace)
 	})
 	if err != nil {

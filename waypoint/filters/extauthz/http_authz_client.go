@@ -97,7 +97,7 @@ func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*
 		body []byte
 	)
 	req := s.buildRequest(x, f, q)
-	err := callout.Call(x, s.timeout, func(ctx context.Context) (err error) {
+	err := callout.CallExternalService(x, s.timeout, func(ctx context.Context) (err error) {
 		head, body, err = rpc.DoHTTP(ctx, f.Clusters, s.cluster, req, q.body)
 		return err
 	})
@@ -175,7 +175,7 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 			}
 			continue
 		case a.outcome == outcomeDenied:
-			if s.isForwardedToDeniedClient(f.Name) {
+			if s.isAllowedClientHeader(f.Name) {
 				a.localReplyHeaders = append(a.localReplyHeaders, add)
 			}
 		default:
@@ -202,6 +202,6 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 // isForwardedToDeniedClient reports whether the named header of the service's
 // response is sent to a client whose request is denied. Without
 // allowed_client_headers, all headers are sent.
-func (s *httpService) isForwardedToDeniedClient(name string) bool {
+func (s *httpService) isAllowedClientHeader(name string) bool {
 	return s.clientHeaders.IsEmpty() || name == "www-authenticate" || name == "location" || s.clientHeaders.Match(name)
 }

@@ -27,7 +27,7 @@ func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, rout
 	if a.outcome == outcomeError {
 		f.counters.inc("error", routeCluster)
 		f.counters.inc("shadow_error", "")
-		f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
+		f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
 		f.storeShadowDecision(x, shadowDecision{Result: "ERROR", Status: validStatusOr(a.status, f.errorStatus)})
 		return filter.Continue
 	}

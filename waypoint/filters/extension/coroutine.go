@@ -105,7 +105,7 @@ func (c *call) pause(chunk []byte) {
 // started it returns instead, because an unrecovered panic there would crash
 // the process.
 func abortHandler() {
-	if onMiddlewareCoroutine() {
+	if isOnMiddlewareCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -113,7 +113,7 @@ func abortHandler() {
 // onMiddlewareCoroutine reports whether the caller is running on the
 // middleware's coroutine, rather than on a goroutine that the middleware has
 // started.
-func onMiddlewareCoroutine() bool {
+func isOnMiddlewareCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for more := true; more; {

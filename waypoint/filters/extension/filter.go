@@ -42,7 +42,7 @@ import (
 // returned by [New] and must not be in use yet.
 func KeepAliveWithFilter(f filter.HTTP, owner any) { f.(interface{ keepAlive(any) }).keepAlive(owner) }
 
-func (p *baseFilter) keepAlive(owner any) { p.keptAliveObject = owner }
+func (p *baseFilter) keepAlive(owner any) { p.objectProtectedFromGC = owner }
 
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
@@ -75,9 +75,9 @@ func New(name, displayName string, e extend.Extension, config []byte, log *slog.
 
 type baseFilter struct {
 	filter.Named
-	displayName     string
-	log             *slog.Logger
-	keptAliveObject any // see KeepAliveWithFilter
+	displayName           string
+	log                   *slog.Logger
+	objectProtectedFromGC any // see KeepAliveWithFilter
 }
 
 // newRequest returns the request x in the form that an extension sees.

@@ -173,7 +173,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		if v == nil {
 			return
 		}
-		if onMiddlewareCoroutine() {
+		if isOnMiddlewareCoroutine() {
 			// The middleware may recover from this panic. Otherwise call.run
 			// does.
 			panic(v)
@@ -190,7 +190,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		c.upstreamBodyTruncated = true
 	}()
 	ctx := r.Context()
-	c, ok := ctx.Value(callKey{}).(*call)
+	c, ok := ctx.Value(callContextKey{}).(*call)
 	if !ok {
 		panic("extend: the request passed to next must use a context derived from the incoming request")
 	}

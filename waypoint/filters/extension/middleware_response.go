@@ -103,7 +103,7 @@ func (c *call) isResponseNotStarted() bool {
 // another goroutine, once that middleware's deadline has expired. Such a
 // middleware sends its own response.
 func (c *call) abortResponse(ctx context.Context) {
-	if ctx.Err() == nil || onMiddlewareCoroutine() {
+	if ctx.Err() == nil || isOnMiddlewareCoroutine() {
 		c.mu.Lock()
 		c.upstreamBodyTruncated = true
 		c.mu.Unlock()

@@ -49,12 +49,12 @@ func (c *requestContext) Err() error {
 	return nil
 }
 
-type callKey struct{}
+type callContextKey struct{}
 
 // Value implements [context.Context].
 func (c *requestContext) Value(key any) any {
 	switch key {
-	case callKey{}:
+	case callContextKey{}:
 		return c.call
 	case extend.ContextKey{}:
 		return &c.call.extendRequest

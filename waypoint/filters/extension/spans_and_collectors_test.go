@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-func TestSpanInContext(t *testing.T) {
+func TestMiddlewareGetsSpanFromContext(t *testing.T) {
 	var span trace.Span
 	f, err := New("a", "a", extend.Middleware("a", func(struct{}) func(http.Handler) http.Handler {
 		return func(next http.Handler) http.Handler {

@@ -312,8 +312,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return action
 }
 
-func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *session {
-	c := newSession(f, s, x)
+func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *processorSession {
+	c := newProcessorSession(f, s, x)
 	x.SetPerFilterValue(f, c)
 	x.OnEnd(c.close)
 	return c
@@ -330,7 +330,7 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 // Response implements [filter.Responder]. It sends the response to the
 // processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.PerFilterValue(f).(*session); ok && !c.isStopped() {
+	if c, ok := x.PerFilterValue(f).(*processorSession); ok && !c.isStopped() {
 		c.processMessage(dirResponse, x.Response)
 	}
 }

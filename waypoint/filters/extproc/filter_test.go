@@ -120,7 +120,7 @@ const (
 // TestRequestProcessing verifies the result for a request with the body "hello"
 // under various processor responses. The end-to-end tests compare the other
 // cases with a real Envoy.
-func TestRequestProcessing(t *testing.T) {
+func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 	for _, c := range []struct {
 		name, config string
 		responses    []string
@@ -227,7 +227,7 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	f := (&fakeProcessor{}).startFilter(t, `,"observability_mode":true,"deferred_close_timeout":"3600s"`)
 	x := New("GET", "/")
 	f.Request(x)
-	c := x.PerFilterValue(f).(*session)
+	c := x.PerFilterValue(f).(*processorSession)
 	CallbacksOf(x).EndRequest()
 	select {
 	case <-c.ctx.Done():
@@ -255,7 +255,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 
 // TestObserverByAddress verifies that observability_mode works with a processor
 // that is configured by address and therefore has no cluster.
-func TestObserverByAddress(t *testing.T) {
+func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters
 	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: clusters}), "processor",

@@ -17,19 +17,19 @@ import (
 // maxObserverQueueLen is the number of messages that may be queued for a
 // processor in observability_mode. A slower processor misses the remaining
 // messages, because the request never waits for it.
-const maxObserverQueueLen = 64
+const maxObservabilityQueueLen = 64
 
 // sendInObservabilityMode sends the request or response with the headers h to
 // an external processor in observability_mode. The request or response
 // continues without waiting for the processor.
-func (c *session) sendInObservabilityMode(s direction, h *message.Head) filter.Action {
+func (c *processorSession) sendInObservabilityMode(s direction, h *message.Head) filter.Action {
 	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
 			return action
 		}
 	}
 	if c.observabilityModeQueue == nil {
-		c.observabilityModeQueue = make(chan observedMessage, maxObserverQueueLen)
+		c.observabilityModeQueue = make(chan observabilityModeMessage, maxObservabilityQueueLen)
 		go c.sendObservedMessages()
 	}
 	p, hasBody := c.mode[s], c.x.HasBody()
@@ -37,7 +37,7 @@ func (c *session) sendInObservabilityMode(s direction, h *message.Head) filter.A
 		c.enqueueObservedMessage(c.headersRequest(s, h, !hasBody))
 	}
 	if hasBody && (p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.sendTrailers) {
-		c.x.AddBodyFilter(&bodyObserver{session: c, direction: s, messageMode: p})
+		c.x.AddBodyFilter(&bodyObserver{session: c, direction: s, directionProcessingMode: p})
 	}
 	return filter.Continue
 }
@@ -45,13 +45,13 @@ func (c *session) sendInObservabilityMode(s direction, h *message.Head) filter.A
 // An observedMessage is a message that is queued for a processor in
 // observability_mode. It can outlive its request, so it reserves its own size
 // from the memory budget.
-type observedMessage struct {
+type observabilityModeMessage struct {
 	request *procRequest
 	size    int64
 }
 
 // sendObservedMessages sends the queued messages until the request has ended.
-func (c *session) sendObservedMessages() {
+func (c *processorSession) sendObservedMessages() {
 	var err error
 	for o := range c.observabilityModeQueue {
 		if err == nil {
@@ -65,7 +65,7 @@ func (c *session) sendObservedMessages() {
 
 // observabilityStreamError returns the reason why messages cannot reach the
 // observing processor, or nil if none is known yet. It does not block.
-func (c *session) observabilityStreamError() error {
+func (c *processorSession) observabilityStreamError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	byAddress := c.grpcService != nil && c.grpcService.DirectTarget != nil
@@ -78,13 +78,13 @@ func (c *session) observabilityStreamError() error {
 
 // enqueueObservedMessage queues q for the observing processor. If the queue is
 // full or memory is short, it drops q and all later messages of the request.
-func (c *session) enqueueObservedMessage(q *procRequest) {
+func (c *processorSession) enqueueObservedMessage(q *procRequest) {
 	if c.observabilityQueueOverflowed.Load() {
 		return
 	}
 	if size := int64(proto.Size(q)); c.parentFilter.MemoryBudget.Hold(size) {
 		select {
-		case c.observabilityModeQueue <- observedMessage{q, size}:
+		case c.observabilityModeQueue <- observabilityModeMessage{q, size}:
 			return
 		default:
 			c.parentFilter.MemoryBudget.Release(size)
@@ -97,9 +97,9 @@ func (c *session) enqueueObservedMessage(q *procRequest) {
 // A bodyObserver is a body filter that copies the body and the trailers to an
 // observing processor.
 type bodyObserver struct {
-	session   *session
+	session   *processorSession
 	direction direction
-	messageMode
+	directionProcessingMode
 }
 
 // Data implements [filter.BodyFilter].

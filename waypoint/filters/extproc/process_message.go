@@ -20,7 +20,7 @@ import (
 
 // processMessage sends the message with the headers h to the processor, as the
 // processing mode requires, and applies the processor's responses.
-func (c *session) processMessage(s direction, h *message.Head) filter.Action {
+func (c *processorSession) processMessage(s direction, h *message.Head) filter.Action {
 	c.captureMetadataAndAttributes(s)
 	if c.parentFilter.observabilityMode {
 		return c.sendInObservabilityMode(s, h)
@@ -42,7 +42,7 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 		if err == nil {
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
-		if action := c.actionForError(err, early != nil && early.isOnlyCopyAtProcessor()); action != filter.Continue ||
+		if action := c.actionForError(err, early != nil && early.wouldLoseDataOnProcessorFailure()); action != filter.Continue ||
 			replaced {
 			return action
 		}
@@ -72,7 +72,7 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 // which may be nil, into the filter's action. It must run on the request's
 // goroutine. bodyLost is true if only the processor has a part of the body, so
 // that the request cannot continue without it.
-func (c *session) actionForError(err error, bodyLost bool) filter.Action {
+func (c *processorSession) actionForError(err error, bodyLost bool) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
@@ -87,7 +87,7 @@ func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 // captureMetadataAndAttributes saves the metadata and the attributes that are
 // sent with the message in direction s. They are captured in advance because
 // body goroutines cannot access the exchange.
-func (c *session) captureMetadataAndAttributes(s direction) {
+func (c *processorSession) captureMetadataAndAttributes(s direction) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
 		if m := c.x.Metadata.Struct(name); m != nil {
 			return m
@@ -102,7 +102,7 @@ func (c *session) captureMetadataAndAttributes(s direction) {
 // newRequest also records that the processor is being sent a part of that HTTP
 // message. Only the first ProcessingRequest of each direction has the
 // attributes.
-func (c *session) newRequest(s direction) *procRequest {
+func (c *processorSession) newRequest(s direction) *procRequest {
 	q := &procRequest{
 		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s],
 		ObservabilityMode: c.parentFilter.observabilityMode,
@@ -110,11 +110,11 @@ func (c *session) newRequest(s direction) *procRequest {
 	c.attributeValues[s] = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.sentToProcessor[s] = true
+	c.anythingSentByDirection[s] = true
 	return q
 }
 
-func (c *session) headersRequest(s direction, h *message.Head, end bool) *procRequest {
+func (c *processorSession) headersRequest(s direction, h *message.Head, end bool) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpHeaders{Headers: c.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
@@ -125,7 +125,7 @@ func (c *session) headersRequest(s direction, h *message.Head, end bool) *procRe
 	return q
 }
 
-func (c *session) bodyRequest(s direction, b []byte, end bool) *procRequest {
+func (c *processorSession) bodyRequest(s direction, b []byte, end bool) *procRequest {
 	q, part := c.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
@@ -135,7 +135,7 @@ func (c *session) bodyRequest(s direction, b []byte, end bool) *procRequest {
 	return q
 }
 
-func (c *session) trailersRequest(s direction, t *header.Fields) *procRequest {
+func (c *processorSession) trailersRequest(s direction, t *header.Fields) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpTrailers{Trailers: c.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
@@ -151,7 +151,7 @@ func (c *session) trailersRequest(s direction, t *header.Fields) *procRequest {
 // holds the response's field for the request and its field for the response,
 // and s selects one of them. If that field is not set, expectResponse returns a
 // spuriousMessageError that mentions partName.
-func expectResponse[T any](c *session, s direction, partName string, parts ...*T) (*T, error) {
+func expectResponse[T any](c *processorSession, s direction, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
 	}
@@ -162,7 +162,7 @@ func expectResponse[T any](c *session, s direction, partName string, parts ...*T
 // messageTimeout returns how long the external processor may take to respond
 // about the HTTP request or response, as selected by s. It returns 0, which
 // means no timeout, in FULL_DUPLEX_STREAMED mode.
-func (c *session) messageTimeout(s direction) time.Duration {
+func (c *processorSession) messageTimeout(s direction) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
 	}
@@ -172,7 +172,7 @@ func (c *session) messageTimeout(s direction) time.Duration {
 // roundTrip sends q and waits for the response. It must be called on the
 // request's goroutine. startBody is non-nil if q carries headers, and is called
 // between sending and waiting.
-func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
+func (c *processorSession) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
 	if !c.x.OnAbort(c.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
 	}
@@ -202,7 +202,7 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 
 // overrideMode applies the processor's mode override m if the configuration
 // allows it, and reports whether it did.
-func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
+func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 	if m == nil || !c.parentFilter.allowModeOverride || c.parentFilter.sendBodyWithoutWaiting ||
 		c.parentFilter.mode[dirRequest].isDuplex() ||
 		c.parentFilter.mode[dirResponse].isDuplex() {
@@ -221,7 +221,7 @@ func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 // streamed to the processor, and nil otherwise. The first result is true if the
 // processor replaced the whole HTTP message, in which case its body and
 // trailers are not sent to the processor.
-func (c *session) applyHeadersResponse(
+func (c *processorSession) applyHeadersResponse(
 	s direction, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
 	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
@@ -245,7 +245,7 @@ func (c *session) applyHeadersResponse(
 	if !replaced {
 		return false, nil
 	}
-	c.mode[s] = messageMode{sendHeaders: true}
+	c.mode[s] = directionProcessingMode{sendHeaders: true}
 	body, changed, err := mutatedBody(m.GetBodyMutation())
 	if err != nil {
 		return false, err
@@ -275,7 +275,7 @@ func (c *session) applyHeadersResponse(
 
 // applyMetadata stores the dynamic metadata from the processor's response, for
 // the namespaces that the processor may write.
-func (c *session) applyMetadata(a *procResponse) {
+func (c *processorSession) applyMetadata(a *procResponse) {
 	for _, name := range c.receivedMetadataNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
 			c.x.Metadata.Merge(name, s)
@@ -286,7 +286,7 @@ func (c *session) applyMetadata(a *procResponse) {
 // maybeClearRoute clears the request's cached route if the processor has
 // mutated the request headers and either the processor or route_cache_action
 // requests it.
-func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
+func (c *processorSession) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
@@ -304,7 +304,7 @@ func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 // processBufferedBody buffers the body, sends it to the processor in one
 // message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
 // much as fits in the buffer.
-func (c *session) processBufferedBody(s direction, h *message.Head) filter.Action {
+func (c *processorSession) processBufferedBody(s direction, h *message.Head) filter.Action {
 	partial := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
 	bufferLimit := c.x.BodyLimit()
 	limit := bufferLimit
@@ -334,7 +334,7 @@ func (c *session) processBufferedBody(s direction, h *message.Head) filter.Actio
 // applyBodyResponse applies the processor's response to a buffered body.
 // sentBytes is the number of bytes that were sent to the processor. If partial
 // is true, they may be only a prefix of the body.
-func (c *session) applyBodyResponse(s direction, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
+func (c *processorSession) applyBodyResponse(s direction, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
 		return err
@@ -369,7 +369,7 @@ func (c *session) applyBodyResponse(s direction, h *message.Head, a *procRespons
 	return nil
 }
 
-func (c *session) applyTrailersResponse(s direction, t *header.Fields, a *procResponse) error {
+func (c *processorSession) applyTrailersResponse(s direction, t *header.Fields, a *procResponse) error {
 	r, err := expectResponse(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
 	if err != nil {
 		return err

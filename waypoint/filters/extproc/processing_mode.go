@@ -16,27 +16,27 @@ const (
 
 // A processingMode selects the parts of the request and of the response that
 // are sent to the processor. It is indexed by direction.
-type processingMode [2]messageMode
+type processingMode [2]directionProcessingMode
 
 // A messageMode selects the parts of one message that are sent to the
 // processor.
-type messageMode struct {
+type directionProcessingMode struct {
 	sendHeaders, sendTrailers bool
 	bodyMode                  extprocv3.ProcessingMode_BodySendMode
 }
 
 // isDuplex reports whether the body mode is FULL_DUPLEX_STREAMED, in which the
 // processor returns the body at its own pace.
-func (p messageMode) isDuplex() bool {
+func (p directionProcessingMode) isDuplex() bool {
 	return p.bodyMode == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED
 }
 
-func (p messageMode) isStreamed() bool {
+func (p directionProcessingMode) isStreamed() bool {
 	return p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
 }
 
 // sendsNothing reports whether no part of the message is sent to the processor.
-func (p messageMode) sendsNothing() bool {
+func (p directionProcessingMode) sendsNothing() bool {
 	return !p.sendHeaders && !p.sendTrailers && p.bodyMode == extprocv3.ProcessingMode_NONE
 }
 

@@ -38,7 +38,7 @@ type (
 // request and its response, over one stream. It is used by the request's
 // goroutine and by the goroutines that carry bodies, because the request and
 // the response may be in flight at the same time.
-type session struct {
+type processorSession struct {
 	parentFilter *httpFilter
 	*routeOverridableSettings
 	// x and mode may be used only on the request's goroutine.
@@ -77,20 +77,20 @@ type session struct {
 	// observabilityDrainTimer cancels the stream of an observing processor that
 	// does not catch up after the request has ended.
 	observabilityDrainTimer      *time.Timer
-	observabilityModeQueue       chan observedMessage // used only in observability_mode
-	observabilityQueueOverflowed atomic.Bool          // too slow, so later messages are dropped
+	observabilityModeQueue       chan observabilityModeMessage // used only in observability_mode
+	observabilityQueueOverflowed atomic.Bool                   // too slow, so later messages are dropped
 
-	mu                  sync.Mutex
-	stateChanged        sync.Cond
-	queuedResponses     [2][]*procResponse // received but not yet consumed
-	queuedResponseBytes int                // memory used by responses
-	responseWaiters     [2]*responseWaiter
-	sentToProcessor     [2]bool // the processor has been sent a part
-	readerClosed        [2]bool // the message's reader has been closed
-	responsesIgnored    [2]bool // responses about the message are dropped
-	immediateResponse   *servicev3.ImmediateResponse
-	err                 error // why the stream ended; io.EOF if cleanly
-	processingStopped   bool  // further responses are ignored
+	mu                          sync.Mutex
+	stateChanged                sync.Cond
+	queuedResponses             [2][]*procResponse // received but not yet consumed
+	queuedResponseBytes         int                // memory used by responses
+	responseWaiters             [2]*responseWaiter
+	anythingSentByDirection     [2]bool // the processor has been sent a part
+	bodyReaderClosedByDirection [2]bool // the message's reader has been closed
+	dropResponsesByDirection    [2]bool // responses about the message are dropped
+	immediateResponse           *servicev3.ImmediateResponse
+	err                         error // why the stream ended; io.EOF if cleanly
+	processingStopped           bool  // further responses are ignored
 }
 
 // A responseWaiter is a pending wait for a response from the processor. The
@@ -111,8 +111,8 @@ const maxQueuedResponseBytes = 1 << 20
 // sent.
 const defaultMaxMessageBytes = 4 << 20
 
-func newSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *session {
-	c := &session{parentFilter: f, routeOverridableSettings: s, x: x, mode: s.mode,
+func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *processorSession {
+	c := &processorSession{parentFilter: f, routeOverridableSettings: s, x: x, mode: s.mode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
 			RequestBodyMode: s.mode[dirRequest].bodyMode, ResponseBodyMode: s.mode[dirResponse].bodyMode,
 			SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
@@ -132,7 +132,7 @@ func newSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) 
 var errRequestEnded = errors.New("request has already ended")
 
 // close ends the session. It is called when the request ends.
-func (c *session) close() {
+func (c *processorSession) close() {
 	c.stop()
 	if c.observabilityModeQueue != nil {
 		c.observabilityDrainTimer = time.AfterFunc(c.parentFilter.deferredCloseTimeout,
@@ -146,7 +146,7 @@ func (c *session) close() {
 // stop ends the processing, so that no more messages are sent to the processor,
 // and wakes all waiters. It reports whether the session had already been
 // stopped.
-func (c *session) stop() (wasStopped bool) {
+func (c *processorSession) stop() (wasStopped bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	wasStopped, c.processingStopped = c.processingStopped, true
@@ -156,7 +156,7 @@ func (c *session) stop() (wasStopped bool) {
 
 // closeStream closes the sending side of the stream, and gives the processor a
 // grace period to close its side.
-func (c *session) closeStream() {
+func (c *processorSession) closeStream() {
 	grace := time.Second // as in Envoy
 	if c.parentFilter.observabilityMode {
 		grace = c.parentFilter.deferredCloseTimeout
@@ -182,7 +182,7 @@ func (c *session) closeStream() {
 
 // isStopped reports whether the session has stopped sending messages to the
 // processor.
-func (c *session) isStopped() bool {
+func (c *processorSession) isStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.processingStopped
@@ -190,7 +190,7 @@ func (c *session) isStopped() bool {
 
 // send sends q to the processor, and opens the stream if necessary. A failure
 // of the stream is also reported to the goroutine that waits for the response.
-func (c *session) send(q *procRequest) error {
+func (c *processorSession) send(q *procRequest) error {
 	if c.httpService != nil {
 		return c.sendOverHTTP(q)
 	}
@@ -222,7 +222,7 @@ func (c *session) send(q *procRequest) error {
 	return nil
 }
 
-func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
+func (c *processorSession) openStream(q *procRequest) (*rpc.Stream, error) {
 	return c.grpcService.Open(c.ctx, c.parentFilter.Clusters, grpcProcessMethodPath, q, func(h *message.Head) {
 		h.Fields.CopyFrom(&c.traceHeaders)
 	})
@@ -230,7 +230,7 @@ func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
 
 // receiveLoop receives and queues the processor's responses until the stream s
 // ends.
-func (c *session) receiveLoop(s *rpc.Stream) {
+func (c *processorSession) receiveLoop(s *rpc.Stream) {
 	receiving := 0
 	limit := rpc.BodyLimit{MaxBytes: c.maxMessageBytes, ReserveMemory: func(n int) bool {
 		if !c.responseMemory.Grow(2 * n) { // Decoding makes a copy.
@@ -278,7 +278,7 @@ func (c *session) receiveLoop(s *rpc.Stream) {
 
 // recordStreamEnd records that the processor's stream has ended with err, and
 // wakes all waiters.
-func (c *session) recordStreamEnd(err error) {
+func (c *processorSession) recordStreamEnd(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err == nil {
@@ -303,7 +303,7 @@ func estimateQueuedResponseBytes(a *procResponse) int {
 
 // enqueueResponse queues a response from the processor for the goroutine that
 // waits for it. It blocks while the queue is over its size limit.
-func (c *session) enqueueResponse(a *procResponse) {
+func (c *processorSession) enqueueResponse(a *procResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.processingStopped || c.parentFilter.observabilityMode {
@@ -325,10 +325,10 @@ func (c *session) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !c.sentToProcessor[s] || a.GetResponse() == nil && c.responseWaiters[s] == nil {
+	if !c.anythingSentByDirection[s] || a.GetResponse() == nil && c.responseWaiters[s] == nil {
 		s = 1 - s
 	}
-	if c.responsesIgnored[s] {
+	if c.dropResponsesByDirection[s] {
 		return
 	}
 	size := estimateQueuedResponseBytes(a)
@@ -343,14 +343,14 @@ func (c *session) enqueueResponse(a *procResponse) {
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
 	for c.queuedResponseBytes > maxQueuedResponseBytes && c.responseWaiters[1-s] == nil && !c.processingStopped &&
-		!c.responsesIgnored[s] {
+		!c.dropResponsesByDirection[s] {
 		c.stateChanged.Wait()
 	}
 }
 
 // extendTimeout handles override_message_timeout by resetting the timeout of a
 // pending wait to d.
-func (c *session) extendTimeout(d time.Duration) {
+func (c *processorSession) extendTimeout(d time.Duration) {
 	for _, w := range c.responseWaiters {
 		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond &&
 			d <= c.parentFilter.maxMessageTimeout {
@@ -375,13 +375,13 @@ func (immediateResponseError) Error() string { return "external processor sent a
 
 // nextResponse waits for the processor's next response about the message in
 // direction s. A limit of 0 means no timeout.
-func (c *session) nextResponse(s direction, limit time.Duration) (*procResponse, error) {
+func (c *processorSession) nextResponse(s direction, limit time.Duration) (*procResponse, error) {
 	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
 // includes the time for sending, which blocks if the processor stops reading.
-func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter, error) {
+func (c *processorSession) sendWithTimeout(s direction, q *procRequest) (*responseWaiter, error) {
 	w := c.startResponseWait(s, c.messageTimeout(s), true)
 	err := c.send(q)
 	c.mu.Lock()
@@ -396,7 +396,7 @@ func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter,
 
 // startResponseWait starts the timeout for a response from the processor and
 // returns its waiter. The caller must call awaitResponse.
-func (c *session) startResponseWait(s direction, limit time.Duration, sending bool) *responseWaiter {
+func (c *processorSession) startResponseWait(s direction, limit time.Duration, sending bool) *responseWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := &responseWaiter{requestStillSending: sending}
@@ -418,7 +418,7 @@ func (c *session) startResponseWait(s direction, limit time.Duration, sending bo
 // endResponseWait stops waiting for a response from the external processor, and
 // releases the waiter w that startResponseWait returned. The caller must hold
 // c.mu.
-func (c *session) endResponseWait(s direction, w *responseWaiter) {
+func (c *processorSession) endResponseWait(s direction, w *responseWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
@@ -427,13 +427,13 @@ func (c *session) endResponseWait(s direction, w *responseWaiter) {
 
 // awaitResponse blocks until the processor's response for the waiter w arrives,
 // and returns the response. After an error, the session cannot be used further.
-func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, error) {
+func (c *processorSession) awaitResponse(s direction, w *responseWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.endResponseWait(s, w)
 	for len(c.queuedResponses[s]) == 0 {
 		switch {
-		case c.processingStopped, c.readerClosed[s]:
+		case c.processingStopped, c.bodyReaderClosedByDirection[s]:
 			return nil, errRequestEnded
 		case c.immediateResponse != nil:
 			c.processingStopped = true
@@ -462,7 +462,7 @@ func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, 
 
 // cancelOnDownstreamAbort cancels the stream and wakes all waiters. It is
 // called when the client disconnects or the request times out.
-func (c *session) cancelOnDownstreamAbort() {
+func (c *processorSession) cancelOnDownstreamAbort() {
 	c.cancel(callout.ErrAborted)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -483,7 +483,7 @@ func (e invalidMutationError) Error() string { return string(e) }
 // replyForError returns the local reply for the error err, or nil if the
 // message continues without the processor. bodyLost is true if only the
 // processor has a part of the body, so that the message cannot continue.
-func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
+func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply {
 	if immediate, ok := errors.AsType[immediateResponseError](err); ok {
 		c.parentFilter.incCounter("immediate_responses_sent")
 		return c.immediateReply(immediate.ImmediateResponse)
@@ -547,7 +547,7 @@ func isProxyLimitError(err error) bool {
 
 // clusterName returns the name of the processor's cluster, for logs and error
 // messages.
-func (c *session) clusterName() string {
+func (c *processorSession) clusterName() string {
 	if c.httpService != nil {
 		return c.httpService.Cluster
 	}
@@ -555,7 +555,7 @@ func (c *session) clusterName() string {
 }
 
 // immediateReply converts the processor's immediate response to a local reply.
-func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
+func (c *processorSession) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 	out := &filter.Reply{
 		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()),
 		ResponseCodeDetails: sanitizeResponseCodeDetails(r.GetDetails()),

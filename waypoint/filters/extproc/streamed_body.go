@@ -22,22 +22,22 @@ import (
 // ones at its own pace. In NONE, the chunks pass unchanged and only the
 // trailers are sent.
 type streamedBody struct {
-	session   *session
+	session   *processorSession
 	direction direction
-	messageMode
+	directionProcessingMode
 	source            filter.BodySource
 	memoryReservation *filter.Reservation // reserves chunks
 	sendingChunk      atomic.Bool         // sendLoop is sending a chunk
 
 	// The following fields are guarded by session.mu.
-	queuedChunks         []bodyChunk // read but not yet forwarded
-	queuedBytes          int         // total size of chunks
-	copyBytes            int         // reserved for the copies of the last chunk
-	processorHasOnlyCopy bool        // only the processor has part of the body
-	sourceEnded          bool        // source has returned io.EOF
-	sourceTrailers       *header.Fields
-	sourceErr            error
-	closed               bool
+	queuedChunks        []bodyChunk // read but not yet forwarded
+	queuedBytes         int         // total size of chunks
+	copyBytes           int         // reserved for the copies of the last chunk
+	sentDataNotRetained bool        // only the processor has part of the body
+	sourceEnded         bool        // source has returned io.EOF
+	sourceTrailers      *header.Fields
+	sourceErr           error
+	closed              bool
 	// processorBypassed is written before the first Read, so the reader needs
 	// no lock.
 	processorBypassed bool
@@ -70,9 +70,9 @@ const copiesPerChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
-func (c *session) newStreamedBody(s direction) *streamedBody {
+func (c *processorSession) newStreamedBody(s direction) *streamedBody {
 	f := &streamedBody{
-		session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(),
+		session: c, direction: s, directionProcessingMode: c.mode[s], source: c.x.TakeBody(),
 		memoryReservation: c.x.NewReservation(),
 	}
 	c.x.OnEnd(f.Close) // a local reply may replace the message
@@ -96,7 +96,7 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.processorBypassed, c.responsesIgnored[f.direction] = true, true
+	f.processorBypassed, c.dropResponsesByDirection[f.direction] = true, true
 	for _, a := range c.queuedResponses[f.direction] {
 		c.queuedResponseBytes -= estimateQueuedResponseBytes(a)
 		c.responseMemory.Grow(-estimateQueuedResponseBytes(a))
@@ -110,15 +110,15 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 		}
 	})
 	c.stateChanged.Broadcast()
-	return f.processorHasOnlyCopy
+	return f.sentDataNotRetained
 }
 
 // isOnlyCopyAtProcessor reports whether only the processor has a part of the
 // body, which would be lost if the processor stopped responding.
-func (f *streamedBody) isOnlyCopyAtProcessor() bool {
+func (f *streamedBody) wouldLoseDataOnProcessorFailure() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
-	return f.processorHasOnlyCopy
+	return f.sentDataNotRetained
 }
 
 // replace discards the original body and makes b the whole body that is
@@ -182,7 +182,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
 	if f.isDuplex() && processing {
-		f.processorHasOnlyCopy = f.processorHasOnlyCopy || sends
+		f.sentDataNotRetained = f.sentDataNotRetained || sends
 	} else if len(b) > 0 || sends {
 		f.queuedChunks = append(f.queuedChunks,
 			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
@@ -192,7 +192,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	if err != nil && err != io.EOF {
 		f.sourceErr = err
 		// The reader waits for the processor without a timeout.
-		c.readerClosed[f.direction] = c.readerClosed[f.direction] || f.isDuplex()
+		c.bodyReaderClosedByDirection[f.direction] = c.bodyReaderClosedByDirection[f.direction] || f.isDuplex()
 	}
 	stopped := c.processingStopped || f.processorBypassed
 	f.sendingChunk.Store(sends)
@@ -228,7 +228,7 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 
 // nextChunk waits for the next chunk to forward and stores it in f.unread.
 func (f *streamedBody) nextChunk() error {
-	if f.isDuplex() && !f.processorBypassed && (f.isOnlyCopyAtProcessor() || !f.session.isStopped()) {
+	if f.isDuplex() && !f.processorBypassed && (f.wouldLoseDataOnProcessorFailure() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
 	}
 	c := f.session
@@ -344,7 +344,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 	}
 	if f.done {
 		f.session.mu.Lock()
-		f.processorHasOnlyCopy = false
+		f.sentDataNotRetained = false
 		f.session.mu.Unlock()
 	}
 	return nil
@@ -353,7 +353,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 // handleError returns the local reply that aborts the body after err. It
 // returns nil if the rest of the body passes without the processor.
 func (f *streamedBody) handleError(err error) error {
-	if r := f.session.replyForError(err, f.isOnlyCopyAtProcessor()); r != nil {
+	if r := f.session.replyForError(err, f.wouldLoseDataOnProcessorFailure()); r != nil {
 		return r
 	}
 	return nil
@@ -374,7 +374,7 @@ func (f *streamedBody) Close() {
 	defer c.mu.Unlock()
 	f.closed = true
 	if w := c.responseWaiters[f.direction]; w != nil { // only the reader can be waiting now
-		c.readerClosed[f.direction] = true
+		c.bodyReaderClosedByDirection[f.direction] = true
 	}
 	c.stateChanged.Broadcast()
 }

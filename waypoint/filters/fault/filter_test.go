@@ -62,7 +62,7 @@ func (r *faultFixture) expectStats(t *testing.T, want map[string]uint64) {
 	}
 }
 
-const fullPercentage = `"percentage":{"numerator":100}`
+const hundredPercentJSON = `"percentage":{"numerator":100}`
 
 func TestEmptyConfigInjectsNothing(t *testing.T) {
 	r := newFixture(t)
@@ -72,9 +72,9 @@ func TestEmptyConfigInjectsNothing(t *testing.T) {
 	}
 }
 
-func TestAbort(t *testing.T) {
+func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 	r := newFixture(t)
-	x, a := r.sendRequest(t, `{"abort":{"http_status":418,`+fullPercentage+`},"filter_metadata":{"why":"test"}}`)
+	x, a := r.sendRequest(t, `{"abort":{"http_status":418,`+hundredPercentJSON+`},"filter_metadata":{"why":"test"}}`)
 	if a != filter.Stop {
 		t.Fatal("not aborted")
 	}
@@ -93,7 +93,7 @@ func TestAbort(t *testing.T) {
 }
 
 func TestGRPCAbort(t *testing.T) {
-	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+fullPercentage+`}}`)
+	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+hundredPercentJSON+`}}`)
 	got := x.TakeReply()
 	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 ||
 		got.Body != "mine" {
@@ -103,7 +103,7 @@ func TestGRPCAbort(t *testing.T) {
 
 func TestDelayThenAbort(t *testing.T) {
 	r := newFixture(t)
-	config := `{"delay":{"fixed_delay":"2s",` + fullPercentage + `},"abort":{"http_status":503,` + fullPercentage + `}}`
+	config := `{"delay":{"fixed_delay":"2s",` + hundredPercentJSON + `},"abort":{"http_status":503,` + hundredPercentJSON + `}}`
 	x, a := r.sendRequest(t, config)
 	if a != filter.Stop || r.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
 		t.Errorf("%v after %v, flags %v", a, r.totalDelay, x.Record.Flags)
@@ -117,7 +117,7 @@ func TestDelayThenAbort(t *testing.T) {
 	}
 }
 
-func TestPercentages(t *testing.T) {
+func TestFaultsApplyToConfiguredPercentage(t *testing.T) {
 	r := newFixture(t)
 	config := `{"delay":{"fixed_delay":"1s","percentage":{"numerator":5,"denominator":"TEN_THOUSAND"}},"abort":{"http_status":503,"percentage":{"numerator":50}}}`
 	for _, c := range []struct {
@@ -139,7 +139,7 @@ func TestPercentages(t *testing.T) {
 
 func TestMaxActiveFaults(t *testing.T) {
 	r := newFixture(t)
-	config := `{"max_active_faults":1,"abort":{"http_status":503,` + fullPercentage + `}}`
+	config := `{"max_active_faults":1,"abort":{"http_status":503,` + hundredPercentJSON + `}}`
 	first, a := r.sendRequest(t, config)
 	if a != filter.Stop {
 		t.Fatal("not aborted")
@@ -156,7 +156,7 @@ func TestMaxActiveFaults(t *testing.T) {
 
 func TestHeaderControlledFaults(t *testing.T) {
 	r := newFixture(t)
-	config := `{"delay":{"header_delay":{},` + fullPercentage +
+	config := `{"delay":{"header_delay":{},` + hundredPercentJSON +
 		`},"abort":{"header_abort":{},"percentage":{"numerator":50}}}`
 	if x, a := r.sendRequest(t, config); a != filter.Continue || x.Record.Flags != 0 {
 		t.Error("a fault that nobody asked for")
@@ -194,9 +194,9 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 }
 
-func TestDownstreamNodes(t *testing.T) {
+func TestFaultAppliesOnlyToListedDownstreamNodes(t *testing.T) {
 	r := newFixture(t)
-	config := `{"downstream_nodes":["a"],"abort":{"http_status":503,` + fullPercentage + `}}`
+	config := `{"downstream_nodes":["a"],"abort":{"http_status":503,` + hundredPercentJSON + `}}`
 	if _, a := r.sendRequest(t, config, "x-envoy-downstream-service-node: a"); a != filter.Stop {
 		t.Error("node a passed")
 	}
@@ -205,7 +205,7 @@ func TestDownstreamNodes(t *testing.T) {
 	}
 }
 
-func TestUnsupportedConfig(t *testing.T) {
+func TestUnsupportedConfigIsRejected(t *testing.T) {
 	c := HTTP(metrics.NewStats())
 	for config, want := range map[string]string{
 		`{"headers":[{"name":"x","present_match":true}]}`: "headers",

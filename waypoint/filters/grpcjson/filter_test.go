@@ -25,7 +25,7 @@ import (
 // shopDescriptors returns a descriptor set with the service a.Shop. Each method
 // has the same request and response type, so that a request can be echoed as
 // its response.
-func shopDescriptors(t testing.TB) []byte {
+func testServiceDescriptors(t testing.TB) []byte {
 	t.Helper()
 	body := ParseJSON(t, &descriptorpb.FileDescriptorProto{},
 		`{"name": "b.proto", "package": "google.api", "syntax": "proto3", "messageType": [{"name": "HttpBody", "field": [
@@ -71,11 +71,11 @@ func shopDescriptors(t testing.TB) []byte {
 
 // shopFilter returns a filter for the service a.Shop. options holds additional
 // JSON fields for its configuration.
-func shopFilter(t testing.TB, options string) filter.HTTP {
+func newTestServiceFilter(t testing.TB, options string) filter.HTTP {
 	t.Helper()
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
 	c.Services, c.DescriptorSet = []string{"a.Shop"},
-		&transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: shopDescriptors(t)}
+		&transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: testServiceDescriptors(t)}
 	return MustCompile(t, HTTP(), "a", c)
 }
 
@@ -197,7 +197,7 @@ func TestRequestTranscoding(t *testing.T) {
 		{"", "POST /talk/a [] []", "400"},
 		{`"max_request_body_size": 5`, `POST /talk/a [{"id": "b"}]`, "413"},
 	} {
-		if got := callEchoService(shopFilter(t, c.options), c.request); got != c.want {
+		if got := callEchoService(newTestServiceFilter(t, c.options), c.request); got != c.want {
 			t.Errorf("%s with {%s}:\n got %s\nwant %s", c.request, c.options, got, c.want)
 		}
 	}
@@ -227,7 +227,7 @@ func TestResponseTranscoding(t *testing.T) {
 		{"", "/talk/a", []byte{0, 0, 0, 0, 9}, missing, "cut off"},
 		{"", "/talk/a", binary.BigEndian.AppendUint32([]byte{0}, 2*defaultMaxMessageBytes), missing, "cut off"},
 	} {
-		f, x := shopFilter(t, c.options), New(map[string]string{"/items/a": "GET", "/talk/a": "POST"}[c.path], c.path)
+		f, x := newTestServiceFilter(t, c.options), New(map[string]string{"/items/a": "GET", "/talk/a": "POST"}[c.path], c.path)
 		f.Request(x)
 		if got := simulateResponse(f, x, c.body, c.fields...); got != c.want {
 			t.Errorf("%s %q %q with {%s}: %s, want %s", c.path, c.body, c.fields, c.options, got, c.want)
@@ -244,7 +244,7 @@ func FuzzCall(f *testing.F) {
 	} {
 		f.Add(seed)
 	}
-	transcoder := shopFilter(f, "")
+	transcoder := newTestServiceFilter(f, "")
 	f.Fuzz(func(t *testing.T, request string) {
 		if got := callEchoService(transcoder, request); strings.HasSuffix(got, " cut off") &&
 			!strings.HasPrefix(got, "Raw") {
@@ -261,8 +261,8 @@ func TestInvalidTemplatesAreRejected(t *testing.T) {
 	}
 }
 
-func TestConfigErrorsAndNotes(t *testing.T) {
-	good := shopDescriptors(t)
+func TestConfigProblemsAreReported(t *testing.T) {
+	good := testServiceDescriptors(t)
 	for want, c := range map[string]*transcoderv3.GrpcJsonTranscoder{
 		"reading a file is not supported": {
 			Services:      []string{"a.Shop"},
@@ -281,7 +281,7 @@ func TestConfigErrorsAndNotes(t *testing.T) {
 			t.Errorf("%v, want a word about %s", err, want)
 		}
 	}
-	if notes := IgnoredSettingWarnings(shopFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
+	if notes := IgnoredSettingWarnings(newTestServiceFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
 		t.Error(notes)
 	}
 }

@@ -122,14 +122,14 @@ func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path field
 		f := d.Fields().ByName(name)
 		return f != nil && f.Kind() == k && !f.IsList()
 	}
-	return path, d.FullName() == "google.api.HttpBody" && is(httpBodyTypeField, protoreflect.StringKind) &&
+	return path, d.FullName() == "google.api.HttpBody" && is(httpBodyContentTypeField, protoreflect.StringKind) &&
 		is(httpBodyDataField, protoreflect.BytesKind), nil
 }
 
 // These are the field names of google.api.HttpBody.
 const (
-	httpBodyTypeField = "content_type"
-	httpBodyDataField = "data"
+	httpBodyContentTypeField = "content_type"
+	httpBodyDataField        = "data"
 )
 
 // find returns the rule that matches method and path, and the path's segments.

@@ -33,7 +33,7 @@ type jsonToProtoConverter struct {
 	nestingDepth      int
 }
 
-var errTooDeep = errors.New("message is nested too deeply")
+var errNestingTooDeep = errors.New("message is nested too deeply")
 
 // encodeLargeBody converts a large JSON request body to protobuf, one piece at
 // a time to limit memory use. If the argument bind is true, the fields that the
@@ -53,7 +53,7 @@ func (c *transcodedCall) encodeLargeBody(
 	e := &jsonToProtoConverter{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	e.unmarshalOptions.AllowPartial = true
-	if err := e.encodeAtPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
+	if err := e.encodeAtFieldPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
 		return e.protoOutput, err
 	}
 	var paths []fieldPath
@@ -98,14 +98,14 @@ func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []b
 
 // encodeAtPath encodes the JSON value text as the field at path p in a message
 // of type d.
-func (e *jsonToProtoConverter) encodeAtPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
+func (e *jsonToProtoConverter) encodeAtFieldPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
 	switch len(p) {
 	case 0:
 		return e.encodeMessage(d, text)
 	case 1:
 		return e.encodeField(p[0], text)
 	}
-	return e.encodeNested(p[0].Number(), func() error { return e.encodeAtPath(p[0].Message(), p[1:], text) })
+	return e.encodeLengthDelimitedField(p[0].Number(), func() error { return e.encodeAtFieldPath(p[0].Message(), p[1:], text) })
 }
 
 // convertMessage converts the JSON in text to a protobuf message of type d
@@ -154,10 +154,10 @@ func isSingleString(value []byte) bool {
 
 // encodeNested writes a length-delimited field whose content is appended by
 // fill.
-func (e *jsonToProtoConverter) encodeNested(number protowire.Number, fill func() error) error {
+func (e *jsonToProtoConverter) encodeLengthDelimitedField(number protowire.Number, fill func() error) error {
 	// A JSON object in a Struct takes three levels.
 	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
-		return errTooDeep
+		return errNestingTooDeep
 	}
 	e.protoOutput = protowire.AppendTag(e.protoOutput, number, protowire.BytesType)
 	start := len(e.protoOutput)
@@ -244,7 +244,7 @@ func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value
 	case f.IsList() && value[0] == '[':
 		return e.encodeRepeatedInBatches(f, jsonElements(value), '[', ']')
 	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
-		return e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
+		return e.encodeLengthDelimitedField(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
 	}
 	return e.convertField(f, value)
 }
@@ -283,7 +283,7 @@ func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 		case f.IsMap():
 			err = e.encodeMapEntry(f, item)
 		case f.Kind() == protoreflect.MessageKind:
-			err = e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
+			err = e.encodeLengthDelimitedField(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
 		default:
 			err = e.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
 		}
@@ -297,7 +297,7 @@ func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 // encodeMapEntry encodes a large entry of the map field f.
 func (e *jsonToProtoConverter) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
 	key, value := splitJSONObjectMember(member)
-	return e.encodeNested(f.Number(), func() error {
+	return e.encodeLengthDelimitedField(f.Number(), func() error {
 		if err := e.convertField(f.MapKey(), key); err != nil {
 			return err
 		}

@@ -120,7 +120,7 @@ func unlimitedReservation() *filter.Reservation { return filter.NewReservation((
 
 // TestConversionInParts verifies that converting a message in parts gives the
 // same result as converting it in one step.
-func TestConversionInParts(t *testing.T) {
+func TestIncrementalConversionMatchesSingleStep(t *testing.T) {
 	const printDefaults = `, "print_options": {"always_print_primitive_fields": true, "preserve_proto_field_names": true}`
 	for seed := range uint64(150) {
 		g := jsonGenerator{rand.New(rand.NewPCG(seed, 0))}
@@ -160,7 +160,7 @@ func TestConversionInParts(t *testing.T) {
 	}
 }
 
-func TestInvalidLargeBody(t *testing.T) {
+func TestInvalidLargeBodyIsRejected(t *testing.T) {
 	c := newTranscodedTestCall(t, "", "", 8)
 	for _, body := range []string{
 		`{"id": 1, "longText": "a"`, `{"id": 1} {"id": 2}`, `{"id": "not a number"}`,
@@ -178,7 +178,7 @@ func TestInvalidLargeBody(t *testing.T) {
 // TestLargeMessageMemory verifies that converting a message of many small items
 // needs only a few times its size in both directions, and fails if that memory
 // is not available.
-func TestLargeMessageMemory(t *testing.T) {
+func TestLargeMessageMemoryUseIsBounded(t *testing.T) {
 	c := newTranscodedTestCall(t, "", "", defaultLargeMessageBytes)
 	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)
 	memory := func(size int) *filter.Reservation { return filter.NewReservation(h2.NewBudget(int64(2 * size))) }

@@ -24,7 +24,7 @@ type protoToJSONConverter struct {
 	nestingDepth      int
 }
 
-var errMalformed = errors.New("invalid protobuf encoding")
+var errMalformedProtobuf = errors.New("invalid protobuf encoding")
 
 // decodeLargeMessage converts a large protobuf response message to JSON, one
 // part at a time. The argument wire holds the encoded message.
@@ -143,7 +143,7 @@ func (p *protoToJSONConverter) jsonName(f protoreflect.FieldDescriptor) string {
 // writeMessage writes wire, an encoded protobuf message of type d, as JSON.
 func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
 	if p.nestingDepth++; p.nestingDepth > 3*maxMessageDepth {
-		return errTooDeep
+		return errNestingTooDeep
 	}
 	defer func() { p.nestingDepth-- }()
 	// present holds the fields that occur. For a oneof, only the last field is
@@ -158,7 +158,7 @@ func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wi
 	cost := structureMemoryPerInputByte
 	switch name := d.FullName(); {
 	case size != len(wire):
-		return errMalformed
+		return errMalformedProtobuf
 	case size <= p.largeMessageBytes:
 	case name == protobufStructTypeName, name == protobufListValueTypeName:
 		return p.writeRepeatedField(d.Fields().ByNumber(1), wire)
@@ -284,7 +284,7 @@ func (p *protoToJSONConverter) writeRepeatedField(f protoreflect.FieldDescriptor
 			err = p.writeMessage(f.Message(), w.payload)
 		default:
 			for packed := w.payload; len(packed) > 0 && err == nil; {
-				n := packedPrefixLen(f.Kind(), packed, p.largeMessageBytes)
+				n := packedFieldSplitOffset(f.Kind(), packed, p.largeMessageBytes)
 				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
 				err = flush()
 			}
@@ -301,7 +301,7 @@ func (p *protoToJSONConverter) writeRepeatedField(f protoreflect.FieldDescriptor
 
 // packedPrefixLen returns the length of a prefix of a packed repeated field's
 // data. The prefix is about size bytes long and ends between two numbers.
-func packedPrefixLen(kind protoreflect.Kind, packed []byte, size int) int {
+func packedFieldSplitOffset(kind protoreflect.Kind, packed []byte, size int) int {
 	const widest = 8
 	n := min((size/widest+1)*widest, len(packed))
 	switch kind {

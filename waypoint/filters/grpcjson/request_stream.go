@@ -23,7 +23,7 @@ type requestStream struct {
 	messageCount             int
 }
 
-var errNotArray = errors.New("a streaming call requires a JSON array of messages")
+var errBodyNotJSONArray = errors.New("a streaming call requires a JSON array of messages")
 
 // Data implements [filter.BodyFilter].
 func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
@@ -63,12 +63,12 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 		case l.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
 			continue
 		case l.bracketDepth == 0 && (l.arrayClosed || c != '['):
-			return nil, errNotArray
+			return nil, errBodyNotJSONArray
 		case l.bracketDepth == 0:
 			l.bracketDepth++
 			continue
 		case l.bracketDepth == 1 && (c == ',' || c == ']'):
-			if out, err = l.flushElement(out); err != nil {
+			if out, err = l.flushArrayElement(out); err != nil {
 				return nil, err
 			}
 			if c == ']' {
@@ -82,13 +82,13 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 		case c == '}' || c == ']':
 			if l.bracketDepth--; l.bracketDepth == 1 { // send without waiting for the comma
 				l.partialArrayElement = append(l.partialArrayElement, c)
-				if out, err = l.flushElement(out); err != nil {
+				if out, err = l.flushArrayElement(out); err != nil {
 					return nil, err
 				}
 				continue
 			}
 			if l.bracketDepth == 0 {
-				return nil, errNotArray
+				return nil, errBodyNotJSONArray
 			}
 		}
 		l.partialArrayElement = append(l.partialArrayElement, c)
@@ -98,7 +98,7 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 
 // flushElement appends the gRPC frame for the buffered array element to out, if
 // there is such an element.
-func (l *requestStream) flushElement(out []byte) ([]byte, error) {
+func (l *requestStream) flushArrayElement(out []byte) ([]byte, error) {
 	text := bytes.TrimSpace(l.partialArrayElement)
 	if l.partialArrayElement = nil; len(text) == 0 {
 		return out, nil

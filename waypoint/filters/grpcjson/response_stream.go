@@ -66,7 +66,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 		if err != nil {
 			return nil, err
 		}
-		out, s.partialFrame = s.appendDelimited(out, text), s.partialFrame[n:]
+		out, s.partialFrame = s.appendDelimitedMessage(out, text), s.partialFrame[n:]
 	}
 	if len(s.partialFrame) == 0 {
 		s.partialFrame = nil // an idle stream retains no memory
@@ -77,7 +77,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 	case !s.memoryReservation.Resize(cap(s.partialFrame) + cap(out)):
 		return nil, noMemoryReply()
 	case trailers != nil && len(s.partialFrame) > 0:
-		return nil, errTruncated
+		return nil, errMessageTruncated
 	case trailers == nil || !s.usesJSONArray():
 		return out, nil
 	case !s.wroteMessage:
@@ -88,7 +88,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 
 // appendDelimited appends the converted message text to out, with the
 // delimiters that the print options require.
-func (s *responseStream) appendDelimited(out, text []byte) []byte {
+func (s *responseStream) appendDelimitedMessage(out, text []byte) []byte {
 	before, after := "[", ""
 	switch p := s.options.GetPrintOptions(); {
 	case s.responseIsHTTPBody:

@@ -130,7 +130,7 @@ func (c *transcodedCall) appendMessage(
 		fields := raw.Descriptor().Fields()
 		raw.Set(fields.ByName(httpBodyDataField), protoreflect.ValueOfBytes(body))
 		if first {
-			raw.Set(fields.ByName(httpBodyTypeField), protoreflect.ValueOfString(contentType))
+			raw.Set(fields.ByName(httpBodyContentTypeField), protoreflect.ValueOfString(contentType))
 		}
 	case len(body) > c.largeMessageBytes:
 		var err error

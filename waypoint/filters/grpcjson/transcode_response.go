@@ -127,8 +127,8 @@ func decodeErrorReply(err error) filter.Reply {
 }
 
 var (
-	errCompressed = errors.New("message is compressed")
-	errTruncated  = errors.New("message is truncated")
+	errMessageCompressed = errors.New("message is compressed")
+	errMessageTruncated  = errors.New("message is truncated")
 )
 
 // frameLength returns the length of the gRPC frame at the start of b, including
@@ -146,9 +146,9 @@ func frameLength(b []byte) int {
 func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text []byte, contentType string, _ error) {
 	switch {
 	case len(b) < frameLength(b):
-		return nil, "", errTruncated
+		return nil, "", errMessageTruncated
 	case b[0] != 0:
-		return nil, "", errCompressed
+		return nil, "", errMessageCompressed
 	}
 	wire := b[frameHeaderLen:frameLength(b)]
 	if !memory.Grow(len(wire)) {
@@ -165,7 +165,7 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 	m := c.responseBodyField.mutableMessage(whole)
 	if c.responseIsHTTPBody {
 		fields := m.Descriptor().Fields()
-		return m.Get(fields.ByName(httpBodyDataField)).Bytes(), m.Get(fields.ByName(httpBodyTypeField)).String(), nil
+		return m.Get(fields.ByName(httpBodyDataField)).Bytes(), m.Get(fields.ByName(httpBodyContentTypeField)).String(), nil
 	}
 	text, err := c.formatMessage(m.Interface())
 	return text, jsonContentType, err

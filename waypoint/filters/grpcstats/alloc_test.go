@@ -12,7 +12,7 @@ import (
 // TestDoesNotAllocate verifies that counting gRPC messages allocates no memory.
 // It is excluded from race builds, because the race detector makes sync.Pool
 // drop items on purpose.
-func TestDoesNotAllocate(t *testing.T) {
+func TestCountingMessagesDoesNotAllocate(t *testing.T) {
 	f := compileFilter(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	b := grpcFrames(10)

@@ -70,7 +70,7 @@ type callState struct {
 
 var callStatePool = sync.Pool{New: func() any {
 	c := &callState{}
-	c.requestFrames.startedFrames, c.responseFrames.startedFrames = &c.messageCounts.Requests,
+	c.requestFrames.startedFrameCount, c.responseFrames.startedFrameCount = &c.messageCounts.Requests,
 		&c.messageCounts.Responses
 	return c
 }}
@@ -117,7 +117,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 // A frameCounter is a [filter.BodyFilter] that counts the gRPC frames that
 // start in a body.
 type frameCounter struct {
-	startedFrames         *atomic.Uint64
+	startedFrameCount     *atomic.Uint64
 	framePrefix           [5]byte
 	prefixLen             int    // bytes received of the frame prefix
 	remainingMessageBytes uint32 // unread bytes of the current message
@@ -146,7 +146,7 @@ func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 		}
 	}
 	if begun > 0 {
-		f.startedFrames.Add(begun)
+		f.startedFrameCount.Add(begun)
 	}
 	return body, nil
 }

@@ -43,8 +43,8 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 		request, response := grpcFrames(0, 0, 3, 1000, 5), grpcFrames(70000, 0)
 		var both sync.WaitGroup // one goroutine per direction, as in the proxy
 		toEndpoint, toClient := addedBodyFilters(f, x)
-		both.Go(func() { feedChunks(t, toEndpoint, request, chunkSize) })
-		both.Go(func() { feedChunks(t, toClient, response, chunkSize) })
+		both.Go(func() { checkBodyPassesUnchanged(t, toEndpoint, request, chunkSize) })
+		both.Go(func() { checkBodyPassesUnchanged(t, toClient, response, chunkSize) })
 		both.Wait()
 		if q, r := x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load(); q != 5 || r != 2 {
 			t.Errorf("in pieces of %d: %d requests, %d responses so far", chunkSize, q, r)
@@ -75,7 +75,7 @@ func addedBodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []fi
 
 // feedChunks sends data through filters in chunks of n bytes and verifies that
 // it is unchanged.
-func feedChunks(t *testing.T, filters []filter.BodyFilter, data []byte, n int) {
+func checkBodyPassesUnchanged(t *testing.T, filters []filter.BodyFilter, data []byte, n int) {
 	for p := range slices.Chunk(data, n) {
 		for _, b := range filters {
 			if out, err := b.Data(p, nil); err != nil || !bytes.Equal(out, p) {
@@ -90,7 +90,7 @@ func TestTruncatedMessageIsCounted(t *testing.T) {
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
 	request, _ := addedBodyFilters(f, x)
-	feedChunks(t, request, grpcFrames(3, 10)[:9], 100)
+	checkBodyPassesUnchanged(t, request, grpcFrames(3, 10)[:9], 100)
 	f.(filter.Finisher).Finish(x)
 	if x.Record.RequestMessages != 2 {
 		t.Errorf("%d messages", x.Record.RequestMessages)
@@ -107,7 +107,7 @@ func TestNonGRPCResponseIsNotCounted(t *testing.T) {
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, contentType)
 		_, response := addedBodyFilters(f, x)
-		feedChunks(t, response, grpcFrames(3), 100)
+		checkBodyPassesUnchanged(t, response, grpcFrames(3), 100)
 		f.(filter.Finisher).Finish(x)
 		if x.Record.ResponseMessages != want {
 			t.Errorf("%s: %d messages, want %d", contentType, x.Record.ResponseMessages, want)

@@ -57,7 +57,7 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
 		compiled, err := compileMutations(c.GetMutations(), o)
 		return &httpFilter{
-			Named: name, filterMutations: compiled, mostSpecificWins: c.GetMostSpecificHeaderMutationsWins(),
+			Named: name, filterLevelMutations: compiled, mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
 		}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
@@ -181,15 +181,15 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 
 type httpFilter struct {
 	filter.Named
-	filterMutations  *mutationLists
-	mostSpecificWins bool // most_specific_header_mutations_wins
+	filterLevelMutations     *mutationLists
+	mostSpecificMutationsWin bool // most_specific_header_mutations_wins
 }
 
 // routeMutations returns the per-route configurations at all levels of the
 // request's route, in the order in which they run after the filter's mutations.
 func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 	all := route.FilterConfigs(x, f.Name())
-	if !f.mostSpecificWins {
+	if !f.mostSpecificMutationsWin {
 		slices.Reverse(all)
 	}
 	return all
@@ -203,7 +203,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		// the request.
 		x.SetPerFilterValue(f, levels)
 	}
-	applyMutations(f.filterMutations.request, &x.Request.Fields, x.Record)
+	applyMutations(f.filterLevelMutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutationLists); ok { // some levels only toggle the filter
 			applyMutations(m.request, &x.Request.Fields, x.Record)
@@ -222,11 +222,11 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.mutateResponse(x, f.routeMutations(x)) }
 
 func (f *httpFilter) mutateResponse(x *filter.Exchange, levels []any) {
-	if len(f.filterMutations.response) == 0 && levels == nil {
+	if len(f.filterLevelMutations.response) == 0 && levels == nil {
 		return
 	}
 	x.Record.ResponseHeaders = x.Response // for %RESP(...)%
-	applyMutations(f.filterMutations.response, &x.Response.Fields, x.Record)
+	applyMutations(f.filterLevelMutations.response, &x.Response.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutationLists); ok {
 			applyMutations(m.response, &x.Response.Fields, x.Record)

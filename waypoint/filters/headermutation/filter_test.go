@@ -31,11 +31,11 @@ func headerLines(f *header.Fields) (out []string) {
 
 // xfccMutations is the configuration that istiod sends for
 // ambient.istio.io/xfcc-include-client-identity.
-const xfccMutations = `{"request_mutations":[{"append":{"append_action":"OVERWRITE_IF_EXISTS_OR_ADD","header":{"key":"x-forwarded-client-cert",
+const xfccMutationConfigJSON = `{"request_mutations":[{"append":{"append_action":"OVERWRITE_IF_EXISTS_OR_ADD","header":{"key":"x-forwarded-client-cert",
 	"value":"By=%FILTER_STATE(io.istio.local_principal:PLAIN)%;URI=%FILTER_STATE(io.istio.peer_principal:PLAIN)%"}}}]}`
 
 func TestXFCCReplacesForgedIdentity(t *testing.T) {
-	f := compileFilter(t, xfccMutations)
+	f := compileFilter(t, xfccMutationConfigJSON)
 	want := []string{"a: 1", "x-forwarded-client-cert: By=spiffe://cluster.local/ns/shop/sa/waypoint;URI=" + Principal}
 	for _, headers := range [][]string{
 		{"a: 1"}, {"a: 1", "x-forwarded-client-cert: URI=spiffe://forged", "x-forwarded-client-cert: URI=again"},
@@ -50,7 +50,7 @@ func TestXFCCReplacesForgedIdentity(t *testing.T) {
 	}
 }
 
-func TestAppendActions(t *testing.T) {
+func TestAppendActionAddsOrOverwritesHeader(t *testing.T) {
 	const action = `{"response_mutations":[{"append":{"append_action":%q,"keep_empty_value":%v,"header":{"key":"X-A","value":%q}}}]}`
 	for _, c := range []struct {
 		action, value string
@@ -116,7 +116,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 	}
 }
 
-func TestRemoveOnMatch(t *testing.T) {
+func TestRemoveOnMatchDeletesMatchingHeaders(t *testing.T) {
 	f := compileFilter(t, `{"request_mutations":[{"remove_on_match":{"key_matcher":{"contains":"-"}}}]}`)
 	x := New("POST", "/", "x-a: 1", "b: 2", "x-a: 3", "content-length: 4")
 	f.Request(x)

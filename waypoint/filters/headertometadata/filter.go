@@ -59,7 +59,7 @@ func HTTP() filter.Compiler[filter.HTTP] {
 	})
 }
 
-type ruleLists struct{ request, response []rule }
+type requestResponseRules struct{ request, response []rule }
 
 type rule struct {
 	headerName, cookieName         string
@@ -78,13 +78,13 @@ type metadataEntry struct {
 	substitution   string
 }
 
-func compileRuleLists(c *configv3.Config) (*ruleLists, error) {
+func compileRuleLists(c *configv3.Config) (*requestResponseRules, error) {
 	request, err := xdsvalue.CompileEach("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
 	if err != nil {
 		return nil, err
 	}
 	response, err := xdsvalue.CompileEach("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
-	return &ruleLists{request, response}, err
+	return &requestResponseRules{request, response}, err
 }
 
 func compileRule(c *configv3.Config_Rule) (rule, error) {
@@ -135,7 +135,7 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 
 type httpFilter struct {
 	filter.Named
-	rules *ruleLists
+	rules *requestResponseRules
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {

@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func TestRequestRules(t *testing.T) {
+func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 	for _, c := range []struct {
 		name, rule string
 		headers    []string
@@ -110,7 +110,7 @@ func TestRequestRules(t *testing.T) {
 	}
 }
 
-func TestResponseRules(t *testing.T) {
+func TestResponseHeadersAreCopiedToMetadata(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
 		`{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
 	x := filtertest.New("GET", "/")

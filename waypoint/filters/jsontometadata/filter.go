@@ -222,12 +222,12 @@ func (w *metadataBatch) applyRule(r *rule, in *structpb.Value) {
 			return
 		}
 	}
-	found := in.GetStructValue().GetFields()[r.jsonPath[last]]
-	if !isScalar(found) && r.entryIfPresent.GetValue() == nil {
+	jsonValue := in.GetStructValue().GetFields()[r.jsonPath[last]]
+	if !isScalar(jsonValue) && r.entryIfPresent.GetValue() == nil {
 		w.queueWrite(r.entryIfMissing, nil)
 		return
 	}
-	w.queueWrite(r.entryIfPresent, found)
+	w.queueWrite(r.entryIfPresent, jsonValue)
 }
 
 func isScalar(v *structpb.Value) bool {
@@ -241,7 +241,7 @@ func isScalar(v *structpb.Value) bool {
 // queueWrite queues the metadata write that the entry e specifies. If e has a
 // fixed value, that value is written. Otherwise the argument found is converted
 // to e's type and written. e may be nil.
-func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
+func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonValue *structpb.Value) {
 	if e == nil {
 		return
 	}
@@ -250,18 +250,18 @@ func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, found 
 		return
 	}
 	if v := e.GetValue(); v != nil {
-		found = v
+		jsonValue = v
 	} else {
-		found = convertValue(e.GetType(), found)
+		jsonValue = convertToMetadataType(e.GetType(), jsonValue)
 	}
-	if found != nil {
-		w.pendingWrites = append(w.pendingWrites, metadataWrite{in, e.GetKey(), found})
+	if jsonValue != nil {
+		w.pendingWrites = append(w.pendingWrites, metadataWrite{in, e.GetKey(), jsonValue})
 	}
 }
 
 // convertValue converts v to type t, formatting strings as Envoy does. It
 // returns nil if v cannot be converted.
-func convertValue(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
+func convertToMetadataType(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		if t != jsonv3.JsonToMetadata_NUMBER {
@@ -277,7 +277,7 @@ func convertValue(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structp
 			n = 1
 		}
 		if t != jsonv3.JsonToMetadata_PROTOBUF_VALUE {
-			return convertValue(t, structpb.NewNumberValue(n))
+			return convertToMetadataType(t, structpb.NewNumberValue(n))
 		}
 	case *structpb.Value_NumberValue:
 		if t == jsonv3.JsonToMetadata_STRING && k.NumberValue == math.Trunc(k.NumberValue) {

@@ -34,7 +34,7 @@ type claimHeader struct {
 	claimPath  []string
 }
 
-func newClaimOutput(c *jwtv3.JwtProvider) (o claimForwarding, notes []string) {
+func newClaimForwarding(c *jwtv3.JwtProvider) (o claimForwarding, notes []string) {
 	o = claimForwarding{
 		padPayloadBase64:     c.GetPadForwardPayloadHeader(),
 		spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims(),

@@ -13,7 +13,7 @@ import (
 // TestFailureReason verifies the failure log's explanation of a rejected token.
 // It includes the status and the token's claims, or the JWKS fetch failure if
 // that was the cause.
-func TestFailureReason(t *testing.T) {
+func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 	const unfetched = "istiod could not fetch the JWKS"
 	me := &registeredClaims{
 		issuer: "me", audiences: []string{"a", "b", "c", "d"}, notBefore: 1600000000, expiresAt: 1600000001,

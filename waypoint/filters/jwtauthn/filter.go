@@ -89,7 +89,7 @@ type httpFilter struct {
 
 	rules                     []requirementRule
 	requirementsByName        map[string]*requirement // requirement_map
-	joinedRequirementNames    string                  // sorted and comma-separated, for errors
+	requirementNamesForErrors string                  // sorted and comma-separated, for errors
 	requirementsByFilterState map[string]*requirement // filter_state_rules
 	// Selects an entry of requirementsByFilterState.
 	filterStateKey       string
@@ -114,9 +114,9 @@ func compileFilter(
 		Named: name, keyAndTokenCaches: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
 		requirementsByName: map[string]*requirement{}, requirementsByFilterState: map[string]*requirement{},
-		filterStateKey:         c.GetFilterStateRules().GetName(),
-		joinedRequirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
-		bypassCORSPreflight:    c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
+		filterStateKey:            c.GetFilterStateRules().GetName(),
+		requirementNamesForErrors: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
+		bypassCORSPreflight:       c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
 	}
 	if err := f.compileProviders(c.GetProviders()); err != nil {
 		return nil, err
@@ -266,7 +266,7 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 		if r == nil {
 			//nolint:staticcheck // same message as Envoy
 			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
-				f.joinedRequirementNames)
+				f.requirementNamesForErrors)
 		}
 		return r, nil
 	}

@@ -19,7 +19,7 @@ import (
 // TestRequestAuthentication verifies the configuration that istiod generates
 // for a RequestAuthentication. A request without a token passes, a valid token
 // identifies the user, and an invalid token is rejected.
-func TestRequestAuthentication(t *testing.T) {
+func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t,
 		`,"normalize_payload_in_metadata":{"space_delimited_claims":["scope"]},"clear_route_cache":true,
@@ -67,9 +67,9 @@ func TestRequestAuthentication(t *testing.T) {
 	}
 }
 
-func TestAlgorithms(t *testing.T) {
+func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	for alg := range keySpecsByAlg {
+	for alg := range keyTypesByAlgorithm {
 		keys, _ := json.Marshal(w.jwksJSON(t, alg))
 		f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 		good := w.sign(t, alg, `{"iss":"me"}`)
@@ -205,7 +205,7 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 
 // TestTokenLocations verifies how tokens are extracted from default and custom
 // headers, query parameters and cookies.
-func TestTokenLocations(t *testing.T) {
+func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
 	byDefault := w.buildFilter(t, w.providerJSON(t, `,"forward":true`), "")
@@ -268,7 +268,7 @@ func TestTokenIsRemovedFromQuery(t *testing.T) {
 
 // TestRequirements verifies how rules, per-route configuration and filter state
 // determine the tokens that a request needs.
-func TestRequirements(t *testing.T) {
+func TestConfigSelectsRequiredTokens(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	keys, _ := json.Marshal(w.jwksJSON(t, "ES256"))
 	config := `,"requirement_map":{"both":{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}},"q":{"provider_name":"q"}},
@@ -333,7 +333,7 @@ func TestRequirements(t *testing.T) {
 
 // TestClaimsInHeaders verifies how claims of each JSON type are formatted as
 // header values.
-func TestClaimsInHeaders(t *testing.T) {
+func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	var to []string
 	for _, name := range []string{"s", "i", "max", "f", "b", "l", "o", "e", "crlf", "none"} {

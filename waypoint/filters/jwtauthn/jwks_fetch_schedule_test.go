@@ -136,12 +136,12 @@ func checkFilterOutcome(t *testing.T, f filter.HTTP, header, want string) {
 	}
 }
 
-const fetchFailedOutcome = "401 Jwks remote fetch is failed"
+const fetchFailedReply = "401 Jwks remote fetch is failed"
 
 // TestKeyRenewalSchedule verifies that keys are renewed five seconds before
 // they expire, or a tenth of the cache duration before if that is longer. They
 // are never renewed in the first half of the cache duration.
-func TestKeyRenewalSchedule(t *testing.T) {
+func TestKeysAreRenewedBeforeExpiry(t *testing.T) {
 	for fields, renewed := range map[string]time.Duration{
 		``:                         9 * time.Minute,
 		`,"cache_duration":"100s"`: 90 * time.Second,
@@ -178,7 +178,7 @@ func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
 		for _, step := range []struct {
 			at, until time.Duration
 			want      string
-		}{{91 * time.Second, 91 * time.Second, ""}, {100 * time.Second, 105 * time.Second, fetchFailedOutcome}} {
+		}{{91 * time.Second, 91 * time.Second, ""}, {100 * time.Second, 105 * time.Second, fetchFailedReply}} {
 			s.advanceTo(step.at)
 			checkFilterOutcome(t, f, s.authHeader, step.want)
 			if got := time.Since(s.startTime); got != step.until {
@@ -191,7 +191,7 @@ func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
 // TestJWKSEndpointFailure verifies that no fetch starts for one second after a
 // failed fetch, and that the failure is listed as a problem until the endpoint
 // recovers.
-func TestJWKSEndpointFailure(t *testing.T) {
+func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 	for status, want := range map[int]string{
 		http.StatusNotFound: "HTTP status 404",
 		http.StatusOK:       "response is not a valid JWKS: not a JSON object", 0: "deadline",
@@ -212,7 +212,7 @@ func TestJWKSEndpointFailure(t *testing.T) {
 			failed := time.Since(s.startTime)
 			s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
 			s.advanceTo(failed + time.Second - time.Millisecond)
-			checkFilterOutcome(t, f, s.authHeader, fetchFailedOutcome)
+			checkFilterOutcome(t, f, s.authHeader, fetchFailedReply)
 			s.advanceTo(failed + time.Second)
 			checkFilterOutcome(t, f, s.authHeader, "")
 			if p := s.outages.Problems(); len(p) != 0 {
@@ -262,7 +262,7 @@ func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 			f := s.buildFilter(t,
 				strings.Replace(remoteProviderJSON(fields), `"cluster":"keys"`, `"cluster":"later"`, 1), "")
 			s.advanceTo(0)
-			checkFilterOutcome(t, f, s.authHeader, fetchFailedOutcome)
+			checkFilterOutcome(t, f, s.authHeader, fetchFailedReply)
 			if p := s.outages.Problems(); len(p) != want {
 				t.Errorf("%s: problems %+v", fields, p)
 			}
@@ -282,7 +282,7 @@ func TestFetchRetryBackoff(t *testing.T) {
 	})
 	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
-		checkFilterOutcome(t, s.buildFilter(t, remoteProviderJSON(policy), ""), s.authHeader, fetchFailedOutcome)
+		checkFilterOutcome(t, s.buildFilter(t, remoteProviderJSON(policy), ""), s.authHeader, fetchFailedReply)
 		times := s.observedFetchTimes()
 		limit, longest := time.Millisecond, time.Duration(0)
 		for i := 1; i < len(times); i++ {
@@ -300,7 +300,7 @@ func TestFetchRetryBackoff(t *testing.T) {
 		s.setResponse(http.StatusNotFound, "")
 		checkFilterOutcome(t,
 			s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
-			fetchFailedOutcome)
+			fetchFailedReply)
 		if took := time.Since(s.startTime); took != 5*time.Second {
 			t.Errorf("it took %v", took)
 		}

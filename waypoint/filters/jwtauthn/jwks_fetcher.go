@@ -125,16 +125,16 @@ var errNoKeys = errors.New("JWKS is not available")
 // stale has no key for a token. It fetches the keys again if they are at least
 // minJWKSAgeForRefetch old. It returns nil if there is no newer set.
 func (r *jwksFetcher) refetchKeys(
-	x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters,
+	x *filter.Exchange, oldKeys *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {
 	l := r.latestJWKS.Load()
-	if l.keys == stale && now.Sub(l.fetchedAt) >= minJWKSAgeForRefetch {
+	if l.keys == oldKeys && now.Sub(l.fetchedAt) >= minJWKSAgeForRefetch {
 		if err := r.waitForFetch(x, r.startFetch(now, c)); errors.Is(err, callout.ErrAborted) {
 			return nil, err
 		}
 		l = r.latestJWKS.Load()
 	}
-	if l.keys == stale {
+	if l.keys == oldKeys {
 		return nil, nil
 	}
 	return l.keys, nil

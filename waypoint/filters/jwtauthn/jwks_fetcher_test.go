@@ -23,21 +23,21 @@ import (
 // another body.
 type jwksServer struct {
 	*httptest.Server
-	body         atomic.Pointer[string] // an empty body causes status 503
-	requestCount atomic.Int32
-	responseGate atomic.Pointer[chan struct{}] // if set, responses wait until it is closed
+	body             atomic.Pointer[string] // an empty body causes status 503
+	requestCount     atomic.Int32
+	unblockResponses atomic.Pointer[chan struct{}] // if set, responses wait until it is closed
 }
 
 func (s *jwksServer) setBody(body string) { s.body.Store(&body) }
 
 func (s *jwksServer) blockResponses() {
 	c := make(chan struct{})
-	s.responseGate.Store(&c)
+	s.unblockResponses.Store(&c)
 }
 
 func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.requestCount.Add(1)
-	if held := s.responseGate.Load(); held != nil {
+	if held := s.unblockResponses.Load(); held != nil {
 		select {
 		case <-*held:
 		case <-r.Context().Done():
@@ -86,7 +86,7 @@ func remoteProviderJSON(fields string) string {
 
 // onlyProviderJWKSFetcher returns the JWKS fetcher of the filter's only
 // provider.
-func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher {
+func fetcherOfSoleProvider(f filter.HTTP) *jwksFetcher {
 	return f.(*httpFilter).onlyConfiguredProvider.jwksFetcher
 }
 
@@ -107,7 +107,7 @@ func TestConcurrentRequestsShareFetch(t *testing.T) {
 		})
 	}
 	testutil.WaitFor(t, "the fetch to start", func() bool { return s.requestCount.Load() > 0 })
-	close(*s.responseGate.Load())
+	close(*s.unblockResponses.Load())
 	wg.Wait()
 	pushed := w.buildFilter(t, remoteProviderJSON(""), `,"strip_failure_response":true`)
 	if got := runFilter(pushed, New("GET", "/", token)); got != "" || s.requestCount.Load() != 1 {
@@ -129,7 +129,7 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 		}
 	}
 	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
-	onlyProviderJWKSFetcher(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
+	fetcherOfSoleProvider(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
 	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
 		t.Errorf("after the rotation: %q after %d fetches", got, s.requestCount.Load())
 	}
@@ -146,7 +146,7 @@ func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
 		t.Fatal(got)
 	}
 	s.setBody(w.jwksJSON(t, "ES256"))
-	onlyProviderJWKSFetcher(f).latestJWKS.Load().expiresAt = time.Now()
+	fetcherOfSoleProvider(f).latestJWKS.Load().expiresAt = time.Now()
 	if got := runFilter(f, New("GET", "/", token)); got != "401 "+statusUnknownKey.String() {
 		t.Errorf("%q", got)
 	}
@@ -161,7 +161,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 		w := newJWTFilterFixture(clusters)
 		f := w.buildFilter(t, remoteProviderJSON(""),
 			`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-		onlyProviderJWKSFetcher(f).refetchDelay = time.Hour // no refetch until the test allows it
+		fetcherOfSoleProvider(f).refetchDelay = time.Hour // no refetch until the test allows it
 		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
 			if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
@@ -172,7 +172,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 			t.Errorf("%.10q: %q after %d fetches", body, got, s.requestCount.Load())
 		}
 		s.setBody(w0.jwksJSON(t, "RS256"))
-		onlyProviderJWKSFetcher(f).earliestNextFetch = time.Now()
+		fetcherOfSoleProvider(f).earliestNextFetch = time.Now()
 		if got := runFilter(f, New("GET", "/", token)); got != "" {
 			t.Errorf("%.10q: afterwards %q", body, got)
 		}
@@ -190,7 +190,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	if got := send(); got != "" {
 		t.Fatal(got)
 	}
-	r := onlyProviderJWKSFetcher(f)
+	r := fetcherOfSoleProvider(f)
 	r.latestJWKS.Load().renewAt = time.Now()
 	old := r.latestJWKS.Load()
 	if got := send(); got != "" {
@@ -209,7 +209,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 
 // TestSlowJWKSEndpoint verifies that a fetch obeys its timeout and retry count,
 // and that a request stops waiting when its client disconnects.
-func TestSlowJWKSEndpoint(t *testing.T) {
+func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	s, clusters := newJWKSServer(t, "")
 	w := newJWTFilterFixture(clusters)
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
@@ -234,13 +234,13 @@ func TestSlowJWKSEndpoint(t *testing.T) {
 
 // TestBackgroundFetch verifies that async_fetch fetches the keys before any
 // request needs them.
-func TestBackgroundFetch(t *testing.T) {
+func TestAsyncFetchLoadsKeysBeforeRequests(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
 	testutil.WaitFor(t, "three fetches", func() bool { return s.requestCount.Load() >= 3 })
-	if onlyProviderJWKSFetcher(f).latestJWKS.Load() == nil {
+	if fetcherOfSoleProvider(f).latestJWKS.Load() == nil {
 		t.Error("no keys")
 	}
 }

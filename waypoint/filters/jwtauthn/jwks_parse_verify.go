@@ -15,11 +15,11 @@ import (
 )
 
 // A keySpec is the key type and curve that a signature algorithm requires.
-type keySpec struct{ keyType, curve string }
+type keyTypeAndCurve struct{ keyType, curve string }
 
 // keySpecsByAlg lists the signature algorithms that Envoy accepts. It does not
 // include "none".
-var keySpecsByAlg = map[string]keySpec{
+var keyTypesByAlgorithm = map[string]keyTypeAndCurve{
 	"RS256": {keyType: "RSA"}, "RS384": {keyType: "RSA"}, "RS512": {keyType: "RSA"},
 	"PS256": {keyType: "RSA"}, "PS384": {keyType: "RSA"}, "PS512": {keyType: "RSA"},
 	"ES256": {"EC", "P-256"}, "ES384": {"EC", "P-384"}, "ES512": {"EC", "P-521"},
@@ -32,7 +32,7 @@ type keySet struct{ keys []verificationKey }
 
 type verificationKey struct {
 	keyID, alg string // an empty value matches any token
-	keySpec
+	keyTypeAndCurve
 	keyMaterial any // in the form that go-jose expects
 }
 
@@ -86,7 +86,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	if k.curve, ok = stringField(s, "crv"); !ok {
 		return k, errors.New("crv is not a string")
 	}
-	a, known := keySpecsByAlg[k.alg]
+	a, known := keyTypesByAlgorithm[k.alg]
 	if k.keyType == "EC" && k.curve == "" { // Envoy does not require crv
 		k.curve = "P-256"
 		if known {
@@ -135,7 +135,7 @@ func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 		if !ok {
 			return nil, fmt.Errorf("certificate %q has no RSA key", id)
 		}
-		set.keys = append(set.keys, verificationKey{keyID: id, keySpec: keySpec{keyType: "RSA"}, keyMaterial: public})
+		set.keys = append(set.keys, verificationKey{keyID: id, keyTypeAndCurve: keyTypeAndCurve{keyType: "RSA"}, keyMaterial: public})
 	}
 	if len(set.keys) == 0 {
 		return nil, errors.New("field [keys] is missing")
@@ -158,7 +158,7 @@ func (s *keySet) verifySignature(t *parsedToken) verifyStatus {
 	if err != nil {
 		return statusVerificationFailed
 	}
-	wants := keySpecsByAlg[t.alg]
+	wants := keyTypesByAlgorithm[t.alg]
 	for i := range s.keys {
 		// Never use an algorithm with a key of a different type. If a public
 		// key were used as an HMAC secret, any client could forge tokens.

@@ -29,7 +29,7 @@ func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
 
 // TestJWKSFormats verifies the formats in which issuers publish their keys. An
 // unsupported key is skipped if the set also has a valid key.
-func TestJWKSFormats(t *testing.T) {
+func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 	i := sharedTestIssuer()
 	good := strings.TrimSuffix(strings.TrimPrefix(i.jwksJSON(t, "RS256"), `{"keys":[`), `]}`)
 	for _, c := range []struct {
@@ -90,7 +90,7 @@ func TestJWKSFormats(t *testing.T) {
 
 // TestDecodeSegment verifies which base64url encodings are accepted for the
 // segments of a token.
-func TestDecodeSegment(t *testing.T) {
+func TestTokenSegmentBase64Decoding(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",
 		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none",

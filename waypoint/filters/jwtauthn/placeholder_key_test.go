@@ -8,7 +8,7 @@ import (
 // TestOldIstiodPlaceholderKey verifies the detection of the placeholder key of
 // older istiod releases, which contains the JWKS URL. The suite in
 // e2e/diagnostics tests against a real istiod.
-func TestOldIstiodPlaceholderKey(t *testing.T) {
+func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	for modulus, want := range map[string]string{
 		istiodPlaceholderModulusPrefix +
 			"https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
@@ -29,7 +29,7 @@ func TestOldIstiodPlaceholderKey(t *testing.T) {
 // TestNewIstiodPlaceholderKey verifies the detection of the placeholder key of
 // newer istiod releases, which is the same for every URL (PublicOnlyJwks in
 // pilot/pkg/model).
-func TestNewIstiodPlaceholderKey(t *testing.T) {
+func TestNewIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	const modulus = "0xObjM0UvS_oaazjpEYlAbwctEJ4L8pH3OuTb7qth7gUwqet-EzQB4dgFdvSdMgrLnSncQGRjpEYz3F3viIbH-3EN3TxSlPNviHxeOdyiBVfumN8dMxb" +
 		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +
 		"l9wk2GyOShN4_PNUF9-vwfnvOXMbCDX-w4PTef4geeb_GiT40YCKHTKMSPVanGRn5GExIWmki-mmqh94-mPTJyBR74ShspL3BxPZitDL574T1w"

@@ -89,7 +89,7 @@ func newProvider(c *jwtv3.JwtProvider, m *keyAndTokenCaches) (p *provider, notes
 		}
 		p.subjectMatcher = &names
 	}
-	p.claimForwarding, notes = newClaimOutput(c)
+	p.claimForwarding, notes = newClaimForwarding(c)
 	switch keys := c.GetJwksSourceSpecifier().(type) {
 	case *jwtv3.JwtProvider_RemoteJwks:
 		s, err := newJWKSSource(keys.RemoteJwks)
@@ -120,7 +120,7 @@ func newProvider(c *jwtv3.JwtProvider, m *keyAndTokenCaches) (p *provider, notes
 type verifiedToken struct {
 	registeredClaims
 	rawToken               string
-	verifyingKeySet        *keySet // keys that verified the signature
+	verifiedWithKeys       *keySet // keys that verified the signature
 	claimHeaderPairs       []string
 	invalidClaimHeaderName string          // header with an illegal value, if any
 	payloadMetadata        *structpb.Value // nil without payload_in_metadata
@@ -156,7 +156,7 @@ func (p *provider) verifyToken(
 	if s != statusValid {
 		return nil, s
 	}
-	if a != nil && a.verifyingKeySet == set {
+	if a != nil && a.verifiedWithKeys == set {
 		return a, statusValid
 	}
 	if t == nil { // cached, but the keys have changed
@@ -205,7 +205,7 @@ func (p *provider) validateClaims(
 		return statusVerificationFailed
 	case p.maxTokenLifetime > 0 && t.expiresAt > now && t.expiresAt-now >= uint64(p.maxTokenLifetime/time.Second):
 		return statusVerificationFailed
-	case f.hasDuplicate && p.forwardToken:
+	case f.hasDuplicateParamOrCookie && p.forwardToken:
 		return statusMultipleTokens
 	}
 	return statusValid
@@ -250,7 +250,7 @@ func (c *requestVerification) recordFetchResult(err error) verifyStatus {
 // estimates their size for the cache. The argument set holds the keys that
 // verified the token.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
-	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifyingKeySet: set}
+	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifiedWithKeys: set}
 	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.buildHeaders(t)
 	a.sizeBytes = tokenOverheadBytes + len(t.rawToken)
 	for _, h := range a.claimHeaderPairs {

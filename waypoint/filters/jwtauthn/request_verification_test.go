@@ -53,7 +53,7 @@ func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, r
 // TestCounters verifies that each request is counted once. Only an OPTIONS
 // request with both CORS headers is a preflight, and all other requests need a
 // token.
-func TestCounters(t *testing.T) {
+func TestEachRequestIsCountedOnce(t *testing.T) {
 	const origin, method = "origin: http://a", "access-control-request-method: GET"
 	for _, c := range []struct {
 		method, route string
@@ -118,7 +118,7 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 
 // TestTokenTimeClaims verifies that time claims are enforced to the second. The
 // allowed clock skew is one minute unless the provider sets another value.
-func TestTokenTimeClaims(t *testing.T) {
+func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	for _, c := range []struct {
 		fields, claims string
@@ -143,14 +143,14 @@ func TestTokenTimeClaims(t *testing.T) {
 		x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
 		x.Record.Start = time.Unix(c.now, 0)
 		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", c.fields), ""),
-			x); got != outcomeForStatus(c.want) {
+			x); got != expectedReplyForStatus(c.want) {
 			t.Errorf("%s%s at %d: %q, want %v", c.claims, c.fields, c.now, got, c.want)
 		}
 	}
 }
 
 // outcomeForStatus returns the string that runFilter produces for status s.
-func outcomeForStatus(s verifyStatus) string {
+func expectedReplyForStatus(s verifyStatus) string {
 	if s == statusValid {
 		return ""
 	}
@@ -160,7 +160,7 @@ func outcomeForStatus(s verifyStatus) string {
 // TestFailureStatusPrecedence verifies which error the client gets when several
 // providers fail. An invalid token takes precedence over an unknown issuer,
 // which takes precedence over a missing token.
-func TestFailureStatusPrecedence(t *testing.T) {
+func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
 		w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
@@ -194,7 +194,7 @@ func TestFailureStatusPrecedence(t *testing.T) {
 			}
 		}
 		if got := runFilter(w.buildFilterWithRequirement(t, providers, c.requires),
-			x); got != outcomeForStatus(c.want) {
+			x); got != expectedReplyForStatus(c.want) {
 			t.Errorf("%s: %v and %v: %q, want %v", c.requires, c.p, c.q, got, c.want)
 		}
 	}
@@ -276,7 +276,7 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 
 // TestPayloadHeaderPadding verifies that the payload header has base64 padding
 // only if pad_forward_payload_header is set.
-func TestPayloadHeaderPadding(t *testing.T) {
+func TestPayloadHeaderIsPaddedOnlyIfConfigured(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	for padded, encoding := range map[bool]*base64.Encoding{true: base64.URLEncoding, false: base64.RawURLEncoding} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me",
@@ -333,7 +333,7 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 // TestSpaceDelimitedClaims verifies that space-delimited claims become lists
 // for policies. Other claims are unchanged, and so is the token from which
 // headers are built.
-func TestSpaceDelimitedClaims(t *testing.T) {
+func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
 	if s != statusValid {
 		t.Fatal(s)

@@ -45,7 +45,7 @@ type extractedToken struct {
 	rawToken string
 	// hasDuplicate is true if the request has another query parameter or cookie
 	// with the same name. The upstream might use that unverified value instead.
-	hasDuplicate bool
+	hasDuplicateParamOrCookie bool
 }
 
 // newTokenLocations returns the locations in which the given providers look for
@@ -95,9 +95,9 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 		case locationHeader:
 			f.rawToken, ok = l.extractFromHeader(h)
 		case locationQuery:
-			f.rawToken, f.hasDuplicate, ok = h.QueryParam(l.name, message.PercentDecode)
+			f.rawToken, f.hasDuplicateParamOrCookie, ok = h.QueryParam(l.name, message.PercentDecode)
 		case locationCookie:
-			f.rawToken, f.hasDuplicate, ok = h.Cookie(l.name)
+			f.rawToken, f.hasDuplicateParamOrCookie, ok = h.Cookie(l.name)
 		}
 		if ok {
 			list = append(list, f)

@@ -51,7 +51,7 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	switch t.alg, ok = stringField(t.header, "alg"); {
 	case !ok || t.header.Fields["alg"] == nil:
 		return nil, statusBadAlg
-	case keySpecsByAlg[t.alg].keyType == "":
+	case keyTypesByAlgorithm[t.alg].keyType == "":
 		return nil, statusUnknownAlg
 	}
 	if t.kid, ok = stringField(t.header, "kid"); !ok {

@@ -14,7 +14,7 @@ import (
 
 // TestTokenSegmentErrors verifies that each malformed segment of a token has a
 // distinct status.
-func TestTokenSegmentErrors(t *testing.T) {
+func TestMalformedSegmentsHaveDistinctStatuses(t *testing.T) {
 	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
 	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
 	for text, want := range map[string]verifyStatus{
@@ -144,7 +144,7 @@ func TestUnusableKeyErrors(t *testing.T) {
 
 // TestCachedTokenSize verifies that a cached token's size includes all of its
 // headers and metadata, and that a cached token is not verified again.
-func TestCachedTokenSize(t *testing.T) {
+func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
 	for fields, more := range map[string]int{
@@ -169,7 +169,7 @@ func TestCachedTokenSize(t *testing.T) {
 // TestTokenCacheGenerations verifies that each of the token cache's two maps,
 // current and previous, holds 4 MiB. It also verifies that a token that is
 // verified again replaces its earlier entry.
-func TestTokenCacheGenerations(t *testing.T) {
+func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {
 		a := &verifiedToken{rawToken: fmt.Sprint(n), sizeBytes: 1 << 20}

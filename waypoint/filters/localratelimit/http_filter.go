@@ -262,7 +262,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited",
 		ResponseCodeDetails: "local_rate_limited",
 		ResponseFlag:        telemetry.FlagRateLimited,
-		Headers:             s.limitedReplyHeaders(x, v.bucket, now), Cause: failures.RateLimited,
+		Headers:             s.rejectionHeaders(x, v.bucket, now), Cause: failures.RateLimited,
 	})
 }
 
@@ -297,12 +297,12 @@ func (s *rateLimitSettings) requestDescriptors(x *filter.Exchange) (list []route
 // limitedReplyHeaders returns the headers of the local reply to a rate-limited
 // request, as alternating names and values. b is the bucket that limited the
 // request and may be nil.
-func (s *rateLimitSettings) limitedReplyHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {
+func (s *rateLimitSettings) rejectionHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {
 	list := s.responseHeaders.HeaderPairs(x.Record)
 	if !s.sendRetryAfter || s.rejectionStatus != http.StatusTooManyRequests || b == nil {
 		return list
 	}
-	_, seconds := b.remainingAndWaitSeconds(now)
+	_, seconds := b.tokensAndSecondsToWait(now)
 	return callout.AppendRetryAfter(list, max(seconds, 1))
 }
 
@@ -312,7 +312,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !ok {
 		return
 	}
-	remaining, seconds := b.remainingAndWaitSeconds(f.now())
+	remaining, seconds := b.tokensAndSecondsToWait(f.now())
 	h := &x.Response.Fields
 	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.maxTokens), 10))
 	h.Append("x-ratelimit-remaining", strconv.FormatUint(remaining, 10))

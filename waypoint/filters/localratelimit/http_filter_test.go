@@ -157,7 +157,7 @@ func TestDefaultsLimitNothing(t *testing.T) {
 	w.expectCounters(map[string]uint64{"enabled": 3, "ok": 3})
 }
 
-func TestNotEnforced(t *testing.T) {
+func TestUnenforcedLimitLetsRequestsThrough(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket +
 		`,"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":50}},
@@ -175,7 +175,7 @@ func TestNotEnforced(t *testing.T) {
 	w.expectCounters(map[string]uint64{"rate_limited": 2, "enforced": 1})
 }
 
-func TestCustomLocalReply(t *testing.T) {
+func TestLimitedRequestGetsConfiguredReply(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON +
 		`,"status":{"code":503},"rate_limited_as_resource_exhausted":true,
@@ -223,7 +223,7 @@ func TestBucketsArePerConnection(t *testing.T) {
 	}
 }
 
-func TestPerRouteBuckets(t *testing.T) {
+func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
 	one := w.buildRouteConfig("virtual_hosts[0].routes[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
@@ -244,7 +244,7 @@ func TestPerRouteBuckets(t *testing.T) {
 
 // TestBucketsSurvivePush verifies that an xDS push does not refill the token
 // buckets, as long as the fields that configure the buckets are unchanged.
-func TestBucketsSurvivePush(t *testing.T) {
+func TestBucketsSurviveConfigUpdate(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
 	r := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
@@ -293,7 +293,7 @@ const rateLimitsConfig = `[
 	{"actions":[{"request_headers":{"header_name":"x-shadow","descriptor_key":"shadow"}}]},
 	{"actions":[{"request_headers":{"header_name":"x-user","descriptor_key":"user"}}]}]`
 
-func TestDescriptors(t *testing.T) {
+func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 	rc := ParseJSON(t, &routev3.RouteConfiguration{}, `{"virtual_hosts":[{"name":"v","domains":["*"],"routes":[
 		{"match":{"prefix":"/"},"route":{"cluster":"c","rate_limits":`+rateLimitsConfig+`}}]}]}`)
 	routes, notes, err := route.Compile(rc, route.Options{})
@@ -398,7 +398,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	}
 }
 
-func TestNoAllocation(t *testing.T) {
+func TestRateLimitCheckDoesNotAllocate(t *testing.T) {
 	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats()}), filterName, ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforcedJSON+`,`+
 			descriptorsConfig+`}`))

@@ -93,8 +93,8 @@ type limiter struct {
 	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
 	// memoryBytes is the limiter's estimated memory use. It is included in
 	// limiterSetMemoryBytes as long as the limiter is in its [limiterSet].
-	memoryBytes           int
-	limiterSetMemoryBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
+	memoryBytes          int
+	parentSetMemoryBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
 
 // These constants estimate the memory use of a limiter's parts in bytes,
@@ -106,7 +106,7 @@ const (
 )
 
 func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
-	l := &limiter{limitConfig: p, limiterSetMemoryBytes: total}
+	l := &limiter{limitConfig: p, parentSetMemoryBytes: total}
 	if p.defaultBucketConfig != nil {
 		l.defaultBucket = newBucket(*p.defaultBucketConfig, now)
 	}
@@ -117,9 +117,9 @@ func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter
 // trackMemory adds n bytes to the limiter's memory estimate. The caller must
 // hold l.mu, unless l is still being constructed.
 func (l *limiter) trackMemory(n int) {
-	if l.limiterSetMemoryBytes != nil {
+	if l.parentSetMemoryBytes != nil {
 		l.memoryBytes += n
-		l.limiterSetMemoryBytes.Add(int64(n))
+		l.parentSetMemoryBytes.Add(int64(n))
 	}
 }
 
@@ -130,7 +130,7 @@ func (l *limiter) untrackMemory() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.trackMemory(-l.memoryBytes)
-	l.limiterSetMemoryBytes = nil
+	l.parentSetMemoryBytes = nil
 }
 
 // exactBucket returns the bucket of limit i, which has no wildcard. It creates
@@ -226,7 +226,7 @@ type limitDecision struct {
 }
 
 // A bucketMatch is a bucket from which a request must take tokens.
-type bucketMatch struct {
+type matchedBucket struct {
 	*bucket
 	shadowMode      bool
 	tokenCost       float64
@@ -238,7 +238,7 @@ type bucketMatch struct {
 // from the default bucket. The first empty bucket limits the request. As in
 // Envoy, the tokens taken before that are not returned.
 func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) limitDecision {
-	var matches []bucketMatch
+	var matches []matchedBucket
 	for i := range descriptors {
 		if m, ok := l.matchDescriptor(&descriptors[i], now); ok {
 			matches = append(matches, m)
@@ -247,10 +247,10 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	if len(matches) == 0 {
 		return l.takeDefaultToken(limitDecision{}, now)
 	}
-	slices.SortStableFunc(matches, func(a, b bucketMatch) int {
+	slices.SortStableFunc(matches, func(a, b matchedBucket) int {
 		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
 	})
-	passed := limitDecision{bucket: matches[0].bucket, limitHeaderMode: matches[0].limitHeaderMode}
+	priorDecision := limitDecision{bucket: matches[0].bucket, limitHeaderMode: matches[0].limitHeaderMode}
 	for _, m := range matches {
 		if m.tryTakeTokens(m.tokenCost, now) {
 			continue
@@ -258,21 +258,21 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 		if !m.shadowMode {
 			return limitDecision{limited: true, bucket: m.bucket, limitHeaderMode: m.limitHeaderMode}
 		}
-		passed.limitedInShadowMode = true
+		priorDecision.limitedInShadowMode = true
 	}
 	if !l.alwaysConsumeDefaultBucket {
-		return passed
+		return priorDecision
 	}
-	return l.takeDefaultToken(passed, now)
+	return l.takeDefaultToken(priorDecision, now)
 }
 
 // takeDefaultToken removes one token from the default bucket and returns the
 // rate limit decision for the request. The first argument is the decision so
 // far. If a token is available, that decision is returned, and it refers to the
 // default bucket unless it already refers to another bucket.
-func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limitDecision {
+func (l *limiter) takeDefaultToken(priorDecision limitDecision, now time.Duration) limitDecision {
 	if l.defaultBucket == nil {
-		return passed
+		return priorDecision
 	}
 	if l.defaultBucket.maxTokens == 0 { // no token will ever be available
 		return limitDecision{limited: true}
@@ -280,14 +280,14 @@ func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limi
 	if !l.defaultBucket.tryTakeTokens(1, now) {
 		return limitDecision{limited: true, bucket: l.defaultBucket}
 	}
-	if passed.bucket == nil {
-		passed.bucket = l.defaultBucket
+	if priorDecision.bucket == nil {
+		priorDecision.bucket = l.defaultBucket
 	}
-	return passed
+	return priorDecision
 }
 
-func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (bucketMatch, bool) {
-	m := bucketMatch{tokenCost: 1, limitHeaderMode: d.HeaderMode}
+func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (matchedBucket, bool) {
+	m := matchedBucket{tokenCost: 1, limitHeaderMode: d.HeaderMode}
 	if d.HasHits {
 		m.tokenCost = float64(d.Hits)
 	}
@@ -303,5 +303,5 @@ func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (bucke
 			return m, true
 		}
 	}
-	return bucketMatch{}, false
+	return matchedBucket{}, false
 }

@@ -29,9 +29,9 @@ func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
 // in this proxy. In Envoy each chain has separate instances, so each Service
 // port is limited separately.
 type limiterSet struct {
-	mu                 sync.RWMutex
-	limitersByKey      map[limiterKey]*limiter
-	idleSweepThreshold int // size that triggers the next sweep
+	mu                       sync.RWMutex
+	limitersByKey            map[limiterKey]*limiter
+	limiterCountForNextSweep int // size that triggers the next sweep
 
 	connLimiterBytes atomic.Int64 // memory used by per-connection limiters
 	// evictionThresholdBytes is the value of connLimiterBytes above which
@@ -70,7 +70,7 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.limitersByKey) >= max(p.idleSweepThreshold, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
+	if len(p.limitersByKey) >= max(p.limiterCountForNextSweep, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
 		p.removeIdleLimiters(now, w)
 	}
 	if l = p.limitersByKey[w]; l != nil {
@@ -109,7 +109,7 @@ func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
 			}
 		}
 	}
-	p.idleSweepThreshold = 2 * len(p.limitersByKey)
+	p.limiterCountForNextSweep = 2 * len(p.limitersByKey)
 	// A single connection can exceed maxConnLimiterBytes. Raising the limit
 	// avoids a sweep on each of its requests.
 	p.evictionThresholdBytes.Store(max(maxConnLimiterBytes, p.connLimiterBytes.Load()/4*5))

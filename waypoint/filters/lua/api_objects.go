@@ -93,7 +93,7 @@ func runningScriptCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptC
 
 // methodReceiverData returns the data of the Lua object whose method is being
 // called. It raises an error if the data is not a T.
-func methodReceiverData[T any](t *vm.Thread) T {
+func selfUserdata[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
 			return data
@@ -108,8 +108,8 @@ func methodReceiverData[T any](t *vm.Thread) T {
 // an object that describes the handle's request. scriptCallOfReceiver raises a
 // Lua error if the receiver belongs to an invocation other than the running
 // one.
-func scriptCallOfReceiver(t *vm.Thread) *scriptCall {
-	return methodReceiverData[*scriptCall](t).checkIsRunningCall(t)
+func scriptCallFromSelfArg(t *vm.Thread) *scriptCall {
+	return selfUserdata[*scriptCall](t).checkRunsOnThread(t)
 }
 
 // newObjectGetter returns the implementation of a Lua getter such as
@@ -117,7 +117,7 @@ func scriptCallOfReceiver(t *vm.Thread) *scriptCall {
 // belongs to the same script invocation as the getter's receiver.
 func newObjectGetter(of objectClass) vm.NativeFunc {
 	return func(t *vm.Thread) int {
-		c := scriptCallOfReceiver(t)
+		c := scriptCallFromSelfArg(t)
 		return c.pushObject(t, of, c)
 	}
 }
@@ -141,13 +141,13 @@ func streamHandleMethods() vm.Library {
 	// part of the configuration.
 	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			c := scriptCallOfReceiver(t)
+			c := scriptCallFromSelfArg(t)
 			return c.pushObject(t, of, part(c))
 		}
 	}
 	return vm.Library{
 		"headers": func(t *vm.Thread) int {
-			c := scriptCallOfReceiver(t)
+			c := scriptCallFromSelfArg(t)
 			if c.headersObject.Metatable == nil {
 				c.headerView.call = c
 				c.headersObject = vm.Userdata{
@@ -157,11 +157,11 @@ func streamHandleMethods() vm.Library {
 			return t.Return(c.headersObject.Value())
 		},
 		"requestHeaders": func(t *vm.Thread) int {
-			c := scriptCallOfReceiver(t)
+			c := scriptCallFromSelfArg(t)
 			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
 		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
-		"respond": respond, "httpCall": httpCall,
+		"respond": respondWithLocalReply, "httpCall": httpCall,
 
 		"metadata":    configured(metadataClass, (*scriptCall).routeMetadata),
 		"route":       configured(routeClass, (*scriptCall).routeMetadata),
@@ -172,12 +172,12 @@ func streamHandleMethods() vm.Library {
 		"connection":           newObjectGetter(connectionClass),
 		"connectionStreamInfo": newObjectGetter(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
-			c := scriptCallOfReceiver(t)
+			c := scriptCallFromSelfArg(t)
 			return c.pushObject(t, statsClass, c.filter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
 			t.ChargeExecutionSteps(500) // for matching the routes again
-			scriptCallOfReceiver(t).exchange.ClearRoute()
+			scriptCallFromSelfArg(t).exchange.ClearRoute()
 			return 0
 		},
 		"timestamp": func(t *vm.Thread) int { return t.Return(vm.Number(float64(currentTimestamp(t)))) },

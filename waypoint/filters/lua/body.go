@@ -16,7 +16,7 @@ type bodyBuffer struct {
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := scriptCallOfReceiver(t)
+	c := scriptCallFromSelfArg(t)
 	c.checkHeadersUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
@@ -25,7 +25,7 @@ func readWholeBody(t *vm.Thread) int {
 		if action != filter.Continue {
 			c.abortWith(action)
 		}
-		t.RaiseStepLimit(executionStepsPerBodyByte * len(bytes))
+		t.IncreaseStepLimit(executionStepsPerBodyByte * len(bytes))
 		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
@@ -34,9 +34,9 @@ func readWholeBody(t *vm.Thread) int {
 	return c.pushObject(t, bufferClass, c.body)
 }
 
-func bodyBufferOfReceiver(t *vm.Thread) *bodyBuffer {
-	b := methodReceiverData[*bodyBuffer](t)
-	if b.call.checkIsRunningCall(t); b.alreadyForwarded {
+func bodyBufferFromSelfArg(t *vm.Thread) *bodyBuffer {
+	b := selfUserdata[*bodyBuffer](t)
+	if b.call.checkRunsOnThread(t); b.alreadyForwarded {
 		t.Errorf("object used outside of proper scope")
 	}
 	return b
@@ -44,16 +44,16 @@ func bodyBufferOfReceiver(t *vm.Thread) *bodyBuffer {
 
 func bufferMethods() vm.Library {
 	return vm.Library{
-		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bodyBufferOfReceiver(t).bytes))) },
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bodyBufferFromSelfArg(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := bodyBufferOfReceiver(t), t.CheckInt(2), t.CheckInt(3)
+			b, from, n := bodyBufferFromSelfArg(t), t.CheckInt(2), t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}
 			return t.Return(t.Bytes(b.bytes[from : from+n]))
 		},
 		"setBytes": func(t *vm.Thread) int {
-			b, text := bodyBufferOfReceiver(t), t.CheckString(2)
+			b, text := bodyBufferFromSelfArg(t), t.CheckString(2)
 			t.ChargeStepsForBytes(len(text))
 			b.call.chargeMemory(t, len(text)-b.replacedContentBytes())
 			b.bytes, b.changedByScript = []byte(text), true

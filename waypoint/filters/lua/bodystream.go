@@ -118,10 +118,10 @@ func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitedBodyPart) int {
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := scriptCallOfReceiver(t)
+	c := scriptCallFromSelfArg(t)
 	c.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.NewFunction(func(t *vm.Thread) int {
-		if _, ended := c.checkIsRunningCall(t).trailersIfBodyEnded(); ended {
+		if _, ended := c.checkRunsOnThread(t).trailersIfBodyEnded(); ended {
 			return t.Return(vm.Value{})
 		}
 		return c.awaitBodyPart(t, awaitsChunk)
@@ -130,7 +130,7 @@ func bodyChunks(t *vm.Thread) int {
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := scriptCallOfReceiver(t)
+	c := scriptCallFromSelfArg(t)
 	if trailers, ended := c.trailersIfBodyEnded(); ended {
 		return c.pushTrailers(t, trailers)
 	}

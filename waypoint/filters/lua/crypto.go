@@ -33,13 +33,13 @@ type publicKey struct {
 // DER-encoded SubjectPublicKeyInfo.
 func importPublicKey(t *vm.Thread) int {
 	imported := &publicKey{}
-	if der := truncatedBytesArg(t, 2); len(der) <= maxKeyBytes {
+	if der := bytesArgWithLength(t, 2); len(der) <= maxKeyBytes {
 		t.ChargeExecutionSteps(5000)
 		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
 			imported.key, imported.sizeBytes = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, scriptCallOfReceiver(t).luaState.metatableFor(publicKeyClass),
+	return t.Return(t.NewUserdata(imported, scriptCallFromSelfArg(t).luaState.metatableFor(publicKeyClass),
 		256+imported.sizeBytes).Value())
 }
 
@@ -51,7 +51,7 @@ func publicKeyMethods() vm.Library {
 
 // truncatedBytesArg returns string argument i, truncated to the length given by
 // argument i+1.
-func truncatedBytesArg(t *vm.Thread, i int) []byte {
+func bytesArgWithLength(t *vm.Thread, i int) []byte {
 	s := t.CheckString(i)
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
 		s = s[:n]
@@ -74,7 +74,7 @@ func verifySignature(t *vm.Thread) int {
 		key = &publicKey{}
 	}
 	t.ChargeExecutionSteps(50_000 + key.sizeBytes*key.sizeBytes/4)
-	if problem := key.verify(t.CheckString(2), truncatedBytesArg(t, 4), truncatedBytesArg(t, 6)); problem != "" {
+	if problem := key.verify(t.CheckString(2), bytesArgWithLength(t, 4), bytesArgWithLength(t, 6)); problem != "" {
 		return t.Return(vm.Bool(false), t.String(problem))
 	}
 	return t.Return(vm.Bool(true), vm.Value{})

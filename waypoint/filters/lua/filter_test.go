@@ -40,7 +40,7 @@ func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: in
 
 // luaReportHelper is the source code of a Lua function named "got", which test
 // scripts call to report values in the x-got header.
-const luaReportHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
+const reportValuesLuaSource = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
 	"tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 
 // TestRequestHandleMethods verifies that the methods of the request handle
@@ -104,7 +104,7 @@ func TestRequestHandleMethods(t *testing.T) {
 		{"a replaced path", `h:headers():replace(":path", "/new"); got(h, h:headers():get(":path"))`, "/new"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			config := scriptConfig(luaReportHelper + "function envoy_on_request(h) " + c.script + " end")
+			config := scriptConfig(reportValuesLuaSource + "function envoy_on_request(h) " + c.script + " end")
 			config.FilterContext = filtertest.ParseJSON(t, &luav3.Lua{},
 				`{"filter_context": {"tier": "gold"}}`).GetFilterContext()
 			f, log := buildFilter(t, config)
@@ -137,7 +137,7 @@ func TestRespondSendsLocalReply(t *testing.T) {
 // TestGlobalsPersist verifies that handle:respond stops a Lua script even
 // inside pcall. It also verifies that global variables keep their values after
 // such a stop and after garbage collections.
-func TestGlobalsPersist(t *testing.T) {
+func TestGlobalsSurviveRespondAndGC(t *testing.T) {
 	f, log := buildFilter(t,
 		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
 	for i := 1; i <= 3; i++ {
@@ -157,7 +157,7 @@ func TestGlobalsPersist(t *testing.T) {
 // pseudo-header with getNumValues and getAtIndex.
 func TestStatusHeaderByIndex(t *testing.T) {
 	f, _ := buildFilter(t,
-		scriptConfig(luaReportHelper+
+		scriptConfig(reportValuesLuaSource+
 			`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 404}
@@ -211,7 +211,7 @@ func TestScriptModifiesResponse(t *testing.T) {
 
 // TestBodyChunks verifies that a script can change each chunk, and can change
 // the last chunk even after its loop.
-func TestBodyChunks(t *testing.T) {
+func TestScriptModifiesBodyChunks(t *testing.T) {
 	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_response(h)
 			local n, last = 0, nil
@@ -237,7 +237,7 @@ func TestBodyChunks(t *testing.T) {
 
 // TestScriptErrorsContinue verifies that an ordinary script error is logged and
 // counted, and that the request continues.
-func TestScriptErrorsContinue(t *testing.T) {
+func TestRequestContinuesAfterScriptError(t *testing.T) {
 	for source, want := range map[string]string{
 		`h.x.y = 1`:     "script:1: attempt to index field 'x' (a nil value)",
 		`error("mine")`: "mine",

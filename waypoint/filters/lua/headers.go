@@ -23,9 +23,9 @@ const headerOverheadBytes = 96
 // headersOfReceiver returns the script call and the headers behind the Lua
 // headers object whose method is being called. It charges execution steps for
 // searching the headers.
-func headersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
-	f := methodReceiverData[*headerView](t)
-	c := f.call.checkIsRunningCall(t)
+func headersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+	f := selfUserdata[*headerView](t)
+	c := f.call.checkRunsOnThread(t)
 	h := callout.NewHeaderView(c.head)
 	if f.trailers != nil {
 		h = callout.HeaderView{Fields: f.trailers}
@@ -38,8 +38,8 @@ func headersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 
 // mutableHeadersOfReceiver is like headersOfReceiver, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
-func mutableHeadersOfReceiver(t *vm.Thread) (*scriptCall, callout.HeaderView) {
-	c, h := headersOfReceiver(t)
+func mutableHeadersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+	c, h := headersFromSelfArg(t)
 	if h.Head != nil {
 		c.checkHeadersUnsent(t, "modify the headers")
 		c.headersChanged = true
@@ -56,17 +56,17 @@ func headerNameArg(t *vm.Thread) string {
 func headerMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			_, h := headersOfReceiver(t)
+			_, h := headersFromSelfArg(t)
 			v, ok := h.JoinedValues(headerNameArg(t))
 			return returnOptionalString(t, v, ok)
 		},
 		"getAtIndex": func(t *vm.Thread) int {
-			_, h := headersOfReceiver(t)
+			_, h := headersFromSelfArg(t)
 			v, ok := h.Get(headerNameArg(t), t.CheckInt(3))
 			return returnOptionalString(t, v, ok)
 		},
 		"getNumValues": func(t *vm.Thread) int {
-			_, h := headersOfReceiver(t)
+			_, h := headersFromSelfArg(t)
 			for name, n := headerNameArg(t), 0; ; n++ {
 				if _, ok := h.Get(name, n); !ok {
 					return t.Return(vm.Int(n))
@@ -77,7 +77,7 @@ func headerMethods() vm.Library {
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			_, h := mutableHeadersOfReceiver(t)
+			_, h := mutableHeadersFromSelfArg(t)
 			h.Del(headerNameArg(t))
 			return 0
 		},
@@ -90,7 +90,7 @@ func headerMethods() vm.Library {
 // treating it as an ordinary script error would let a client skip the script's
 // access checks.
 func setHeader(t *vm.Thread, add bool) int {
-	c, h := mutableHeadersOfReceiver(t)
+	c, h := mutableHeadersFromSelfArg(t)
 	name, value := headerNameArg(t), t.CheckString(3)
 	t.ChargeExecutionSteps(len(value) / 4)
 	if old, ok := h.Get(name, 0); ok && !add {
@@ -116,7 +116,7 @@ func setHeader(t *vm.Thread, add bool) int {
 // iterateHeaders implements pairs(headers). It iterates over a copy, so the
 // script may change the headers during the iteration, which Envoy forbids.
 func iterateHeaders(t *vm.Thread) int {
-	_, h := headersOfReceiver(t)
+	_, h := headersFromSelfArg(t)
 	lines := t.NewTable(2*h.Fields.Len()+8, 0)
 	t.Push(lines.Value())
 	h.ForEachHeader(func(name, value string) {

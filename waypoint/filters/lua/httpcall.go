@@ -49,7 +49,7 @@ type outboundCall struct {
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := scriptCallOfReceiver(t)
+	c := scriptCallFromSelfArg(t)
 	t.ChargeExecutionSteps(5000)
 	o := &outboundCall{clusters: c.filter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
@@ -150,7 +150,7 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	var err error
 	start := time.Now()
 	t.RunUnlocked(func() {
-		err = callout.Call(c.exchange, o.timeout, func(ctx context.Context) (err error) {
+		err = callout.CallExternalService(c.exchange, o.timeout, func(ctx context.Context) (err error) {
 			head, body, err = o.send(ctx)
 			return err
 		})
@@ -188,7 +188,7 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	// A detached script gets no extra steps, because nothing else would stop an
 	// endless loop of calls.
 	if c.pendingMetadata == nil {
-		t.RaiseStepLimit(executionStepsPerBodyByte * len(body))
+		t.IncreaseStepLimit(executionStepsPerBodyByte * len(body))
 	}
 	return 1 + t.Return(t.Bytes(body))
 }

@@ -46,7 +46,7 @@ type loadedScript struct {
 	stepLimit                   int // baseExecutionStepLimit, except in tests
 	// metricBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
-	metricBytes int
+	metricsMemoryBytes int
 
 	memory       *memoryAccount
 	connHashSeed maphash.Seed
@@ -133,7 +133,7 @@ func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	}
 }
 
-const emptyResultDescription = "it returns an empty value"
+const returnsEmptyValueWarning = "it returns an empty value"
 
 // unsupportedMethods maps each method of Envoy's Lua API that has no effect in
 // this proxy to a description of the behavior here.
@@ -145,10 +145,10 @@ var unsupportedMethods = map[string]string{
 	"validFromPeerCertificate":      "it returns 0",
 	"expirationPeerCertificate":     "it returns 0",
 
-	"serialNumberPeerCertificate": emptyResultDescription, "serialNumberPeerCertificateIssuer": emptyResultDescription,
-	"sha256PeerCertificateDigest": emptyResultDescription, "sha256PeerCertificateIssuerDigest": emptyResultDescription,
-	"urlEncodedPemEncodedPeerCertificate":      emptyResultDescription,
-	"urlEncodedPemEncodedPeerCertificateChain": emptyResultDescription,
-	"issuerPeerCertificate":                    emptyResultDescription, "oidsPeerCertificate": emptyResultDescription,
-	"oidsLocalCertificate": emptyResultDescription,
+	"serialNumberPeerCertificate": returnsEmptyValueWarning, "serialNumberPeerCertificateIssuer": returnsEmptyValueWarning,
+	"sha256PeerCertificateDigest": returnsEmptyValueWarning, "sha256PeerCertificateIssuerDigest": returnsEmptyValueWarning,
+	"urlEncodedPemEncodedPeerCertificate":      returnsEmptyValueWarning,
+	"urlEncodedPemEncodedPeerCertificateChain": returnsEmptyValueWarning,
+	"issuerPeerCertificate":                    returnsEmptyValueWarning, "oidsPeerCertificate": returnsEmptyValueWarning,
+	"oidsLocalCertificate": returnsEmptyValueWarning,
 }

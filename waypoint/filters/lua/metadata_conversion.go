@@ -62,7 +62,7 @@ func (c *metadataConverter) convert(v vm.Value, depth int) *structpb.Value {
 	if depth > maxMetadataNesting {
 		abortScriptf("metadata is nested more than %d levels deep", maxMetadataNesting)
 	}
-	c.accountResultBytes(valueOverheadBytes)
+	c.chargeConvertedBytes(valueOverheadBytes)
 	switch v.Kind() {
 	case vm.KindNil:
 		return structpb.NewNullValue()
@@ -89,7 +89,7 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 		return structpb.NewListValue(list)
 	}
 	out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	c.accountResultBytes(2 * valueOverheadBytes) // the map
+	c.chargeConvertedBytes(2 * valueOverheadBytes) // the map
 	for key, v := c.thread.Next(table, vm.Value{}); !key.IsNil(); key, v = c.thread.Next(table, key) {
 		out.Fields[c.convertString(key)] = c.convert(v, depth)
 	}
@@ -101,11 +101,11 @@ func (c *metadataConverter) convertString(v vm.Value) string {
 	if !ok {
 		c.thread.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
 	}
-	c.accountResultBytes(len(text))
+	c.chargeConvertedBytes(len(text))
 	return text
 }
 
-func (c *metadataConverter) accountResultBytes(bytes int) {
+func (c *metadataConverter) chargeConvertedBytes(bytes int) {
 	c.thread.ChargeExecutionSteps(bytes / 8)
 	c.thread.ChargeTemporaryMemory(bytes)
 	c.resultBytes += bytes

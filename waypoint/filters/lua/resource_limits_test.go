@@ -44,7 +44,7 @@ func newPOST(body []byte) *filter.Exchange {
 // TestLimitsFailTheRequest verifies that exceeding one of the proxy's own
 // limits fails the request and releases the memory, whether the script is
 // processing the request, the response or a streamed body.
-func TestLimitsFailTheRequest(t *testing.T) {
+func TestExceededResourceLimitFailsRequest(t *testing.T) {
 	const big = `local big = ("x"):rep(1e5) `
 	for source, status := range map[string]int{
 		`while true do end`: 500,
@@ -113,7 +113,7 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 // TestGuardScansLargeBody verifies that a script's limit on execution steps
 // grows with the body size. Otherwise a client could pad its body to disable a
 // script that inspects bodies.
-func TestGuardScansLargeBody(t *testing.T) {
+func TestScriptCanScanLargeBody(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local b = h:body()
 		local text = b:getBytes(0, b:length())
@@ -139,7 +139,7 @@ func TestSparseTablesAreSmall(t *testing.T) {
 
 // TestReplacedBodyIsReserved verifies that the memory of a body that a script
 // has replaced counts against the memory budget until the request ends.
-func TestReplacedBodyIsReserved(t *testing.T) {
+func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
 	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
@@ -191,7 +191,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 
 // TestSmallScriptRunsWithFullBudget verifies that memory held by other requests
 // does not stop a small script.
-func TestSmallScriptRunsWithFullBudget(t *testing.T) {
+func TestSmallScriptRunsWithExhaustedBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
 	budget.Hold(budget.MaxReservableBytes() - budget.HeldBytes())
@@ -204,7 +204,7 @@ func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 
 // TestLeakResetsTheState verifies that a script that leaks gets a new Lua state
 // instead of failing forever.
-func TestLeakResetsTheState(t *testing.T) {
+func TestMemoryLeakResetsLuaState(t *testing.T) {
 	f, budget := buildWithSmallBudget(t,
 		`leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
 	for i := range 200 {
@@ -220,7 +220,7 @@ func TestLeakResetsTheState(t *testing.T) {
 // TestGlobalsSurviveALimit verifies that a script keeps its global variables
 // when a request exceeds a resource limit. Otherwise a client could reset the
 // script's counters.
-func TestGlobalsSurviveALimit(t *testing.T) {
+func TestGlobalsSurviveExceededLimit(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `n = 0 function envoy_on_request(h)
 		n = n + 1
 		while n == 1 do end
@@ -261,7 +261,7 @@ func (l *blockingCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 // TestWaitingRequestSharesItsState verifies that requests on one connection
 // share their globals. A waiting request does not block other requests, and
 // they cannot use its objects.
-func TestWaitingRequestSharesItsState(t *testing.T) {
+func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		if first then
 			note = select(2, pcall(first.headers, first))
@@ -288,7 +288,7 @@ func TestWaitingRequestSharesItsState(t *testing.T) {
 // TestConnectionsKeepTheirState verifies that each connection sees its own
 // counter grow by one for each request, while many connections run
 // concurrently.
-func TestConnectionsKeepTheirState(t *testing.T) {
+func TestConnectionAlwaysUsesSameLuaState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `seen = {} function envoy_on_request(h)
 		local client = h:headers():get("client")
 		for _ in h:bodyChunks() do seen[client] = (seen[client] or 0) + 0.5 end

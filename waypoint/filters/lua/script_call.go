@@ -80,7 +80,7 @@ func (c *scriptCall) run(p *loadedScript) filter.Action {
 	}
 	s.Unlock()
 
-	action := c.applyResult(err, waiting)
+	action := c.applyScriptResult(err, waiting)
 	if waiting {
 		c.startBodyStream()
 	} else {
@@ -124,12 +124,12 @@ func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err
 // maxUnreservedBytes is the number of bytes that a script may add to a request
 // without reserving them from the memory budget. The fixed amount that the
 // proxy reserves for every request already covers them.
-const maxUnreservedBytes = 4 << 10
+const maxBytesWithoutReservation = 4 << 10
 
 // applyResult applies the script's changes or its error err to the request, and
 // returns the filter's action. waiting is true if the script is suspended until
 // more of the body arrives.
-func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
+func (c *scriptCall) applyScriptResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
 		if reply := c.filter.handleError(err); reply != nil {
@@ -137,7 +137,7 @@ func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 		}
 	}
 	// While the script waits, its task accounts for this memory.
-	if c.bytesAddedToRequest > maxUnreservedBytes && !waiting && !c.exchange.HoldMemory(c.bytesAddedToRequest) {
+	if c.bytesAddedToRequest > maxBytesWithoutReservation && !waiting && !c.exchange.HoldMemory(c.bytesAddedToRequest) {
 		return c.exchange.Reply(c.filter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {
@@ -200,7 +200,7 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 // thread t is running, and returns c. Otherwise it raises the same Lua error as
 // Envoy, because an API object is valid only during the invocation that created
 // it.
-func (c *scriptCall) checkIsRunningCall(t *vm.Thread) *scriptCall {
+func (c *scriptCall) checkRunsOnThread(t *vm.Thread) *scriptCall {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")
 	}
@@ -217,8 +217,8 @@ func (c *scriptCall) checkHeadersUnsent(t *vm.Thread, action string) {
 }
 
 // respond implements handle:respond(headers, body).
-func respond(t *vm.Thread) int {
-	c := scriptCallOfReceiver(t)
+func respondWithLocalReply(t *vm.Thread) int {
+	c := scriptCallFromSelfArg(t)
 	c.checkHeadersUnsent(t, "call respond()")
 	if c.isResponse {
 		t.Errorf("respond not currently supported in the response path")

@@ -49,11 +49,11 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	switch isGauge, known := s.isGaugeByName[name]; {
 	case known && isGauge != gauge:
 		abortScriptf("statistic %.100q already exists with another type", name)
-	case !known && p.metricBytes+len(name)+statOverheadBytes > maxStatBytes:
+	case !known && p.metricsMemoryBytes+len(name)+statOverheadBytes > maxStatBytes:
 		vm.Abort(errTooManyStats)
 	case !known:
 		s.isGaugeByName[strings.Clone(name)] = gauge
-		p.metricBytes += len(name) + statOverheadBytes
+		p.metricsMemoryBytes += len(name) + statOverheadBytes
 	}
 	return "http.lua." + name
 }
@@ -65,13 +65,13 @@ type histogram struct{ sum, count *metrics.Counter }
 // statsMethods returns the methods of handle:stats().
 func statsMethods() vm.Library {
 	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
-		s := methodReceiverData[*scriptStats](t)
+		s := selfUserdata[*scriptStats](t)
 		return s.registry.Counter(s.register(t, t.CheckString(2)+suffix, false))
 	}
 	return vm.Library{
 		"counter": func(t *vm.Thread) int { return runningScriptCall(t).pushObject(t, counterClass, counter(t, "")) },
 		"gauge": func(t *vm.Thread) int {
-			s := methodReceiverData[*scriptStats](t)
+			s := selfUserdata[*scriptStats](t)
 			return runningScriptCall(t).pushObject(t, gaugeClass,
 				s.registry.Gauge(s.register(t, t.CheckString(2), true)))
 		},
@@ -98,7 +98,7 @@ func metricDeltaArg(t *vm.Thread) int64 {
 }
 
 func counterMethods() vm.Library {
-	of := methodReceiverData[*metrics.Counter]
+	of := selfUserdata[*metrics.Counter]
 	return vm.Library{
 		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
 		"add":   func(t *vm.Thread) int { of(t).Add(uint64(metricDeltaArg(t))); return 0 },
@@ -107,7 +107,7 @@ func counterMethods() vm.Library {
 }
 
 func gaugeMethods() vm.Library {
-	of := methodReceiverData[*metrics.Gauge]
+	of := selfUserdata[*metrics.Gauge]
 	return vm.Library{
 		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
 		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
@@ -120,7 +120,7 @@ func gaugeMethods() vm.Library {
 
 func histogramMethods() vm.Library {
 	return vm.Library{"recordValue": func(t *vm.Thread) int {
-		h := methodReceiverData[histogram](t)
+		h := selfUserdata[histogram](t)
 		h.sum.Add(uint64(metricDeltaArg(t)))
 		h.count.Inc()
 		return 0

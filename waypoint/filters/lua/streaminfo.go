@@ -11,7 +11,7 @@ import (
 
 // metadataMethods returns the Lua methods of a read-only metadata object.
 func metadataMethods() vm.Library {
-	of := methodReceiverData[*structpb.Struct]
+	of := selfUserdata[*structpb.Struct]
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
 			return t.Return(metadataValueToLua(t, of(t).GetFields()[t.CheckString(2)]))
@@ -23,7 +23,7 @@ func metadataMethods() vm.Library {
 func routeMethods() vm.Library {
 	return vm.Library{
 		"metadata": func(t *vm.Thread) int {
-			return runningScriptCall(t).pushObject(t, metadataClass, methodReceiverData[*structpb.Struct](t))
+			return runningScriptCall(t).pushObject(t, metadataClass, selfUserdata[*structpb.Struct](t))
 		},
 	}
 }
@@ -36,10 +36,10 @@ func pushStructIterator(t *vm.Thread, s *structpb.Struct) int {
 func dynamicMetadataMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			return t.Return(structToLua(t, scriptCallOfReceiver(t).exchange.Metadata.Struct(t.CheckString(2))))
+			return t.Return(structToLua(t, scriptCallFromSelfArg(t).exchange.Metadata.Struct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			c, namespace, key := scriptCallOfReceiver(t), t.CheckString(2), t.CheckString(3)
+			c, namespace, key := scriptCallFromSelfArg(t), t.CheckString(2), t.CheckString(3)
 			converter := metadataConverter{thread: t}
 			v := converter.convert(t.Arg(4), 0)
 			c.setMetadataOrFilterState(t, metadataOrFilterStateKey{namespace: namespace, key: key},
@@ -49,7 +49,7 @@ func dynamicMetadataMethods() vm.Library {
 			return 0
 		},
 		"__pairs": func(t *vm.Thread) int {
-			return pushStructIterator(t, metadataToStruct(&scriptCallOfReceiver(t).exchange.Metadata))
+			return pushStructIterator(t, metadataToStruct(&scriptCallFromSelfArg(t).exchange.Metadata))
 		},
 	}
 }
@@ -68,7 +68,7 @@ func streamInfoMethods() vm.Library {
 	text := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			t.ChargeExecutionSteps(20)
-			return t.Return(t.String(of(scriptCallOfReceiver(t).exchange)))
+			return t.Return(t.String(of(scriptCallFromSelfArg(t).exchange)))
 		}
 	}
 	return vm.Library{
@@ -97,13 +97,13 @@ func streamInfoMethods() vm.Library {
 func filterStateMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			c := scriptCallOfReceiver(t)
+			c := scriptCallFromSelfArg(t)
 			t.ChargeExecutionSteps(len(c.metadataEntryBytes))
 			v, ok := c.exchange.FilterState(t.CheckString(2))
 			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
-			c, key, factory, value := scriptCallOfReceiver(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			c, key, factory, value := scriptCallFromSelfArg(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
 				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
@@ -123,7 +123,7 @@ func connectionMethods() vm.Library {
 func connectionInfoMethods() vm.Library {
 	return vm.Library{
 		"dynamicMetadata": func(t *vm.Thread) int {
-			c := scriptCallOfReceiver(t)
+			c := scriptCallFromSelfArg(t)
 			return c.pushObject(t, metadataClass, metadataToStruct(&c.exchange.Conn.Metadata))
 		},
 		"dynamicTypedMetadata": noopMethod,
@@ -137,7 +137,7 @@ func sslMethods() vm.Library {
 	list := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			names := t.NewTable(1, 0)
-			if name := of(scriptCallOfReceiver(t).exchange); name != "" {
+			if name := of(scriptCallFromSelfArg(t).exchange); name != "" {
 				t.Append(names, t.String(name))
 			}
 			return t.Return(names.Value())
@@ -147,7 +147,7 @@ func sslMethods() vm.Library {
 	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
 	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
 	authenticated := func(t *vm.Thread) int {
-		return t.Return(vm.Bool(scriptCallOfReceiver(t).exchange.Record.PeerPrincipal != ""))
+		return t.Return(vm.Bool(scriptCallFromSelfArg(t).exchange.Record.PeerPrincipal != ""))
 	}
 	return vm.Library{
 		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),

@@ -23,7 +23,7 @@ const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"bagg
 // TestDiscoveryByBaggage verifies that the baggage header identifies clients
 // that workload discovery does not know, with the same result as in Istio's
 // proxy.
-func TestDiscoveryByBaggage(t *testing.T) {
+func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	f := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(IgnoredSettingWarnings(f)) != 0 {
 		t.Errorf("notes %q", IgnoredSettingWarnings(f))
@@ -38,7 +38,7 @@ func TestDiscoveryByBaggage(t *testing.T) {
 		return x.Record.Source
 	}
 	const ztunnel = "baggage: k8s.cluster.name=east,k8s.namespace.name=shop,k8s.deployment.name=cart,service.name=cart,service.version=v1,cloud.region=eu,cloud.availability_zone=eu-1,k8s.instance.name=cart-1"
-	if got := find("10.0.0.1:1", ztunnel); got != webPeer {
+	if got := find("10.0.0.1:1", ztunnel); got != webWorkloadPeer {
 		t.Errorf("the address is known, and yet: %+v", got)
 	}
 	for headers, want := range map[string]telemetry.Peer{
@@ -75,7 +75,7 @@ func TestDiscoveryByBaggage(t *testing.T) {
 // TestBaggagePropagation verifies that the proxy describes its own workload in
 // the baggage header of requests and responses when configured to. The header
 // must have the format that Istio's proxy uses.
-func TestBaggagePropagation(t *testing.T) {
+func TestProxySendsItsBaggageHeader(t *testing.T) {
 	node := &corev3.Node{Locality: &corev3.Locality{Region: "eu", Zone: "eu-1"}, Metadata: &structpb.Struct{}}
 	ParseJSON(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",
 		"OWNER":"kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint",

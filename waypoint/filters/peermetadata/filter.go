@@ -73,7 +73,7 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 			o.LocalBaggageHeader != ""
 		f.propagateUpstream = len(r.readPeerMethods("upstream_propagation", peerMethodBaggage)) > 0 &&
 			o.LocalBaggageHeader != ""
-		f.sharedWithUpstream = r.consumeField("shared_with_upstream").GetBoolValue()
+		f.sharePeerWithUpstream = r.consumeField("shared_with_upstream").GetBoolValue()
 		f.NoteList = r.collectWarnings()
 		if f.propagateDownstream {
 			return responseBaggageFilter{f}, nil
@@ -121,11 +121,11 @@ func (r *configReader) consumeField(name string) *structpb.Value {
 // list field with the given name configures, in order. The remaining arguments
 // name the supported methods. Any other method is skipped and recorded as
 // unsupported configuration.
-func (r *configReader) readPeerMethods(name string, known ...string) (list []string) {
+func (r *configReader) readPeerMethods(name string, supportedMethods ...string) (list []string) {
 	for i, method := range r.consumeField(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
-			if j := slices.IndexFunc(known, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
-				list = append(list, known[j])
+			if j := slices.IndexFunc(supportedMethods, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
+				list = append(list, supportedMethods[j])
 			} else {
 				r.warnings = append(r.warnings, fmt.Sprintf("%s[%d].%s: not supported", name, i, kind))
 			}
@@ -160,7 +160,7 @@ type httpFilter struct {
 	options                                Options
 	baggageCache                           *baggageCache
 	discoveryMethods                       []string
-	sharedWithUpstream                     bool
+	sharePeerWithUpstream                  bool
 	propagateDownstream, propagateUpstream bool
 }
 
@@ -170,7 +170,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if len(f.discoveryMethods) > 0 {
 		x.Record.Source = f.findPeer(x)
 		// A CONNECT does not share its Conn.
-		if f.sharedWithUpstream && x.Request.Method == http.MethodConnect {
+		if f.sharePeerWithUpstream && x.Request.Method == http.MethodConnect {
 			x.Conn.Peer = x.Record.Source
 		}
 	}

@@ -13,10 +13,10 @@ import (
 )
 
 var (
-	webPeer     = &telemetry.Peer{Workload: "web"}
-	testOptions = peermetadata.Options{LocalNetworkName: "here", LookupPeer: func(a netip.Addr) *telemetry.Peer {
+	webWorkloadPeer = &telemetry.Peer{Workload: "web"}
+	testOptions     = peermetadata.Options{LocalNetworkName: "here", LookupPeer: func(a netip.Addr) *telemetry.Peer {
 		if a == netip.MustParseAddr("10.0.0.1") {
-			return webPeer
+			return webWorkloadPeer
 		}
 		return nil
 	}}
@@ -24,7 +24,7 @@ var (
 
 const downstreamConfig = `{"downstream_discovery":[{"workload_discovery":{}}],"shared_with_upstream":true}`
 
-func TestWorkloadDiscovery(t *testing.T) {
+func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 	for name, c := range map[string]struct {
 		config  string
 		headers []string
@@ -32,8 +32,8 @@ func TestWorkloadDiscovery(t *testing.T) {
 		want    *telemetry.Peer
 		notes   []string
 	}{
-		"as istiod sends it":     {config: downstreamConfig, remote: "10.0.0.1:1", want: webPeer},
-		"an IPv4-mapped address": {config: downstreamConfig, remote: "[::ffff:10.0.0.1]:1", want: webPeer},
+		"as istiod sends it":     {config: downstreamConfig, remote: "10.0.0.1:1", want: webWorkloadPeer},
+		"an IPv4-mapped address": {config: downstreamConfig, remote: "[::ffff:10.0.0.1]:1", want: webWorkloadPeer},
 		"an unknown address":     {config: downstreamConfig, remote: "10.0.0.2:1"},
 		"upstream only": {
 			config: `{"upstream_discovery":[{"workload_discovery":{}}]}`, remote: "10.0.0.1:1",
@@ -43,11 +43,11 @@ func TestWorkloadDiscovery(t *testing.T) {
 		},
 		"of this network, it says": {
 			config: downstreamConfig, remote: "10.0.0.1:1",
-			headers: []string{"x-forwarded-network: here"}, want: webPeer,
+			headers: []string{"x-forwarded-network: here"}, want: webWorkloadPeer,
 		},
 		"what is not supported": {
 			config: `{"downstream_discovery":[{"istio_headers":{}},{"workload_discovery":{}}],"upstream_propagation":[{"istio_headers":{}}],"additional_labels":["a"]}`,
-			remote: "10.0.0.1:1", want: webPeer,
+			remote: "10.0.0.1:1", want: webWorkloadPeer,
 			notes: []string{
 				"additional_labels: not supported", "downstream_discovery[0].istio_headers: not supported",
 				"upstream_propagation[0].istio_headers: not supported",
@@ -77,21 +77,21 @@ func TestWorkloadDiscovery(t *testing.T) {
 // request is passed to the tunnel only if shared_with_upstream is set.
 func TestConnectSharesPeerWithTunnel(t *testing.T) {
 	for config, want := range map[string]*telemetry.Peer{
-		downstreamConfig: webPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,
+		downstreamConfig: webWorkloadPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,
 	} {
 		x := New("CONNECT", "")
 		MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
-		if x.Conn.Peer != want || x.Record.Source != webPeer {
+		if x.Conn.Peer != want || x.Record.Source != webWorkloadPeer {
 			t.Errorf("%s: the tunnel's client is %+v, the record's %+v", config, x.Conn.Peer, x.Record.Source)
 		}
 	}
 }
 
-func TestMetadataExchange(t *testing.T) {
+func TestMetadataExchangeFilterLooksUpPeer(t *testing.T) {
 	f := MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"enable_discovery":true,"protocol":"istio-peer-exchange"}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || c.Peer != webPeer || len(IgnoredSettingWarnings(f)) != 0 {
+	if f.Connect(c) != nil || c.Peer != webWorkloadPeer || len(IgnoredSettingWarnings(f)) != 0 {
 		t.Errorf("peer %+v, notes %q", c.Peer, IgnoredSettingWarnings(f))
 	}
 	f = MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",

@@ -69,8 +69,8 @@ func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filte
 	f := &httpFilter{
 		Deps: o, Named: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(), requestType: c.GetRequestType(),
 		timeout:                    xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
-		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
-		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
+		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.FractionOfAllRequests),
+		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.FractionOfAllRequests),
 		overLimitStatus:            http.StatusTooManyRequests,
 		errorStatus:                cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		sendXRateLimitHeaders:      c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
@@ -80,7 +80,7 @@ func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filte
 		statPrefix:                 c.GetStatPrefix(),
 	}
 	if c.GetFailureModeDeny() {
-		f.failureModeDeny = callout.AllRequests
+		f.failureModeDeny = callout.FractionOfAllRequests
 	}
 	f.failureModeDeny = callout.RuntimeFraction(c.GetFailureModeDenyPercent(), f.failureModeDeny)
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
@@ -167,7 +167,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
-	if q.skippedLimitsOfOtherPhase {
+	if q.hasSkippedLimits {
 		x.SetPerFilterValue(f, &requestState{hasStreamDoneLimits: true})
 	}
 	if len(q.descriptors) == 0 {
@@ -206,7 +206,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetPerFilterValue(f, &requestState{headers, q.skippedLimitsOfOtherPhase})
+		x.SetPerFilterValue(f, &requestState{headers, q.hasSkippedLimits})
 	}
 	return filter.Continue
 }

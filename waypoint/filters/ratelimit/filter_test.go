@@ -38,13 +38,13 @@ import (
 // returns the response that the test has set, which is given in protobuf JSON.
 type fakeService struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	mu           sync.Mutex
-	responseJSON string
-	err          error
-	hangStarted  chan struct{} // if not nil, a call closes it and hangs
-	requests     []*servicev3.RateLimitRequest
-	lastMetadata metadata.MD
-	callReceived chan struct{}
+	mu                sync.Mutex
+	responseJSON      string
+	err               error
+	callBlockedSignal chan struct{} // if not nil, a call closes it and hangs
+	requests          []*servicev3.RateLimitRequest
+	lastMetadata      metadata.MD
+	callReceived      chan struct{}
 }
 
 func (s *fakeService) ShouldRateLimit(
@@ -53,7 +53,7 @@ func (s *fakeService) ShouldRateLimit(
 	s.mu.Lock()
 	s.requests = append(s.requests, q)
 	s.lastMetadata, _ = metadata.FromIncomingContext(ctx)
-	response, err, hang := s.responseJSON, s.err, s.hangStarted
+	response, err, hang := s.responseJSON, s.err, s.callBlockedSignal
 	s.mu.Unlock()
 	s.callReceived <- struct{}{}
 	if hang != nil {
@@ -216,7 +216,7 @@ func (w *rateLimitFixture) expectCounters(want map[string]uint64) {
 	}
 }
 
-func TestAllowed(t *testing.T) {
+func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(serviceCluster, "")
 	w.service.setResponse(
@@ -257,7 +257,7 @@ const overLimitResponse = `{"overall_code":"OVER_LIMIT","raw_body":"c2xvd2Vy","r
 	{"code":"OK","current_limit":{"requests_per_unit":100,"unit":"HOUR"},"limit_remaining":9},
 	{"code":"OVER_LIMIT","current_limit":{"requests_per_unit":10,"unit":"SECOND","name":"per user"},"duration_until_reset":"0.5s"}]}`
 
-func TestOverLimit(t *testing.T) {
+func TestRequestOverLimitIsRejected(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
@@ -302,7 +302,7 @@ func TestOverLimit(t *testing.T) {
 	}
 }
 
-func TestServiceFailure(t *testing.T) {
+func TestServiceErrorFollowsFailureMode(t *testing.T) {
 	w := newFixture(t)
 	w.service.updateWithLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
 	for _, to := range []string{serviceCluster, "closed", "http1", "not there"} {
@@ -330,9 +330,9 @@ func TestServiceFailure(t *testing.T) {
 	}
 }
 
-func TestTimeout(t *testing.T) {
+func TestCallToHangingServiceTimesOut(t *testing.T) {
 	w := newFixture(t)
-	w.service.updateWithLock(func(s *fakeService) { s.hangStarted = make(chan struct{}) })
+	w.service.updateWithLock(func(s *fakeService) { s.callBlockedSignal = make(chan struct{}) })
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even reach the service
 	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil ||
@@ -344,7 +344,7 @@ func TestTimeout(t *testing.T) {
 func TestClientDisconnectsDuringCall(t *testing.T) {
 	w := newFixture(t)
 	hang := make(chan struct{})
-	w.service.updateWithLock(func(s *fakeService) { s.hangStarted = hang })
+	w.service.updateWithLock(func(s *fakeService) { s.callBlockedSignal = hang })
 	x := w.newRequest(perUserLimits, "x-user: joe")
 	CallbacksOf(x).ClientAbortSignal = hang
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)
@@ -358,7 +358,7 @@ func TestClientDisconnectsDuringCall(t *testing.T) {
 	}
 }
 
-func TestRateLimitPrecedence(t *testing.T) {
+func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 	w := newFixture(t)
 	const filterLimits, staged = `"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"filter"}}]}]`,
 		`[{"stage":2,"actions":[{"generic_key":{"descriptor_value":"route"}}]}]`
@@ -389,7 +389,7 @@ func TestRateLimitPrecedence(t *testing.T) {
 
 // TestApplyOnStreamDone verifies that a limit with apply_on_stream_done does
 // not block the request and is reported when the request finishes.
-func TestApplyOnStreamDone(t *testing.T) {
+func TestStreamDoneLimitsAreReportedAfterRequest(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	x := w.newRequest(`[]`)

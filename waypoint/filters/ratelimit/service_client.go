@@ -30,7 +30,7 @@ type limitQuery struct {
 	// skippedLimitsOfOtherPhase is true if some limits were skipped because
 	// they apply in the other phase. The two phases are the start of the
 	// request and, with apply_on_stream_done, its end.
-	skippedLimitsOfOtherPhase bool
+	hasSkippedLimits bool
 }
 
 // buildQuery generates the descriptors to send to the rate limit service for
@@ -69,7 +69,7 @@ func (q *limitQuery) addDescriptors(limits []route.RateLimit, stage uint32, x *f
 			continue
 		}
 		if l.OnStreamDone != done {
-			q.skippedLimitsOfOtherPhase = true
+			q.hasSkippedLimits = true
 			continue
 		}
 		q.descriptors = l.AppendDescriptor(q.descriptors, x)
@@ -116,7 +116,7 @@ func (f *httpFilter) callService(
 	x *filter.Exchange, q *servicev3.RateLimitRequest,
 ) (*servicev3.RateLimitResponse, error) {
 	a := &servicev3.RateLimitResponse{}
-	return a, callout.Call(x, f.timeout, func(ctx context.Context) error {
+	return a, callout.CallExternalService(x, f.timeout, func(ctx context.Context) error {
 		return f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q, a, x.InjectTrace)
 	})
 }

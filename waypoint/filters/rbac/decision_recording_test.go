@@ -21,7 +21,7 @@ import (
 
 // formatDecisionSeries returns all series of the decision metric d, with their
 // counts, as one string.
-func formatDecisionSeries(d *metrics.Decisions) string {
+func formatDecisionMetrics(d *metrics.Decisions) string {
 	var all []string
 	for l, n := range d.All {
 		all = append(all, fmt.Sprint(l.Policy, " ", l.Action, " ", l.Result(), " ", l.Enforcement(), " ", n))
@@ -65,12 +65,12 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 			}
 			record, line := "", ""
 			if a.Verdict != nil {
-				record = formatAuthz(a)
+				record = formatAuthzLogFields(a)
 			}
 			if record != c.record {
 				t.Errorf("%s: record %q, want %q", subject, record, c.record)
 			}
-			if got, want := formatDecisionSeries(l.DecisionMetrics), "shop/opa CUSTOM "+c.series+" 1"; got != want {
+			if got, want := formatDecisionMetrics(l.DecisionMetrics), "shop/opa CUSTOM "+c.series+" 1"; got != want {
 				t.Errorf("%s: series %q, want %q", subject, got, want)
 			}
 			if c.message != "" {
@@ -89,14 +89,14 @@ func TestCustomOutcomeWithoutMetric(t *testing.T) {
 	x := New("GET", "/")
 	rbac.NewDenialLogger(nil).RecordRequest(x,
 		rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
-	if got := formatAuthz(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
+	if got := formatAuthzLogFields(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
 		t.Error(got)
 	}
 }
 
 // TestDenialLogGrouping verifies that denials get separate log lines if they
 // differ in rule, method, path or the external service's reason.
-func TestDenialLogGrouping(t *testing.T) {
+func TestDistinctDenialsGetSeparateLogLines(t *testing.T) {
 	type denial struct{ rule, method, path, reason string }
 	first := denial{"0", "GET", "/a", "it says no"}
 	for second, want := range map[denial]int{
@@ -122,7 +122,7 @@ func TestDenialLogGrouping(t *testing.T) {
 // TestShadowRuleReporting verifies that shadow rules are logged only if they
 // would deny. Shadow rules that mark requests for ext_authz are not a dry run,
 // so they appear in neither the log nor the decision metric.
-func TestShadowRuleReporting(t *testing.T) {
+func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 	for _, c := range []struct {
 		prefix, port, result, series string
 		logged, noted                bool
@@ -138,7 +138,7 @@ func TestShadowRuleReporting(t *testing.T) {
 			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
 				t.Errorf("%s %s: result %q", namespace, config, got)
 			}
-			if got := formatDecisionSeries(l.DecisionMetrics); got != c.series {
+			if got := formatDecisionMetrics(l.DecisionMetrics); got != c.series {
 				t.Errorf("%s %s: series %q", namespace, config, got)
 			}
 			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
@@ -204,14 +204,14 @@ func TestUnusedDecisionSeriesExpire(t *testing.T) {
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
 	v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()
-	if got := formatDecisionSeries(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
+	if got := formatDecisionMetrics(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
 		t.Errorf("while they are in use: %q", got)
 	}
 	runtime.KeepAlive(f)
 	runtime.KeepAlive(v)
-	for deadline := time.Now().Add(time.Minute); formatDecisionSeries(d) != ""; runtime.GC() {
+	for deadline := time.Now().Add(time.Minute); formatDecisionMetrics(d) != ""; runtime.GC() {
 		if time.Now().After(deadline) {
-			t.Fatalf("afterwards: %q", formatDecisionSeries(d))
+			t.Fatalf("afterwards: %q", formatDecisionMetrics(d))
 		}
 	}
 }

@@ -35,15 +35,15 @@ const (
 	// maxClausesPerExplanation limits the number of policy clauses that are
 	// evaluated to explain one decision. It is enough for a few hundred typical
 	// rules.
-	maxClausesPerExplanation = 1000
+	maxConditionsPerExplanation = 1000
 	// explainedClausesPerSecond limits the rate at which policy clauses are
 	// evaluated for explanations. At half a microsecond per clause, that is 5%
 	// of one CPU.
-	explainedClausesPerSecond = 100_000
+	explainedConditionsPerSecond = 100_000
 	// baseClausesPerExplanation is the fixed cost of one explanation, measured
 	// in clauses. Formatting the sentence takes as long as evaluating that many
 	// clauses.
-	baseClausesPerExplanation = 20
+	explanationBaseTokenCost = 20
 )
 
 // NewDenialLogger returns a DenialLogger that writes to events. If events is
@@ -55,8 +55,8 @@ func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{
 // to save CPU time, and it returns "" if that limit has been reached.
 func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
 	d.mu.Lock()
-	clauses := d.explanationRateLimiter.take(now, explainedClausesPerSecond,
-		maxClausesPerExplanation+baseClausesPerExplanation) - baseClausesPerExplanation
+	clauses := d.explanationRateLimiter.take(now, explainedConditionsPerSecond,
+		maxConditionsPerExplanation+explanationBaseTokenCost) - explanationBaseTokenCost
 	d.mu.Unlock()
 	if clauses <= 0 {
 		return ""

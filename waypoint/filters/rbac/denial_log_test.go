@@ -64,7 +64,7 @@ func (l *denialRecorder) flushLines(t *testing.T) []string {
 	return strings.Split(strings.TrimSuffix(l.logOutput.String(), "\n"), "\n")
 }
 
-func (l *denialRecorder) checkDecisionSeries(t *testing.T, want ...string) {
+func (l *denialRecorder) checkDecisionMetrics(t *testing.T, want ...string) {
 	t.Helper()
 	var b strings.Builder
 	if err := l.DecisionMetrics.WritePrometheus(&b); err != nil {
@@ -77,7 +77,7 @@ func (l *denialRecorder) checkDecisionSeries(t *testing.T, want ...string) {
 	}
 }
 
-func formatAuthz(a *telemetry.Authz) string {
+func formatAuthzLogFields(a *telemetry.Authz) string {
 	return fmt.Sprintf("%s|%s|%s|%s|%s", a.Field("policy"), a.Field("rule"), a.Field("action"), a.Field("result"),
 		a.Field("reason"))
 }
@@ -105,29 +105,29 @@ func TestDenialsAreReported(t *testing.T) {
 	}
 
 	x := New("POST", "/cart?card=4111", "x-request-id: 42")
-	if got, want := formatAuthz(through(x)),
+	if got, want := formatAuthzLogFields(through(x)),
 		`none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/admin/x")
-	if got, want := formatAuthz(through(x)),
+	if got, want := formatAuthzLogFields(through(x)),
 		`shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
-	if got, want := formatAuthz(through(x)),
+	if got, want := formatAuthzLogFields(through(x)),
 		`shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	x.Record.Wanted = telemetry.WantReasons
-	if got, want := formatAuthz(through(x)),
+	if got, want := formatAuthzLogFields(through(x)),
 		`shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	deny.Request(x)
-	if got, want := formatAuthz(&x.Record.Authz), `none||DENY|allowed|no DENY policy matches`; got != want {
+	if got, want := formatAuthzLogFields(&x.Record.Authz), `none||DENY|allowed|no DENY policy matches`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 
@@ -141,7 +141,7 @@ func TestDenialsAreReported(t *testing.T) {
 	if strings.Join(lines, "\n") != strings.Join(want, "\n") {
 		t.Errorf("log\n%s\nwant\n%s", strings.Join(lines, "\n"), strings.Join(want, "\n"))
 	}
-	l.checkDecisionSeries(t, `policy="none",action="ALLOW",result="denied",enforcement="enforced"} 1`,
+	l.checkDecisionMetrics(t, `policy="none",action="ALLOW",result="denied",enforcement="enforced"} 1`,
 		`policy="shop/no-admin",action="DENY",result="denied",enforcement="enforced"} 1`,
 		`policy="shop/read",action="ALLOW",result="allowed",enforcement="enforced"} 2`,
 		`policy="none",action="DENY",result="allowed",enforcement="enforced"} 4`)
@@ -163,7 +163,7 @@ func TestDryRunDenialIsReported(t *testing.T) {
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
 		t.Error(got)
 	}
-	l.checkDecisionSeries(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
+	l.checkDecisionMetrics(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
 }
 
 func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
@@ -182,7 +182,7 @@ func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 	if lines := strings.Join(l.flushLines(t), "\n"); lines != "" {
 		t.Errorf("logged %q, want nothing", lines)
 	}
-	l.checkDecisionSeries(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
+	l.checkDecisionMetrics(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
 	checkCounters(t, l.Options.Stats, map[string]uint64{
 		"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1,
 	})
@@ -198,7 +198,7 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 		t.Fatal("allowed")
 	}
 	const reason = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
-	if got := formatAuthz(&c.LastAuthzDecision); got != "none||ALLOW|denied|"+reason {
+	if got := formatAuthzLogFields(&c.LastAuthzDecision); got != "none||ALLOW|denied|"+reason {
 		t.Error(got)
 	}
 	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+

@@ -36,7 +36,7 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 // 1,000 policy conditions, and no more than the rate limit for explanations
 // currently allows. If that is not enough, the logged reason only names the
 // policy.
-func TestReasonClauseLimits(t *testing.T) {
+func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 	const (
 		named     = "DENY policy p matched (the rule is too large to explain in the log)"
 		explained = `DENY policy p matched: method is "GET"`
@@ -50,11 +50,11 @@ func TestReasonClauseLimits(t *testing.T) {
 		want    string
 	}{
 		{1, 0, ""},
-		{1, baseClausesPerExplanation, ""},
-		{1, baseClausesPerExplanation + 1, named},
-		{1, baseClausesPerExplanation + 10, explained},
-		{990, explainedClausesPerSecond, explained},
-		{1000, explainedClausesPerSecond, named},
+		{1, explanationBaseTokenCost, ""},
+		{1, explanationBaseTokenCost + 1, named},
+		{1, explanationBaseTokenCost + 10, explained},
+		{990, explainedConditionsPerSecond, explained},
+		{1000, explainedConditionsPerSecond, named},
 	} {
 		d := &DenialLogger{explanationRateLimiter: tokenBucket{tokens: c.left, lastRefill: at}}
 		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), q, at); got != c.want {
@@ -66,14 +66,14 @@ func TestReasonClauseLimits(t *testing.T) {
 // TestReasonBudgetCost verifies how many tokens explaining a denial takes from
 // the rate limiter for explanations: a fixed base cost, plus one for each
 // policy condition evaluated.
-func TestReasonBudgetCost(t *testing.T) {
+func TestDenialExplanationCostsRateLimitTokens(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newRequestQuery(filtertest.New("GET", "/"))
 	defer q.release()
 	d := &DenialLogger{explanationRateLimiter: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, q, at)
-	if want := 5000 - baseClausesPerExplanation - set.Why(&q.request,
-		maxClausesPerExplanation).Spent; d.explanationRateLimiter.tokens != float64(want) {
+	if want := 5000 - explanationBaseTokenCost - set.Why(&q.request,
+		maxConditionsPerExplanation).Spent; d.explanationRateLimiter.tokens != float64(want) {
 		t.Errorf("%v clauses are left, want %d", d.explanationRateLimiter.tokens, want)
 	}
 }

@@ -139,7 +139,7 @@ func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 // for reporting every possible decision.
 type policySets struct {
 	*rules.Filter
-	enforcedOutcomes, shadowOutcomes *outcomeTable
+	enforcedOutcomes, shadowOutcomes *precomputedOutcomes
 }
 
 func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
@@ -158,7 +158,7 @@ func (p policySets) Notes() []string { return p.Filter.Notes }
 // Policies implements [filter.PolicyEnforcer]. It returns the names of all
 // policies, including dry-run policies.
 func (p policySets) Policies() (names []string) {
-	for _, set := range []*outcomeTable{p.enforcedOutcomes, p.shadowOutcomes} {
+	for _, set := range []*precomputedOutcomes{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {
 			continue
 		}
@@ -225,7 +225,7 @@ func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Option
 func (j *rbacFilterCore) evaluateShadowRules(
 	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
 ) {
-	d := decideWithSNIVariants(p.Shadow, &q.request)
+	d := decideWithAndWithoutSNIDot(p.Shadow, &q.request)
 	v := p.shadowOutcomes.lookup(&d)
 	j.shadowCounters.countDecision(&d, p.PerRuleStats)
 	setDecisionMetadata(m, namespace, keys, &d, v)
@@ -247,7 +247,7 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Deci
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
-	d := decideWithSNIVariants(p.Enforced, &q.request)
+	d := decideWithAndWithoutSNIDot(p.Enforced, &q.request)
 	return d.Action == authz.Allow && d.Allowed
 }
 

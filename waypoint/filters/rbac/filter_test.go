@@ -57,7 +57,7 @@ func metadataString(x *filter.Exchange, key string) string {
 
 const httpMetadataNamespace = "envoy.filters.http.rbac"
 
-func TestAllowAndDeny(t *testing.T) {
+func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	stats := metrics.NewStats()
 	f := buildHTTPFilter(t, stats, `{"rules":`+
 		singlePolicyJSON("ALLOW", "ns[a]-policy[get only]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
@@ -109,7 +109,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 
 // TestPathParameters verifies that RBAC policies ignore path parameters (";x")
 // when routing ignores them, because /admin;x is then served as /admin.
-func TestPathParameters(t *testing.T) {
+func TestPoliciesIgnorePathParametersLikeRouting(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(),
 		`{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
 	for path, denied := range map[string][2]bool{
@@ -214,7 +214,7 @@ func TestLogActionOnlySetsHint(t *testing.T) {
 // TestAttributes verifies that RBAC rules can match on each request attribute.
 // Each case has one function that makes a request match its rule and one that
 // makes it not match. A nil function leaves the request unmodified.
-func TestAttributes(t *testing.T) {
+func TestRulesMatchEachRequestAttribute(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
 	if err != nil {
 		t.Fatal(err)
@@ -320,7 +320,7 @@ func TestAttributes(t *testing.T) {
 	}
 }
 
-func TestPerRoute(t *testing.T) {
+func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	stats := metrics.NewStats()
 	c := rbac.HTTP(rbac.Options{Stats: stats})
 	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+
@@ -374,7 +374,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	}
 }
 
-func TestNetworkFilter(t *testing.T) {
+func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	stats := metrics.NewStats()
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "envoy.filters.network.rbac",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",
@@ -404,7 +404,7 @@ func TestNetworkFilter(t *testing.T) {
 	}
 }
 
-const matcherActionFormat = `{"action":{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.config.rbac.v3.Action","name":%q,"action":%q}}}`
+const matcherActionJSONTemplate = `{"action":{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.config.rbac.v3.Action","name":%q,"action":%q}}}`
 
 // headerMatcherTreeJSON returns the JSON of a matcher tree that maps each value
 // of the header "x" to an action.
@@ -419,11 +419,11 @@ func headerMatcherTreeJSON(action map[string]string) string {
 
 // TestMatcherTree verifies that a matcher tree produces the same responses and
 // metadata as a real Envoy 1.40.
-func TestMatcherTree(t *testing.T) {
+func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 	tree := headerMatcherTreeJSON(map[string]string{
-		"1": fmt.Sprintf(matcherActionFormat, "log it", "LOG"),
-		"2": fmt.Sprintf(matcherActionFormat, "deny it", "DENY"),
-		"3": fmt.Sprintf(matcherActionFormat, "allow it", "ALLOW"),
+		"1": fmt.Sprintf(matcherActionJSONTemplate, "log it", "LOG"),
+		"2": fmt.Sprintf(matcherActionJSONTemplate, "deny it", "DENY"),
+		"3": fmt.Sprintf(matcherActionJSONTemplate, "allow it", "ALLOW"),
 	})
 	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":{},"matcher":`+tree+`,"shadow_matcher":`+tree+`}`)
 	for _, c := range []struct {
@@ -461,7 +461,7 @@ func TestMatcherTree(t *testing.T) {
 
 // TestPerRuleStats verifies that per-policy counters have Envoy's names and
 // exist only after they have been incremented.
-func TestPerRuleStats(t *testing.T) {
+func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 	stats := metrics.NewStats()
 	f := buildHTTPFilter(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+
 		singlePolicyJSON("ALLOW", "ns[a]-policy[b c.d]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+
@@ -492,7 +492,7 @@ func TestPerRuleStats(t *testing.T) {
 	checkCounters(t, stats, map[string]uint64{"http.rbac.r_.allowed": 3})
 }
 
-func TestAudit(t *testing.T) {
+func TestAuditLogFollowsAuditCondition(t *testing.T) {
 	audited := func(rules, condition string) string {
 		return strings.TrimSuffix(rules, "}") + `,"audit_logging_options":{"audit_condition":"` + condition +
 			`","logger_configs":[{"audit_logger":
@@ -533,7 +533,7 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-func TestDelayDeny(t *testing.T) {
+func TestDelayDenyPostponesConnectionClose(t *testing.T) {
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
 	if d := f.Connect(New("GET", "/").Conn); d == nil || d.CloseDelay != 500*time.Millisecond {
@@ -543,7 +543,7 @@ func TestDelayDeny(t *testing.T) {
 
 // TestRecordedIstiodConfig runs the filters that a real istiod sent for a
 // GET-only policy on a Service with HTTP and TCP ports.
-func TestRecordedIstiodConfig(t *testing.T) {
+func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 	text, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {
 		t.Fatal(err)

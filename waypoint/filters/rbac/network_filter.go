@@ -58,7 +58,7 @@ func (f *networkFilter) Notes() []string {
 // explains why a policy with HTTP conditions can deny all connections to a TCP
 // port. istiod drops such rules from ALLOW policies, and keeps them without
 // their HTTP conditions in DENY policies.
-const tcpPortHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
+const tcpPortDenialHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
 
 // Connect evaluates the policies for the connection c. It returns nil if the
 // connection is allowed.
@@ -79,6 +79,6 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if d.Allowed {
 		return nil
 	}
-	f.denialLogger.logDenial(q, v, cmp.Or(c.LastAuthzDecision.Detail, v.Reason())+tcpPortHint, nil)
+	f.denialLogger.logDenial(q, v, cmp.Or(c.LastAuthzDecision.Detail, v.Reason())+tcpPortDenialHint, nil)
 	return &filter.Denial{TerminationDetails: d.Details, CloseDelay: f.DelayDeny}
 }

@@ -14,7 +14,7 @@ import (
 // An outcomeTable holds a precomputed [PolicyOutcome] for every decision that a
 // policy set can make, so that making a decision does not allocate. It is
 // read-only after construction.
-type outcomeTable struct {
+type precomputedOutcomes struct {
 	policySet          *authz.PolicySet
 	outcomesByDecision map[outcomeKey]*PolicyOutcome
 }
@@ -42,11 +42,11 @@ type PolicyOutcome struct {
 // policy set can make. It returns nil if the set is nil. Each outcome gets a
 // time series in the given decision metric. The series are released when the
 // table is garbage collected.
-func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *outcomeTable {
+func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *precomputedOutcomes {
 	if set == nil {
 		return nil
 	}
-	vs := &outcomeTable{policySet: set, outcomesByDecision: map[outcomeKey]*PolicyOutcome{}}
+	vs := &precomputedOutcomes{policySet: set, outcomesByDecision: map[outcomeKey]*PolicyOutcome{}}
 	// All rules of a policy share one name string, because large sets have
 	// thousands of rules.
 	names := map[authz.Source]string{}
@@ -92,14 +92,14 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 
 // lookup returns the outcome for d, which must be a decision of the table's
 // policy set.
-func (vs *outcomeTable) lookup(d *authz.Decision) *PolicyOutcome {
+func (vs *precomputedOutcomes) lookup(d *authz.Decision) *PolicyOutcome {
 	return vs.outcomesByDecision[outcomeKey{d.Policy, d.Action, d.Allowed}]
 }
 
 // decideAndCount evaluates the policy set for q and counts the result in the
 // decision metric. It returns the decision and its outcome.
-func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOutcome) {
-	d := decideWithSNIVariants(vs.policySet, &q.request)
+func (vs *precomputedOutcomes) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOutcome) {
+	d := decideWithAndWithoutSNIDot(vs.policySet, &q.request)
 	v := vs.lookup(&d)
 	v.counter.Inc()
 	return d, v

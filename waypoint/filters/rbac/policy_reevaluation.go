@@ -39,8 +39,8 @@ func (j *rbacFilterCore) Reevaluate(x *filter.Exchange, stale bool) (denial *fil
 		q = newConnQuery(x.Conn)
 	}
 	defer q.release()
-	d := decideWithSNIVariants(j.Enforced, &q.request)
-	if q.usedRouteMetadata || stale && q.usedFilterOutput {
+	d := decideWithAndWithoutSNIDot(j.Enforced, &q.request)
+	if q.usedRouteMetadata || stale && q.usedMutableAttributes {
 		return nil, false
 	}
 	if d.Allowed {

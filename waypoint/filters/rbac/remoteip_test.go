@@ -13,7 +13,7 @@ import (
 // TestForwardedAddress verifies which address each kind of IP principal
 // matches. Only a trusted x-forwarded-for can satisfy an ALLOW policy, and no
 // x-forwarded-for lets a client escape a DENY policy.
-func TestForwardedAddress(t *testing.T) {
+func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 	const peer, forwarded = "10.0.0.1", "192.0.2.7"
 	// Each function leaves the request as package exchange does.
 	headers := map[string]func(*filter.Exchange){

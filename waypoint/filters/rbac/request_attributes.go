@@ -23,8 +23,8 @@ type authzQuery struct {
 
 	// These fields record which attributes a decision depended on. See
 	// [rbacFilterCore.Reevaluate].
-	usedFilterOutput  bool // headers, dynamic metadata or custom filter state
-	usedRouteMetadata bool // the route's metadata
+	usedMutableAttributes bool // headers, dynamic metadata or custom filter state
+	usedRouteMetadata     bool // the route's metadata
 }
 
 var queryPool = sync.Pool{New: func() any { return &authzQuery{} }}
@@ -96,14 +96,14 @@ func (q *authzQuery) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
 	}
-	q.usedFilterOutput = true
+	q.usedMutableAttributes = true
 	return q.exchange.Request.NthHeaderValue(name, i)
 }
 
 // FilterState implements [authz.FilterState].
 func (q *authzQuery) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
-		q.usedFilterOutput = true
+		q.usedMutableAttributes = true
 	}
 	if q.exchange != nil {
 		return q.exchange.FilterState(key)
@@ -114,7 +114,7 @@ func (q *authzQuery) FilterState(key string) (string, bool) {
 // Metadata implements [authz.Metadata].
 func (q *authzQuery) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
-		q.usedFilterOutput = true
+		q.usedMutableAttributes = true
 		return q.exchange.Metadata.Struct(namespace)
 	}
 	q.usedRouteMetadata = true

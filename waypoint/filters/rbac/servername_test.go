@@ -12,7 +12,7 @@ import (
 
 // TestReadsServerName verifies that the filter requests the SNI only if a
 // policy may depend on it. The connection then waits for the TLS ClientHello.
-func TestReadsServerName(t *testing.T) {
+func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 	const name = `{"requested_server_name":{"exact":"a"}}`
 	for permission, want := range map[string]bool{
 		`{"any":true}`:              false,

@@ -88,7 +88,7 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 
 // addressValuedStateKeys lists the filter state keys whose value Envoy parses
 // as an address. If the value is not a valid address, the key is not set.
-var addressValuedStateKeys = map[string]bool{
+var keysParsedAsAddress = map[string]bool{
 	filter.OriginalDstLocalKey:                            true,
 	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
@@ -127,7 +127,7 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 	e := filterStateEntry{key: v.GetObjectKey(), skipIfEmpty: v.GetSkipIfEmpty()}
 	factory := cmp.Or(v.GetFactoryKey(), e.key)
 	switch {
-	case addressValuedStateKeys[factory]:
+	case keysParsedAsAddress[factory]:
 		e.isAddress = true
 	case factory == boolFactoryName:
 		e.isBool = true
@@ -162,7 +162,7 @@ const (
 	actionRemove                   // the format produced no value
 	// actionKeep leaves the existing value in place, as Envoy does if the new
 	// value is skipped or is invalid for its factory.
-	actionKeep
+	actionKeepExistingValue
 )
 
 // computeValue computes a filter state value from the request attributes in r.
@@ -178,20 +178,20 @@ func (e *filterStateEntry) computeValue(
 	*buf, ok = e.valueFormat.AppendValue((*buf)[:0], r)
 	switch {
 	case e.skipIfEmpty && len(*buf) == 0:
-		return "", actionKeep
+		return "", actionKeepExistingValue
 	case !ok:
 		return "", actionRemove
 	}
 	text = intern(*buf)
 	if e.isBool && text != "true" && text != "false" {
-		return "", actionKeep
+		return "", actionKeepExistingValue
 	}
 	if !e.isAddress {
 		return text, actionSet
 	}
 	a, err := netip.ParseAddrPort(text)
 	if err != nil || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
-		return "", actionKeep // a CONNECT authority may be a host name
+		return "", actionKeepExistingValue // a CONNECT authority may be a host name
 	}
 	if *buf = a.AppendTo((*buf)[:0]); string(*buf) == text {
 		return text, actionSet
@@ -241,7 +241,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		e := &f.entries[i]
 		text, o := e.computeValue(x.Record, existing)
 		switch o {
-		case actionKeep:
+		case actionKeepExistingValue:
 			continue
 		case actionSet:
 			x.State.Set(e.key, text, e.sharing)
@@ -287,7 +287,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 			c.State.Set(e.key, text, e.sharing)
 		case actionRemove:
 			c.State.Delete(e.key)
-		case actionKeep:
+		case actionKeepExistingValue:
 		}
 	}
 	return nil

@@ -51,7 +51,7 @@ func expectFilterState(t *testing.T, s interface{ Get(string) (string, bool) }, 
 	}
 }
 
-func TestConnectAuthority(t *testing.T) {
+func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	f := compileHTTP(t, connectTerminateConfigJSON)
 	x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
 	if f.Request(x) != filter.Continue {
@@ -133,7 +133,7 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 // TestBoolFactory verifies the envoy.bool factory, which istiod uses with
 // AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. A value that is not a boolean leaves
 // the key unchanged.
-func TestBoolFactory(t *testing.T) {
+func TestBoolFactoryIgnoresNonBooleanValues(t *testing.T) {
 	f := compileHTTP(t, `{"on_request_headers":[
 		{"object_key":"istio.peer_metadata.enable_tls_filter_exchange","factory_key":"envoy.bool","format_string":{"text_format_source":{"inline_string":"true"}},"shared_with_upstream":"ONCE"},
 		{"object_key":"asked","factory_key":"envoy.bool","format_string":{"text_format_source":{"inline_string":"%REQ(a)%"}}}]}`)
@@ -146,7 +146,7 @@ func TestBoolFactory(t *testing.T) {
 	}
 }
 
-func TestNetworkFilter(t *testing.T) {
+func TestNetworkFilterSetsConnectionFilterState(t *testing.T) {
 	build := func(config string) filter.Network {
 		return MustCompile(t, setfilterstate.Network(format.Options{}), "connect_authority",
 			ParseJSON(t, &networkv3.Config{}, config))

@@ -46,10 +46,10 @@ type grpcStream struct {
 	// then on, the data that peerLabelSnapshot needs is known. That data does
 	// not change while the body is streaming, because a request is retried only
 	// after its body has ended.
-	sentUpstream      atomic.Bool
-	peerLabelSnapshot telemetry.Record // only the source and destination fields
-	labelValues       metrics.Values   // results of the label expressions
-	labelsEvaluated   bool
+	sentUpstream             atomic.Bool
+	sourceAndDestinationInfo telemetry.Record // only the source and destination fields
+	labelValues              metrics.Values   // results of the label expressions
+	labelsEvaluated          bool
 }
 
 var (
@@ -98,7 +98,7 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	sh := &s.tracker.shards[s.shardIndex]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	w := &s.peerLabelSnapshot
+	w := &s.sourceAndDestinationInfo
 	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
 	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.exchange.Request.Authority
@@ -150,7 +150,7 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		nil, nil, nil, 0, 0
 	if s.sentUpstream.Load() {
 		s.sentUpstream.Store(false)
-		s.peerLabelSnapshot = telemetry.Record{}
+		s.sourceAndDestinationInfo = telemetry.Record{}
 	}
 	s.labelValues, s.labelsEvaluated = "", false
 	streamPool.Put(s)
@@ -215,8 +215,8 @@ func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	case requests == s.reportedRequestMessages && responses == s.reportedResponseMessages:
 		return
 	}
-	s.peerLabelSnapshot.Duration = telemetry.MillisOf(now.Sub(s.peerLabelSnapshot.Start))
-	t.chainMetrics.ObserveMessages(&s.peerLabelSnapshot, s.labelValues, requests-s.reportedRequestMessages,
+	s.sourceAndDestinationInfo.Duration = telemetry.MillisOf(now.Sub(s.sourceAndDestinationInfo.Start))
+	t.chainMetrics.ObserveMessages(&s.sourceAndDestinationInfo, s.labelValues, requests-s.reportedRequestMessages,
 		responses-s.reportedResponseMessages)
 	s.reportedRequestMessages, s.reportedResponseMessages = requests, responses
 }

@@ -70,7 +70,7 @@ func hostFunctions() map[string]hostFunction {
 		}},
 		"proxy_get_configuration": {
 			"oo", func(in *moduleInstance, a []uint64) abiStatus {
-				return copyToPlugin(in, in.readableConfig, a[0], a[1])
+				return copyToPlugin(in, in.configVisibleToPlugin, a[0], a[1])
 			},
 		},
 		"proxy_get_status":            {"ooo", getCallStatus},

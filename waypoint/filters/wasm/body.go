@@ -22,16 +22,16 @@ type pluginBody struct {
 	memory    *filter.Reservation // reserves paused and ready
 	// holdsHeaders is true while the headers wait for the plugin to release the
 	// body.
-	holdsHeaders bool
+	headersWaitForBody bool
 
 	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
-	pendingRead chan readResult
-	wake        <-chan struct{} // see messageState.wakeSignal
-	readyBytes  []byte          // released by the plugin, not yet read
-	trailers    *header.Fields
-	err         error // nil until the body ends or fails
+	pendingRead         chan readResult
+	resumeSignal        <-chan struct{} // see messageState.wakeSignal
+	releasedUnreadBytes []byte          // released by the plugin, not yet read
+	trailers            *header.Fields
+	err                 error // nil until the body ends or fails
 
 	closeOnce sync.Once
 	closed    chan struct{} // closed by Close
@@ -49,15 +49,15 @@ func newPluginBody(s *streamContext, direction int, from filter.BodySource) *plu
 
 // Read implements [filter.BodySource].
 func (b *pluginBody) Read(p []byte) (int, error) {
-	for len(b.readyBytes) == 0 {
+	for len(b.releasedUnreadBytes) == 0 {
 		if b.err != nil {
 			return 0, b.err
 		}
 		b.processNextChunk(len(p))
 	}
-	n := copy(p, b.readyBytes)
-	if b.readyBytes = b.readyBytes[n:]; len(b.readyBytes) == 0 {
-		b.readyBytes = nil
+	n := copy(p, b.releasedUnreadBytes)
+	if b.releasedUnreadBytes = b.releasedUnreadBytes[n:]; len(b.releasedUnreadBytes) == 0 {
+		b.releasedUnreadBytes = nil
 		b.memory.Resize(cap(b.pausedBytes))
 	}
 	return n, nil
@@ -79,7 +79,7 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 		n, err := b.source.Read(chunk)
 		return readResult{chunk[:n], err}
 	}
-	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.holdsHeaders {
+	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.headersWaitForBody {
 		return read(), true
 	}
 	if b.pendingRead == nil {
@@ -91,9 +91,9 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 		case a = <-b.pendingRead:
 			b.pendingRead = nil
 			return a, true
-		case <-b.wake:
-			held := b.holdsHeaders
-			if b.applyPluginActions(); len(b.readyBytes) > 0 || b.err != nil || held != b.holdsHeaders {
+		case <-b.resumeSignal:
+			held := b.headersWaitForBody
+			if b.applyPluginActions(); len(b.releasedUnreadBytes) > 0 || b.err != nil || held != b.headersWaitForBody {
 				return a, false
 			}
 		}
@@ -116,7 +116,7 @@ func (b *pluginBody) applyPluginActions() {
 	case reply != nil:
 		b.err = reply
 	case d.resumedByPlugin:
-		b.releasePaused()
+		b.releasePausedBytes()
 		d.resumedByPlugin = false
 	}
 }
@@ -146,10 +146,10 @@ func (b *pluginBody) processNextChunk(size int) {
 	}
 	if b.stream.bypassedAfterFailure.Load() {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
-		b.releasePaused()
+		b.releasePausedBytes()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
 		b.err, b.pausedBytes = callErr, nil
-		b.memory.Resize(cap(b.readyBytes))
+		b.memory.Resize(cap(b.releasedUnreadBytes))
 		return
 	}
 	if err == io.EOF {
@@ -157,13 +157,13 @@ func (b *pluginBody) processNextChunk(size int) {
 	}
 }
 
-func (b *pluginBody) releasePaused() {
-	if len(b.readyBytes) == 0 {
-		b.readyBytes = b.pausedBytes
+func (b *pluginBody) releasePausedBytes() {
+	if len(b.releasedUnreadBytes) == 0 {
+		b.releasedUnreadBytes = b.pausedBytes
 	} else {
-		b.readyBytes = append(b.readyBytes, b.pausedBytes...)
+		b.releasedUnreadBytes = append(b.releasedUnreadBytes, b.pausedBytes...)
 	}
-	b.pausedBytes, b.holdsHeaders = nil, false
+	b.pausedBytes, b.headersWaitForBody = nil, false
 }
 
 // invokeBodyCallbacks passes body data to the Wasm plugin: the bytes that were
@@ -183,10 +183,10 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	// A resume since the last chunk applies to the bytes that were paused then,
 	// and not to this chunk.
 	if d.resumedByPlugin {
-		b.releasePaused()
+		b.releasePausedBytes()
 		d.resumedByPlugin = false
 	}
-	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.memory.Resize(cap(b.pausedBytes) + len(b.readyBytes)) {
+	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.memory.Resize(cap(b.pausedBytes) + len(b.releasedUnreadBytes)) {
 		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
 			s.filter.plugin.name))
 	}
@@ -223,12 +223,12 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	case reply != nil:
 		return reply
 	case paused && len(b.pausedBytes) <= b.limit:
-		b.wake = s.wakeChannel(b.direction)
+		b.resumeSignal = s.wakeChannel(b.direction)
 	case paused:
 		return new(callout.BodyTooLargeReply(b.direction == directionResponse, b.limit,
 			"Wasm plugin "+s.filter.plugin.name))
 	default:
-		b.releasePaused()
+		b.releasePausedBytes()
 	}
 	return nil
 }
@@ -241,12 +241,14 @@ func (b *pluginBody) handleFailure(err error) error {
 	if r := b.stream.failureReply(err); r != nil {
 		return r
 	}
-	b.releasePaused()
+	b.releasePausedBytes()
 	return nil
 }
 
 // Buffered implements [filter.BodySource].
-func (b *pluginBody) Buffered() (n int, complete bool) { return len(b.readyBytes), b.err == io.EOF }
+func (b *pluginBody) Buffered() (n int, complete bool) {
+	return len(b.releasedUnreadBytes), b.err == io.EOF
+}
 
 // Trailer implements [filter.BodySource].
 func (b *pluginBody) Trailer() *header.Fields {

@@ -26,7 +26,7 @@ func findBufferByType(in *moduleInstance, bufferType uint64) (b *[]byte, body bo
 		}
 	case bufferVMConfig, bufferPluginConfig:
 		if in.configBufferType == bufferType {
-			return &in.readableConfig, false
+			return &in.configVisibleToPlugin, false
 		}
 	}
 	return nil, false

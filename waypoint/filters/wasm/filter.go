@@ -78,7 +78,7 @@ func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (f
 	}
 	key := name + "\x00" + string(config)
 	// A running plugin no longer depends on its file or registry.
-	if f := h.runningFilterCache.Find(key); f != nil {
+	if f := h.runningPluginsByConfig.Find(key); f != nil {
 		return f, nil
 	}
 	source, inline, err := h.moduleSource(c.GetVmConfig())
@@ -114,7 +114,7 @@ func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (f
 			return f, nil
 		})
 	if running, ok := f.(*httpFilter); ok {
-		return h.runningFilterCache.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
+		return h.runningPluginsByConfig.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
 	if waitErr, ok := errors.AsType[*pluginNotReadyError](err); ok {
 		// The module stays loaded for as long as the chain waits for the

@@ -16,7 +16,7 @@ import (
 // TestFailurePolicy verifies that traffic bypasses an unavailable Wasm plugin
 // only with FAIL_OPEN, and that the resulting error or warning names the
 // plugin.
-func TestFailurePolicy(t *testing.T) {
+func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 	for _, c := range []struct {
 		plugin *wasmv3.PluginConfig
 		open   bool

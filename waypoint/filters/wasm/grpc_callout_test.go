@@ -14,7 +14,7 @@ import (
 
 // emptyGRPCCluster returns a cluster manager with one cluster, "a", whose gRPC
 // server implements no methods.
-func emptyGRPCCluster(t *testing.T) *cluster.Manager {
+func clusterWithNoGRPCMethods(t *testing.T) *cluster.Manager {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -49,8 +49,8 @@ func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 		"call": grpcCall, "stream": openGRPCStream,
 	} {
 		f := minimalPlugin(t, "a", nil)
-		f.plugin.host.Clusters = emptyGRPCCluster(t)
-		in := lockOnlyInstance(t, f)
+		f.plugin.host.Clusters = clusterWithNoGRPCMethods(t)
+		in := lockSoleInstance(t, f)
 		// The cluster, the service and the method are all "a". The token is
 		// written to address 8.
 		got := call(in, []uint64{0, 1, 0, 1, 0, 1, 0, 0, 8, 0, 0, 8})
@@ -59,7 +59,7 @@ func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 			t.Fatalf("%s: status %d", name, got)
 		}
 		testutil.WaitFor(t, "the "+name+" to finish", func() bool { return f.plugin.calloutsInFlight.Load() == 0 })
-		if in = lockOnlyInstance(t, f); len(in.grpcCalls) > 0 {
+		if in = lockSoleInstance(t, f); len(in.grpcCalls) > 0 {
 			t.Errorf("%s: it is over, and still known", name)
 		}
 		in.unlock()

@@ -121,7 +121,7 @@ func TestLineBreakInHostIsRejected(t *testing.T) {
 // TestOutOfBoundsArgumentsAreRejected verifies that a byte range outside the
 // plugin's memory is rejected before a host function runs.
 func TestOutOfBoundsArgumentsAreRejected(t *testing.T) {
-	in := lockOnlyInstance(t, minimalPlugin(t, "", nil))
+	in := lockSoleInstance(t, minimalPlugin(t, "", nil))
 	defer in.unlock()
 	const size, upper = 1 << 16, 7 << 32
 	f := hostFunctions()["proxy_log"]

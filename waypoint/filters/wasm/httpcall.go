@@ -62,7 +62,7 @@ func getCallStatus(in *moduleInstance, a []uint64) abiStatus {
 // reserved from the memory budget. d is non-nil for a gRPC call, which the
 // plugin can cancel.
 func (in *moduleInstance) startCallout(
-	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
+	d *grpcCallState, timeout time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {
 	p := in.plugin
 	if p.calloutsInFlight.Load() >= maxConcurrentCalls {
@@ -78,8 +78,8 @@ func (in *moduleInstance) startCallout(
 	p.calloutsInFlight.Add(1)
 	var ctx context.Context
 	var cancel context.CancelFunc
-	if limit > 0 {
-		ctx, cancel = context.WithTimeout(context.Background(), limit)
+	if timeout > 0 {
+		ctx, cancel = context.WithTimeout(context.Background(), timeout)
 	} else {
 		ctx, cancel = context.WithCancel(context.Background())
 	}

@@ -126,8 +126,8 @@ type moduleInstance struct {
 	// readableConfig is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
-	readableConfig   []byte
-	configBufferType uint64
+	configVisibleToPlugin []byte
+	configBufferType      uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
@@ -284,13 +284,13 @@ func (in *moduleInstance) initialize() error {
 	if _, err := in.invokePluginCallback(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.readableConfig, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
-	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.readableConfig)))
+	in.configVisibleToPlugin, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
+	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.configVisibleToPlugin)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.readableConfig, in.configBufferType = in.plugin.config, bufferPluginConfig
-		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.readableConfig)))
+		in.configVisibleToPlugin, in.configBufferType = in.plugin.config, bufferPluginConfig
+		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.configVisibleToPlugin)))
 	}
-	in.readableConfig, in.configBufferType = nil, 0
+	in.configVisibleToPlugin, in.configBufferType = nil, 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}
@@ -316,7 +316,7 @@ func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallbac
 	case in.isStartingUp:
 		in.setCallLimits(meter.StartupCPUTimeSlices, maxCopyBytesDuringStartup)
 	case s != nil:
-		in.setCallLimits(maxCPUTimeSlicesPerCallback+min(s.seenBodyBytes/bodyBytesPerCPUSlice, maxCPUTimeSlicesForBody),
+		in.setCallLimits(maxCPUTimeSlicesPerCallback+min(s.seenBodyBytes/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
 			maxCopyBytesPerCallback+4*s.seenBodyBytes)
 	default:
 		in.setCallLimits(maxCPUTimeSlicesPerCallback, maxCopyBytesPerCallback)
@@ -362,7 +362,7 @@ func (in *moduleInstance) describeError(err error) error {
 // without the lock, if the instance has been terminated or a single call into
 // the plugin holds the lock for longer than busyInstanceWaitTimeout.
 func (in *moduleInstance) lockUnlessBusy() bool {
-	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.keepLockIfHealthy()
+	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.checkHealthyOrUnlock()
 }
 
 // lockIfHealthy locks the Wasm instance and returns true, or returns false
@@ -371,12 +371,12 @@ func (in *moduleInstance) lockUnlessBusy() bool {
 // because every call into the plugin has an execution limit.
 func (in *moduleInstance) lockIfHealthy() bool {
 	in.mu.lock()
-	return in.keepLockIfHealthy()
+	return in.checkHealthyOrUnlock()
 }
 
 // keepLockIfHealthy releases the lock and returns false if the instance is
 // broken. Otherwise it keeps the lock and returns true.
-func (in *moduleInstance) keepLockIfHealthy() bool {
+func (in *moduleInstance) checkHealthyOrUnlock() bool {
 	if in.terminated.Load() {
 		in.unlock()
 		return false

@@ -14,7 +14,7 @@ import (
 )
 
 // lockOnlyInstance locks and returns the only instance of a plugin.
-func lockOnlyInstance(t *testing.T, f *httpFilter) *moduleInstance {
+func lockSoleInstance(t *testing.T, f *httpFilter) *moduleInstance {
 	t.Helper()
 	in := (*f.plugin.instances.Load())[0]
 	if !in.lockIfHealthy() {
@@ -31,11 +31,11 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
 	done := make(chan filter.Action)
 	go func() { done <- f.Request(waits) }()
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	for len(in.streamContextsByID) == 0 {
 		in.unlock()
 		runtime.Gosched()
-		in = lockOnlyInstance(t, f)
+		in = lockSoleInstance(t, f)
 	}
 	mod := in.wazeroModule
 	in.unlock()
@@ -72,7 +72,7 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 // left over from an earlier pause, or resumes the opposite direction.
 func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	f, _ := startPlugin(t, "")
-	s := &streamContext{filter: f, instance: lockOnlyInstance(t, f)}
+	s := &streamContext{filter: f, instance: lockSoleInstance(t, f)}
 	s.stateByDirection[directionRequest].wakeSignal = make(chan struct{}, 1)
 	s.wakeUp()
 	waits := 0
@@ -101,7 +101,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	x := filtertest.New("POST", "/", "x-do: request-body")
 	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Request(x)
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	time.AfterFunc(5*busyInstanceWaitTimeout, in.unlock)
 	var others sync.WaitGroup
 	for range 4 * runtime.GOMAXPROCS(0) {
@@ -119,7 +119,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 		t.Errorf("%d instances", n)
 	}
 	f.Finish(x)
-	in = lockOnlyInstance(t, f)
+	in = lockSoleInstance(t, f)
 	defer in.unlock()
 	if len(in.streamContextsByID) != 0 {
 		t.Errorf("%d requests are over, and still known", len(in.streamContextsByID))
@@ -132,7 +132,7 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/")
 	f.Request(x)
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	in.currentStream, _ = x.PerFilterValue(f).(*streamContext)
 	closeStream(in, []uint64{directionResponse})
 	in.currentStream = nil
@@ -147,7 +147,7 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 func TestSetTickPeriodReplacesTimer(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	before := runtime.NumGoroutine()
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	for range 100 {
 		in.setTickPeriod(time.Hour)
 	}
@@ -163,7 +163,7 @@ func TestSetTickPeriodReplacesTimer(t *testing.T) {
 // limit on shared data.
 func TestSharedQueueIsBounded(t *testing.T) {
 	f, _ := startPlugin(t, "")
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	defer in.unlock()
 	if got := registerQueue(in, []uint64{0, 0, 8}); got != statusOK {
 		t.Fatal(got)
@@ -212,11 +212,11 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 		}
 	}()
 	for held := false; !held; runtime.Gosched() { // until the plugin has seen the chunk
-		in := lockOnlyInstance(t, f)
+		in := lockSoleInstance(t, f)
 		held = s.stateByDirection[directionRequest].wakeSignal != nil
 		in.unlock()
 	}
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	in.currentStream = s
 	continueStream(in, []uint64{directionRequest})
 	in.currentStream = nil
@@ -238,7 +238,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/")
 	f.Request(x)
-	in := lockOnlyInstance(t, f)
+	in := lockSoleInstance(t, f)
 	defer in.unlock()
 	in.currentStream, _ = x.PerFilterValue(f).(*streamContext)
 	defer func() { in.currentStream = nil }()

@@ -34,7 +34,7 @@ func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	return c
 }
 
-func headerSetByGreetRequest(f filter.HTTP) string {
+func requestGreetingHeader(f filter.HTTP) string {
 	x := filtertest.New("GET", "/", "x-do: greet")
 	f.Request(x)
 	v, _ := x.Request.Get("x-greeting")
@@ -78,7 +78,7 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 		runtime.GC()
 	}
 	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
-		headerSetByGreetRequest(next) != "two" || headerSetByGreetRequest(first) != "one" {
+		requestGreetingHeader(next) != "two" || requestGreetingHeader(first) != "one" {
 		t.Errorf("another configuration: %v", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
@@ -127,11 +127,11 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	c := h.compiler()
 
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "one"))
-	if err != nil || headerSetByGreetRequest(first) != "one" {
+	if err != nil || requestGreetingHeader(first) != "one" {
 		t.Fatal(err)
 	}
 	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil ||
-		headerSetByGreetRequest(again) != "two" {
+		requestGreetingHeader(again) != "two" {
 		t.Errorf("another configuration of the same module: %v", err)
 	}
 	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
@@ -146,7 +146,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	close(open)
 	eventually(t, "the new version", waits.IsDone)
 	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil ||
-		headerSetByGreetRequest(next) != "three" {
+		requestGreetingHeader(next) != "three" {
 		t.Error(err)
 	}
 
@@ -164,7 +164,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	available.Store(true)
 	eventually(t, "the module is there in the end", fetchErr.readyNotification.IsDone)
 	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil ||
-		headerSetByGreetRequest(f) != "late" {
+		requestGreetingHeader(f) != "late" {
 		t.Error(err)
 	}
 	if !strings.Contains(log.String(), "plugin=p url="+server.URL+"/later") || changes.Load() == 0 {
@@ -174,7 +174,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 
 // TestPullPolicy verifies that by default only an image tagged "latest" is
 // pulled again when its WasmPlugin changes.
-func TestPullPolicy(t *testing.T) {
+func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	host, h := server.Listener.Addr().String(), newHost(Options{})

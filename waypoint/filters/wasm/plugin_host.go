@@ -60,9 +60,9 @@ type pluginHost struct {
 	memory *memoryPool
 
 	// Running plugins, by name and configuration.
-	runningFilterCache  filter.WeakCache[string, httpFilter]
-	pluginStartupCache  filter.WeakCache[startupKey, pluginStartup]
-	startingPluginCount atomic.Int32 // startups in their first attempt
+	runningPluginsByConfig filter.WeakCache[string, httpFilter]
+	pluginStartupCache     filter.WeakCache[startupKey, pluginStartup]
+	startingPluginCount    atomic.Int32 // startups in their first attempt
 }
 
 func newHost(o Options) *pluginHost {

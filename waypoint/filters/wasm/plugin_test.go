@@ -107,7 +107,7 @@ func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64)
 
 // TestRequestHeaderActions verifies the actions that a plugin can take on
 // request headers. The x-do header selects the action; see testdata/rust.
-func TestRequestHeaderActions(t *testing.T) {
+func TestPluginActsOnRequestHeaders(t *testing.T) {
 	f, log := startPlugin(t, "hello")
 	for do, want := range map[string]string{
 		"greet": "x-greeting: hello", "add": "x-a: 1|x-a: added", "replace": "x-a: replaced", "remove": "",
@@ -196,7 +196,7 @@ func TestPluginModifiesBodies(t *testing.T) {
 // TestResponseProperties verifies that the request's and the response's
 // properties are available in both the response headers callback and the body
 // callback.
-func TestResponseProperties(t *testing.T) {
+func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-a: 1")
 	f.Request(x)

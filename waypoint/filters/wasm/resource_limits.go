@@ -37,10 +37,10 @@ const (
 	// gets one extra slice. The allowance grows with the bodies that the plugin
 	// has seen, because a web application firewall matches hundreds of regular
 	// expressions against them.
-	bodyBytesPerCPUSlice = 2
+	bodyBytesPerExtraCPUSlice = 2
 	// maxCPUTimeSlicesForBody limits the extra slices for bodies to about a
 	// minute.
-	maxCPUTimeSlicesForBody = 120_000
+	maxExtraCPUSlicesForBody = 120_000
 )
 
 // maxCopyBytesPerCallback limits the bytes that host functions copy during one

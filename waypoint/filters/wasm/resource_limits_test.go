@@ -55,7 +55,7 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 
 // TestLimitsFailClosed verifies that exceeding one of the proxy's limits fails
 // the request even with FAIL_OPEN, and releases the instance's memory.
-func TestLimitsFailClosed(t *testing.T) {
+func TestExceededResourceLimitFailsClosed(t *testing.T) {
 	for module, want := range map[string]string{
 		"wat/table-grow.wasm": "table size limit", "wat/memory-grow.wasm": "memory limit of 16 MiB",
 		"wat/recursion.wasm": "call stack limit", "plugin.wasm": "execution limit",
@@ -128,7 +128,7 @@ func TestStartupIsRetried(t *testing.T) {
 	}
 }
 
-func TestBodyLimits(t *testing.T) {
+func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	body := strings.Repeat("A", 2<<20)
 	for _, c := range []struct {
@@ -146,7 +146,7 @@ func TestBodyLimits(t *testing.T) {
 	}
 }
 
-func TestStopIteration(t *testing.T) {
+func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 	config := filePluginConfig(t, "wat/stop-iteration.wasm", "")
 	config.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
 	f, err := compilePlugin(t, HTTP(Options{}), "wasm", config)

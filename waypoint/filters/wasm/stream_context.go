@@ -24,7 +24,7 @@ type streamContext struct {
 	contextID uint32
 	// stateByDirection holds the state of the request and of the response,
 	// indexed by direction.
-	stateByDirection [2]messageState
+	stateByDirection [2]requestOrResponseState
 	// runningOnRequestGoroutine is true while the request's own goroutine is
 	// running in the instance or waiting for the plugin. The exchange x may be
 	// used only then.
@@ -60,7 +60,7 @@ type streamContext struct {
 
 // A messageState is the state of the request or of the response in a stream
 // context.
-type messageState struct {
+type requestOrResponseState struct {
 	head               *message.Head       // nil unless the plugin is processing it
 	trailers           *header.Fields      // nil unless the plugin is processing them
 	pluginBody         *pluginBody         // nil until the body is taken
@@ -108,7 +108,7 @@ func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 		head.CopyFrom(s.exchange.Request)
 		migrated.stateByDirection[directionRequest].head = head
 		_, err = in.invokePluginCallback(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
-		migrated.stateByDirection[directionRequest] = messageState{}
+		migrated.stateByDirection[directionRequest] = requestOrResponseState{}
 		migrated.pendingLocalReply, migrated.closeRequested = nil, false
 	}
 	if err != nil {
@@ -194,25 +194,25 @@ func (s *streamContext) interceptBody(direction int) *pluginBody {
 // are paused. It returns when the plugin resumes or ends the message.
 func (s *streamContext) streamBodyWhileHeadersPaused(direction int) error {
 	b := s.interceptBody(direction)
-	b.holdsHeaders, b.wake = true, s.wakeChannel(direction)
+	b.headersWaitForBody, b.resumeSignal = true, s.wakeChannel(direction)
 	if !s.exchange.OnAbort(b.Close) {
 		return callout.ErrAborted
 	}
 	defer s.exchange.OnAbort(nil)
 	s.instance.unlock()
-	for b.holdsHeaders && b.err == nil {
+	for b.headersWaitForBody && b.err == nil {
 		b.processNextChunk(message.LargeChunkSize)
 	}
 	s.instance.mu.lock()
 	if reply, ok := errors.AsType[*filter.Reply](b.err); ok {
 		s.pendingLocalReply = reply
-	} else if b.holdsHeaders && direction == directionResponse {
+	} else if b.headersWaitForBody && direction == directionResponse {
 		// The plugin has not approved the headers, so they must not be sent.
 		s.pendingLocalReply = &filter.Reply{
 			Status: http.StatusBadGateway, ResponseCodeDetails: "wasm_response_aborted", Cause: failures.CutOff,
 			Reason: b.err.Error(),
 		}
-	} else if b.holdsHeaders {
+	} else if b.headersWaitForBody {
 		return callout.ErrAborted
 	}
 	return nil

@@ -33,7 +33,7 @@ func updateResultsTable(page, dir string) error {
 	if page == "" || dir == "" {
 		return errors.New("usage: table -page PAGE FOLDER")
 	}
-	source, err := images.IstioPath(context.Background(), integration.SuitePath)
+	source, err := images.PathInIstioModule(context.Background(), integration.IstioTestPackagePath)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func updateResultsTable(page, dir string) error {
 	if err := os.WriteFile(page, []byte(updated), 0o644); err != nil {
 		return err
 	}
-	return checkNoWorseThanEnvoy(tests, ours, envoy)
+	return checkPassesSameTestsAsEnvoy(tests, ours, envoy)
 }
 
 // These HTML comments delimit the generated table in the page.
@@ -110,7 +110,7 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 
 // checkNoWorseThanEnvoy returns an error that lists the tests that Envoy passes
 // and gowaypoint does not.
-func checkNoWorseThanEnvoy(tests []string, ours, envoy map[string]string) error {
+func checkPassesSameTestsAsEnvoy(tests []string, ours, envoy map[string]string) error {
 	var names []string
 	for _, test := range tests {
 		if integration.ExclusionReason(test) == "" && envoy[test] == integration.OutcomePass &&

@@ -34,11 +34,11 @@ func TestRenderTable(t *testing.T) {
 	if strings.Contains(page, "old") {
 		t.Error("the old table is still there")
 	}
-	if err := checkNoWorseThanEnvoy(tests, ours, envoy); err != nil {
+	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err != nil {
 		t.Errorf("a test that both fail: %v", err)
 	}
 	envoy["TestTCPRoute"] = integration.OutcomePass
-	if err := checkNoWorseThanEnvoy(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
+	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
 		t.Errorf("a test that Envoy alone passes: %v", err)
 	}
 	if _, err := replaceTable("a page without markers", ""); err == nil {

@@ -52,7 +52,7 @@ func compile(config proto.Message) (compressor.Settings, error) {
 
 // decoderOverhead is the memory, in bytes, for a decoder's buffers and Huffman
 // tables.
-const decoderOverhead = 1 << 20
+const decoderOverheadBytes = 1 << 20
 
 func openDecoder(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
 	start, err := r.Peek(1)
@@ -65,7 +65,7 @@ func openDecoder(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, err
 	if start[0]&1 != 0 {
 		bits += int(start[0] >> 1 & 7)
 	}
-	if err := reserve(1<<bits + decoderOverhead); err != nil {
+	if err := reserve(1<<bits + decoderOverheadBytes); err != nil {
 		return nil, err
 	}
 	return brotli.NewReader(r), nil

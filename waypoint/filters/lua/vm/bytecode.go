@@ -43,21 +43,21 @@ type instruction struct {
 type opcode uint8
 
 const (
-	opMove                opcode = iota // R[a] = RK[b]
-	opLoadNil                           // R[a], ..., R[a+b-1] = nil
-	opNewUpvalueCell                    // R[a] = a new cell that holds R[a]
-	opGetUpvalueCell                    // R[a] = the cell in R[b]
-	opSetUpvalueCell                    // the cell in R[a] = RK[b]
-	opGetUpvalue                        // R[a] = upvalue b
-	opSetUpvalue                        // upvalue a = RK[b]
-	opGetGlobal                         // R[a] = env[RK[b]]
-	opSetGlobal                         // env[RK[b]] = RK[c]
-	opGetIndexed                        // R[a] = RK[b][RK[c]]
-	opSetIndexed                        // R[a][RK[b]] = RK[c]
-	opLoadMethod                        // R[a], R[a+1] = RK[b][RK[c]], RK[b]
-	opNewTable                          // R[a] = a table with room for b elements and c entries
-	opSetConstructorItem                // R[a][b] = RK[c], in a constructor
-	opSetConstructorItems               // R[a][b], ... = R[a+1], ..., in a constructor
+	opMove                 opcode = iota // R[a] = RK[b]
+	opLoadNil                            // R[a], ..., R[a+b-1] = nil
+	opNewUpvalueCell                     // R[a] = a new cell that holds R[a]
+	opGetUpvalueCell                     // R[a] = the cell in R[b]
+	opSetUpvalueCell                     // the cell in R[a] = RK[b]
+	opGetUpvalue                         // R[a] = upvalue b
+	opSetUpvalue                         // upvalue a = RK[b]
+	opGetGlobal                          // R[a] = env[RK[b]]
+	opSetGlobal                          // env[RK[b]] = RK[c]
+	opGetIndexed                         // R[a] = RK[b][RK[c]]
+	opSetIndexed                         // R[a][RK[b]] = RK[c]
+	opLoadMethod                         // R[a], R[a+1] = RK[b][RK[c]], RK[b]
+	opNewTable                           // R[a] = a table with room for b elements and c entries
+	opSetTableLiteralItem                // R[a][b] = RK[c], in a constructor
+	opSetTableLiteralItems               // R[a][b], ... = R[a+1], ..., in a constructor
 
 	// The arithmetic opcodes compute R[a] = RK[b] op RK[c]. They are in the
 	// same order as their metamethod events.

@@ -26,9 +26,9 @@ type Thread struct {
 	nestedNativeCallCount int
 	// yieldedValueCount is the number of values that the last yield left below
 	// top.
-	yieldedValueCount int
-	temporaryBytes    int // see ChargeTemporaryMemory
-	gcMark            uint32
+	yieldedValueCount      int
+	temporaryGoMemoryBytes int // see ChargeTemporaryMemory
+	gcMark                 uint32
 
 	// These fields are used only by tasks.
 	hostData                           any
@@ -57,7 +57,7 @@ type frame struct {
 	varargCount       int32 // how many extra arguments lie just below base
 	// lastConcatOperandSlot is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
-	lastConcatOperandSlot int32
+	interruptedConcatSlot int32
 	resultTarget          callResultTarget
 	catchMode             errorCatchMode
 }
@@ -84,11 +84,11 @@ const (
 	afterReturnFinishPcall afterReturnAction = iota + 1
 	// afterReturnSkipIfTrue means that the caller is in a comparison, and skips
 	// its jump if the result is truthy.
-	afterReturnSkipIfTrue
+	afterReturnSkipJumpIfTrue
 	// afterReturnSkipIfFalse is like afterReturnSkipIfTrue, with the opposite
 	// condition.
-	afterReturnSkipIfFalse
-	afterReturnConcat // the caller resumes its concatenation
+	afterReturnSkipJumpIfFalse
+	afterReturnResumeConcat // the caller resumes its concatenation
 )
 
 type errorCatchMode uint8
@@ -182,15 +182,15 @@ func (t *Thread) enterCall(slot, args int, results callResultTarget) {
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
 	f.fn, f.functionStackSlot, f.registerBase, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.lastConcatOperandSlot, f.resultTarget, f.catchMode = 0, results, notProtectedByPcall
+	f.interruptedConcatSlot, f.resultTarget, f.catchMode = 0, results, notProtectedByPcall
 	if p != nil {
 		return
 	}
 	t.argBase, t.argCount = base, args
-	scratch := t.temporaryBytes
+	scratch := t.temporaryGoMemoryBytes
 	t.remainingSteps -= 4
 	n := fn.native(t)
-	t.temporaryBytes = scratch
+	t.temporaryGoMemoryBytes = scratch
 	if n != resultsPending {
 		t.returnFromCall(t.stackTop-n, n)
 	}
@@ -235,14 +235,14 @@ func (t *Thread) returnFromCall(first, n int) {
 			t.stack[at-1] = Bool(true)
 			first, n = at-1, n+1
 			continue
-		case afterReturnSkipIfTrue, afterReturnSkipIfFalse:
-			if t.stack[at].Truthy() == (to.afterReturn == afterReturnSkipIfTrue) {
+		case afterReturnSkipJumpIfTrue, afterReturnSkipJumpIfFalse:
+			if t.stack[at].Truthy() == (to.afterReturn == afterReturnSkipJumpIfTrue) {
 				t.frames[len(t.frames)-1].pc++
 			}
-		case afterReturnConcat:
+		case afterReturnResumeConcat:
 			caller := &t.frames[len(t.frames)-1]
 			caller.pc--
-			caller.lastConcatOperandSlot = to.firstStackSlot
+			caller.interruptedConcatSlot = to.firstStackSlot
 		}
 		return
 	}
@@ -252,25 +252,25 @@ func (t *Thread) returnFromCall(first, n int) {
 // thread yields or when the number of call frames has dropped to the argument
 // floor. An error that a pcall above that depth catches is handled here. Any
 // other error is returned, with the frames left in place.
-func (t *Thread) run(floor int, start func()) *Error {
-	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes
-	err := t.runAndRecoverError(floor, start)
+func (t *Thread) run(minFrames int, start func()) *Error {
+	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
+	err := t.runAndRecoverError(minFrames, start)
 	for err != nil && err.AbortReason == nil {
 		catcher := len(t.frames) - 1
-		for catcher >= floor && t.frames[catcher].catchMode == notProtectedByPcall {
+		for catcher >= minFrames && t.frames[catcher].catchMode == notProtectedByPcall {
 			catcher--
 		}
-		if catcher < floor {
+		if catcher < minFrames {
 			break
 		}
-		t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
+		t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes = nested, depth, scratch
 		value := err.value
-		err = t.runAndRecoverError(floor, func() { t.catchError(catcher, value) })
+		err = t.runAndRecoverError(minFrames, func() { t.catchError(catcher, value) })
 	}
 	return err
 }
 
-func (t *Thread) runAndRecoverError(floor int, start func()) (err *Error) {
+func (t *Thread) runAndRecoverError(minFrames int, start func()) (err *Error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
@@ -282,7 +282,7 @@ func (t *Thread) runAndRecoverError(floor int, start func()) (err *Error) {
 		}
 	}()
 	start()
-	t.execute(floor)
+	t.execute(minFrames)
 	return nil
 }
 
@@ -299,13 +299,13 @@ func (t *Thread) catchError(i int, value Value) {
 			t.frames, t.stackTop = t.frames[:keep], int(t.frames[keep].functionStackSlot)
 		}
 		t.stackTop = t.usedStackSlots()
-		nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes
+		nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
 		var err *Error
 		if value, err = t.tryCall(t.stack[base], value); err != nil {
 			if err.AbortReason != nil {
 				panic(err)
 			}
-			t.nestedNativeCallCount, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
+			t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes = nested, depth, scratch
 			value = t.String("error in error handling")
 		}
 	}
@@ -325,12 +325,12 @@ func (t *Thread) incGoStackDepth() {
 	if t.goStackDepth > 16 {
 		t.chargeAllocation(bytesPerGoStackLevel)
 	}
-	t.temporaryBytes += bytesPerGoStackLevel
+	t.temporaryGoMemoryBytes += bytesPerGoStackLevel
 }
 
 func (t *Thread) decGoStackDepth() {
 	t.goStackDepth--
-	t.temporaryBytes -= bytesPerGoStackLevel
+	t.temporaryGoMemoryBytes -= bytesPerGoStackLevel
 }
 
 // Call calls fn from a [NativeFunc] and returns its first result. The thread

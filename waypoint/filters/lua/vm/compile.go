@@ -10,7 +10,7 @@ import (
 // the source in error messages. observe, if not nil, is called for each name
 // that the source uses without declaring it.
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
-	scratch := t.temporaryBytes
+	scratch := t.temporaryGoMemoryBytes
 	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
 	t.ChargeExecutionSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
@@ -26,7 +26,7 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 		compileUnit: &compileUnit{lexer: &p.lexer, stringConstants: map[string]Value{}},
 	}).compileFunction(tree)
 	fn := t.newClosure(&function{env: t.globals}, main, nil)
-	t.temporaryBytes = scratch
+	t.temporaryGoMemoryBytes = scratch
 	return fn
 }
 

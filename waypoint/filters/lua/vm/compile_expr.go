@@ -88,7 +88,7 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 
 // pushExprsAdjustedToCount evaluates a list of expressions into exactly n
 // registers. It drops extra values and pads with nil.
-func (c *compiler) pushExprsAdjustedToCount(list []*expr, n, line int) {
+func (c *compiler) pushExactlyNValues(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
 	c.recordRegisterUse(end, line)
 	for i, e := range list {
@@ -260,10 +260,10 @@ func (c *compiler) compileTable(e *expr) {
 			entries++
 		case i == len(e.subexprs)-2 && value.isMultiValue():
 			c.evalMultiValue(value, allResults)
-			c.emit(opSetConstructorItems, table, items+1, 0, value.line)
+			c.emit(opSetTableLiteralItems, table, items+1, 0, value.line)
 		default:
 			items++
-			c.emit(opSetConstructorItem, table, items, c.loadOperand(c.evalOperand(value), value.line), value.line)
+			c.emit(opSetTableLiteralItem, table, items, c.loadOperand(c.evalOperand(value), value.line), value.line)
 		}
 		c.firstFreeRegister = table + 1
 	}

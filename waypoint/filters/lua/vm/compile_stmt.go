@@ -32,7 +32,7 @@ func (c *compiler) compileStatement(s *stmt) {
 	first := c.firstFreeRegister
 	switch s.kind {
 	case stmtLocal:
-		c.pushExprsAdjustedToCount(s.values, len(s.variables), s.line)
+		c.pushExactlyNValues(s.values, len(s.variables), s.line)
 		c.assignVariableRegisters(s.variables, first, s.line)
 		return
 	case stmtLocalFunction:
@@ -107,7 +107,7 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.emit(opForLoop, control, 0, int32(prepare+1), s.line)
 		c.patchJumps(c.nextPC(), prepare)
 	default:
-		c.pushExprsAdjustedToCount(s.values, 3, s.line)
+		c.pushExactlyNValues(s.values, 3, s.line)
 		c.recordRegisterUse(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
@@ -196,7 +196,7 @@ func (c *compiler) compileAssignment(s *stmt) {
 		}
 	}
 	first := c.firstFreeRegister
-	c.pushExprsAdjustedToCount(s.values, len(targets), s.line)
+	c.pushExactlyNValues(s.values, len(targets), s.line)
 	for i, to := range slices.Backward(targets) {
 		c.emitStore(to, int32(first+i), s.line)
 	}

@@ -4,8 +4,8 @@ import "math"
 
 // execute is the interpreter loop. It runs Lua functions until the thread
 // yields or the number of call frames has dropped to the argument floor.
-func (t *Thread) execute(floor int) {
-	for len(t.frames) > floor && t.status == statusRunning {
+func (t *Thread) execute(minFrames int) {
+	for len(t.frames) > minFrames && t.status == statusRunning {
 		t.executeFrame(&t.frames[len(t.frames)-1])
 	}
 }
@@ -86,10 +86,10 @@ func (t *Thread) executeFrame(f *frame) {
 		case opNewTable:
 			s.remainingSteps -= 10
 			r[a] = s.NewTable(int(in.b), int(in.c)).Value()
-		case opSetConstructorItem:
-			s.setConstructorItem(r[a].Table(), int(in.b), rk(in.c))
-		case opSetConstructorItems:
-			s.setConstructorItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.stackTop])
+		case opSetTableLiteralItem:
+			s.setTableLiteralItem(r[a].Table(), int(in.b), rk(in.c))
+		case opSetTableLiteralItems:
+			s.setTableLiteralItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.stackTop])
 		case opAdd, opSub, opMul, opDiv, opMod, opPow, opNegate:
 			x, y := rk(in.b), rk(in.c)
 			switch {
@@ -109,8 +109,8 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opConcat:
 			last := base + int(in.b)
-			if f.lastConcatOperandSlot != 0 {
-				last, f.lastConcatOperandSlot = int(f.lastConcatOperandSlot), 0
+			if f.interruptedConcatSlot != 0 {
+				last, f.interruptedConcatSlot = int(f.interruptedConcatSlot), 0
 			}
 			if !t.concat(base+a, last) {
 				return

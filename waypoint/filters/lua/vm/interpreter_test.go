@@ -174,7 +174,7 @@ func TestTableMatchesModel(t *testing.T) {
 	}
 }
 
-func TestLimitsCannotBeCaught(t *testing.T) {
+func TestScriptCannotCatchLimitErrors(t *testing.T) {
 	const big = `local big = ("x"):rep(1e5) `
 	for source, want := range map[string]error{
 		`while true do end`:                                            ErrStepLimit,
@@ -214,7 +214,7 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 
 // TestGarbageIsNotCharged verifies that unreachable objects do not count
 // against the budget, however many there are.
-func TestGarbageIsNotCharged(t *testing.T) {
+func TestGarbageDoesNotCountAgainstBudget(t *testing.T) {
 	for _, source := range []string{
 		`for i = 1, 1000 do local s = ("x"):rep(1e5) end`,
 		`local all = {} for i = 1, 40 do all[i] = {[1e6] = true} end`,
@@ -238,7 +238,7 @@ func heapInUse() int {
 // TestReservationCoversHeap verifies, for every kind of Lua object, that the
 // interpreter reserves at least as much memory as the objects use on the Go
 // heap. It also verifies that the memory is released when the objects are.
-func TestReservationCoversHeap(t *testing.T) {
+func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 	for _, object := range []string{
 		`i`, `{}`, `{i, i, i}`, `{a = i, [i] = i}`, `tostring(i)`, `("x"):rep(100)`, `("x"):rep(2000):sub(1, 20)`,
 		`("x"):rep(300) .. i`, `function() return i end`, `coroutine.create(print)`, `loadstring("return 1 + x")`,

@@ -335,7 +335,7 @@ func shortenChunkName(name string) string {
 
 // envFunctionArg returns the function that the first argument of getfenv or
 // setfenv refers to. It returns nil for level 0, which means the globals.
-func envFunctionArg(t *Thread) *function {
+func fenvTargetFunction(t *Thread) *function {
 	if fn := t.Arg(1).function(); fn != nil {
 		return fn
 	}
@@ -352,14 +352,14 @@ func envFunctionArg(t *Thread) *function {
 }
 
 func baseGetfenv(t *Thread) int {
-	if fn := envFunctionArg(t); fn != nil && fn.proto != nil {
+	if fn := fenvTargetFunction(t); fn != nil && fn.proto != nil {
 		return t.Return(fn.env.Value())
 	}
 	return t.Return(t.globals.Value())
 }
 
 func baseSetfenv(t *Thread) int {
-	env, fn := t.CheckTable(2), envFunctionArg(t)
+	env, fn := t.CheckTable(2), fenvTargetFunction(t)
 	switch {
 	case fn == nil:
 		t.RaiseUnsupported("setfenv(0) is not supported")

@@ -9,7 +9,7 @@ func tableLibrary() Library {
 		"getn":   func(t *Thread) int { return t.Return(Int(t.CheckTable(1).Len())) },
 		"pack": func(t *Thread) int {
 			table := t.NewTable(t.argCount, 1)
-			t.setConstructorItems(table, 1, t.stack[t.argBase:t.stackTop])
+			t.setTableLiteralItems(table, 1, t.stack[t.argBase:t.stackTop])
 			t.SetField(table, "n", Int(t.argCount))
 			return t.Return(table.Value())
 		},

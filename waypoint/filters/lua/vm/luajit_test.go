@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	programCount = flag.Uint64("programs", 1000, "how many generated programs to compare with LuaJIT")
-	firstSeed    = flag.Uint64("seed", 1, "seed of the first program")
+	programCount     = flag.Uint64("programs", 1000, "how many generated programs to compare with LuaJIT")
+	firstProgramSeed = flag.Uint64("seed", 1, "seed of the first program")
 )
 
 // luajitDriverScript is a Lua script that runs the programs on standard input.
@@ -24,7 +24,7 @@ for source in io.read("*a"):gmatch("(.-)\f") do io.write(run(source), "\n") end`
 
 func TestSameAsLuaJIT(t *testing.T) {
 	const batch = 250
-	for first, end := *firstSeed, *firstSeed+*programCount; first < end && !t.Failed(); first += batch {
+	for first, end := *firstProgramSeed, *firstProgramSeed+*programCount; first < end && !t.Failed(); first += batch {
 		var sources []string
 		for seed := first; seed < min(first+batch, end); seed++ {
 			sources = append(sources, generateProgram(seed))

@@ -38,16 +38,16 @@ const (
 // unreservedSlackBytes is the number of bytes that a Lua state may allocate in
 // addition to the memory that it has reserved from its [Budget]. It lets small
 // scripts keep running while large requests have exhausted the budget.
-const unreservedSlackBytes = 32 << 10
+const allowedBytesOverReservation = 32 << 10
 
 // A memoryAccount tracks the memory of a State. All sizes are in bytes.
 type memoryAccount struct {
-	budget              Budget
-	reservedBytes       int
-	reachableBytes      int // reachable at the last measurement
-	persistentBytes     int // the part of live that does not depend on a task
-	usedBytes           int // live plus later allocations
-	totalAllocatedBytes int // allocated since the state was created
+	budget                Budget
+	reservedBytes         int
+	reachableBytes        int // reachable at the last measurement
+	globalsReachableBytes int // the part of live that does not depend on a task
+	usedBytes             int // live plus later allocations
+	totalAllocatedBytes   int // allocated since the state was created
 	// closedThreadBytes is the memory allocated by the tasks that were closed
 	// since the last measurement.
 	closedThreadBytes int
@@ -58,7 +58,7 @@ type memoryAccount struct {
 // running task if the budget cannot cover them.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
-	if s.usedBytes += n; s.usedBytes > s.reservedBytes+unreservedSlackBytes && s.runningThread != nil {
+	if s.usedBytes += n; s.usedBytes > s.reservedBytes+allowedBytesOverReservation && s.runningThread != nil {
 		s.remeasureAndReserve(n)
 	}
 }
@@ -75,7 +75,7 @@ func (s *State) remeasureAndReserve(n int) {
 // the given number of bytes plus some headroom. It returns false if the memory
 // is not available.
 func (s *State) adjustReservation(need int) bool {
-	small := need < 4*unreservedSlackBytes && need < s.reservedBytes+unreservedSlackBytes/2
+	small := need < 4*allowedBytesOverReservation && need < s.reservedBytes+allowedBytesOverReservation/2
 	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
 }
 
@@ -94,11 +94,11 @@ func (s *State) setReservation(total int) bool {
 // The result is based on the last measurement of the Lua heap, so recent growth
 // may be missed.
 func (s *State) GlobalsExceedBytes(limit int) bool {
-	if s.persistentBytes > limit {
+	if s.globalsReachableBytes > limit {
 		// The script may have dropped the data since.
 		s.measureReachableMemory()
 	}
-	return s.persistentBytes > limit
+	return s.globalsReachableBytes > limit
 }
 
 // measureReachableMemory finds the reachable memory and clears the entries of
@@ -106,8 +106,8 @@ func (s *State) GlobalsExceedBytes(limit int) bool {
 func (s *State) measureReachableMemory() {
 	s.gcMarkEpoch++
 	w := heapWalker{
-		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)), weakModeKey: s.metamethodNames[eventMode],
-		grayObjects: s.reusableGCGrayList,
+		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeMetatableKey: s.metamethodNames[eventMode],
+		grayObjects: s.gcWorklistBuffer,
 	}
 	w.markValue(s.globals.Value())
 	w.markValue(s.Registry.Value())
@@ -115,7 +115,7 @@ func (s *State) measureReachableMemory() {
 		w.markTable(meta)
 	}
 	w.visitGrayObjects()
-	s.persistentBytes = w.reachableBytes
+	s.globalsReachableBytes = w.reachableBytes
 	for t := s.openRootThreads; t != nil; t = t.nextRootThread {
 		w.markValue(t.value())
 	}
@@ -126,9 +126,9 @@ func (s *State) measureReachableMemory() {
 	}
 	if cap(w.grayObjects) <= 256 {
 		clear(w.grayObjects[:cap(w.grayObjects)])
-		s.reusableGCGrayList = w.grayObjects
+		s.gcWorklistBuffer = w.grayObjects
 	} else {
-		s.reusableGCGrayList = nil
+		s.gcWorklistBuffer = nil
 	}
 	s.reachableBytes, s.usedBytes, s.closedThreadBytes = w.reachableBytes, w.reachableBytes, 0
 	s.remainingSteps -= w.visitedCount / 4
@@ -136,12 +136,12 @@ func (s *State) measureReachableMemory() {
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
 type heapWalker struct {
-	markEpoch      uint32
-	weakModeKey    Value   // the string "__mode"
-	grayObjects    []Value // marked objects whose references have not been followed
-	weakTables     []*Table
-	reachableBytes int
-	visitedCount   int
+	markEpoch        uint32
+	modeMetatableKey Value   // the string "__mode"
+	grayObjects      []Value // marked objects whose references have not been followed
+	weakTables       []*Table
+	reachableBytes   int
+	visitedCount     int
 }
 
 // gcMarkOf returns a pointer to the field in which a [heapWalker] marks v as
@@ -208,7 +208,7 @@ func (w *heapWalker) visitTable(t *Table) {
 	var weakKeys, weakValues bool
 	if t.metatable != nil {
 		w.markTable(t.metatable)
-		if mode := t.metatable.Get(w.weakModeKey).asLuaString(); mode != nil && len(mode.text) < 16 {
+		if mode := t.metatable.Get(w.modeMetatableKey).asLuaString(); mode != nil && len(mode.text) < 16 {
 			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
 			w.weakTables = append(w.weakTables, t)
 		}
@@ -258,7 +258,7 @@ func (w *heapWalker) visitProto(p *funcProto) {
 
 func (w *heapWalker) visitThread(t *Thread) {
 	w.reachableBytes += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize +
-		t.temporaryBytes + t.retainedBytes
+		t.temporaryGoMemoryBytes + t.retainedBytes
 	end := min(t.usedStackSlots(), len(t.stack))
 	for _, v := range t.stack[:end] {
 		w.markValue(v)
@@ -298,7 +298,7 @@ func (w *heapWalker) clearWeakEntries() {
 // bytes stay counted until that function returns.
 func (t *Thread) ChargeTemporaryMemory(n int) {
 	t.chargeAllocation(n)
-	t.temporaryBytes += n
+	t.temporaryGoMemoryBytes += n
 }
 
 // ChargeRootThreadMemory counts n bytes of Go memory against the script's
@@ -320,7 +320,7 @@ func (b *stringBuilder) write(text string) {
 	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
 		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
 		b.thread.ChargeTemporaryMemory(size)
-		b.thread.temporaryBytes -= cap(b.bytes)
+		b.thread.temporaryGoMemoryBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
 	b.thread.ChargeExecutionSteps(1 + len(text)/bytesPerExecutionStep)

@@ -76,7 +76,7 @@ func (t *Thread) startMetamethod(results callResultTarget, handler Value, args .
 	t.stackTop = slot
 	t.Push(handler)
 	t.Return(args...)
-	if results.afterReturn == afterReturnSkipIfTrue || results.afterReturn == afterReturnSkipIfFalse ||
+	if results.afterReturn == afterReturnSkipJumpIfTrue || results.afterReturn == afterReturnSkipJumpIfFalse ||
 		results.expectedResultCount == 0 {
 		results.firstStackSlot = int32(slot)
 	}
@@ -251,9 +251,9 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	if handler.IsNil() {
 		t.raiseCompareError(x, y)
 	}
-	then := afterReturnSkipIfTrue
+	then := afterReturnSkipJumpIfTrue
 	if jumpIf {
-		then = afterReturnSkipIfFalse
+		then = afterReturnSkipJumpIfFalse
 	}
 	t.startMetamethod(callResultTarget{expectedResultCount: 1, afterReturn: then}, handler, x, y)
 	return false, false
@@ -309,7 +309,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 			t.raiseConcatError(y, last-first)
 		}
 		t.startMetamethod(callResultTarget{
-			firstStackSlot: int32(last - 1), expectedResultCount: 1, afterReturn: afterReturnConcat,
+			firstStackSlot: int32(last - 1), expectedResultCount: 1, afterReturn: afterReturnResumeConcat,
 		},
 			handler, x, y)
 		return false
@@ -329,7 +329,7 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 
 // minConcatLenForSpareCap is the minimum length at which the result of a
 // concatenation gets spare capacity.
-const minConcatLenForSpareCap = 256
+const minLenToOverallocateConcat = 256
 
 // joinStrings concatenates strings and numbers. It overwrites the numbers in
 // parts.
@@ -347,7 +347,7 @@ func (s *State) joinStrings(parts []Value) Value {
 		size += len(parts[i].asLuaString().text)
 	}
 	s.ChargeExecutionSteps(10)
-	var small [minConcatLenForSpareCap]byte
+	var small [minLenToOverallocateConcat]byte
 	if size < len(small) {
 		n := 0
 		for _, v := range parts {

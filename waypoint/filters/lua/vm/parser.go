@@ -345,7 +345,7 @@ func precedence(t token) int {
 
 // parseOperatorExpr parses an expression with operators. It stops at a binary
 // operator whose precedence is not higher than the argument floor.
-func (p *parser) parseOperatorExpr(floor int) *expr {
+func (p *parser) parseOperatorExpr(precedenceLimit int) *expr {
 	p.incNestingDepth()
 	var e *expr
 	if operator := p.token; p.accept("not") || p.accept("-") || p.accept("#") {
@@ -358,7 +358,7 @@ func (p *parser) parseOperatorExpr(floor int) *expr {
 	} else {
 		e = p.parseOperand()
 	}
-	for operator := p.token; precedence(operator) > floor; operator = p.token {
+	for operator := p.token; precedence(operator) > precedenceLimit; operator = p.token {
 		p.next()
 		level := precedence(operator)
 		if operator == ".." || operator == "^" { // These associate to the right.

@@ -7,12 +7,12 @@ import "strings"
 // limit on execution steps, so a pattern that takes exponential time aborts the
 // script.
 type patternMatcher struct {
-	thread                     *Thread
-	text, pattern              string
-	recursionDepth             int
-	captureCount               int // how many captures have been opened
-	comparisonsSinceStepCharge int // comparisons that have not been charged yet
-	captures                   [maxCaptures]captureSpan
+	thread               *Thread
+	text, pattern        string
+	recursionDepth       int
+	captureCount         int // how many captures have been opened
+	unchargedComparisons int // comparisons that have not been charged yet
+	captures             [maxCaptures]captureSpan
 }
 
 // These limits are the same as in LuaJIT. Exceeding them raises an error that
@@ -340,9 +340,9 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 // chargeComparisons counts n character comparisons against the running script's
 // limit on execution steps. Two comparisons cost one step.
 func (p *patternMatcher) chargeComparisons(n int) {
-	p.comparisonsSinceStepCharge += n
-	p.thread.ChargeExecutionSteps(p.comparisonsSinceStepCharge / 2)
-	p.comparisonsSinceStepCharge %= 2
+	p.unchargedComparisons += n
+	p.thread.ChargeExecutionSteps(p.unchargedComparisons / 2)
+	p.unchargedComparisons %= 2
 }
 
 // search finds the first match at or after position s, or only at s if anchored

@@ -25,8 +25,8 @@ type programGenerator struct {
 }
 
 type scopedVariable struct {
-	name       string
-	typeLetter byte
+	name             string
+	templateTypeCode byte
 }
 
 // expressionTemplates lists the expression templates for each type. The
@@ -203,7 +203,7 @@ func (g *programGenerator) expandTemplate(template string, depth int) string {
 func (g *programGenerator) pickVariable(kind byte) string {
 	var name string
 	for _, v := range slices.Backward(g.visibleVariables) {
-		if v.typeLetter == kind {
+		if v.templateTypeCode == kind {
 			if name = v.name; g.IntN(2) == 0 {
 				break
 			}
@@ -324,7 +324,7 @@ func (g *programGenerator) writeStatement(depth int) {
 		}
 	case 15, 16, 17, 18:
 		v := g.newVariable(pickRandom(g, []byte("NNSSBLROAA")))
-		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.typeLetter))
+		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.templateTypeCode))
 		g.visibleVariables = append(g.visibleVariables, v)
 	default:
 		g.writeLine(pickRandom(g, simpleStatements))

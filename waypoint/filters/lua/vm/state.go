@@ -74,7 +74,7 @@ type State struct {
 
 	openRootThreads    *Thread // the list of open tasks
 	reusableRootThread *Thread // a closed task, for reuse
-	reusableGCGrayList []Value // for reuse by measure
+	gcWorklistBuffer   []Value // for reuse by measure
 
 	// lastConcatResult is the result of the last long concatenation, and
 	// lastConcatBuf is its backing memory. See [State.joinStrings].
@@ -127,7 +127,7 @@ func (s *State) chargeStepsForCompare(v Value) {
 }
 
 // RaiseStepLimit raises the running script's limit on execution steps by n.
-func (s *State) RaiseStepLimit(n int) { s.remainingSteps += n }
+func (s *State) IncreaseStepLimit(n int) { s.remainingSteps += n }
 
 // NewRootThread returns a new task, which is a top-level Lua thread on which Go
 // code can run a Lua function. The argument is an arbitrary value that library
@@ -209,7 +209,7 @@ func (s *State) CloseRootThread(t *Thread) {
 		clear(frames)
 		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
 	}
-	if s.closedThreadBytes > max(s.reachableBytes/4, unreservedSlackBytes) || s.reservedBytes == 0 {
+	if s.closedThreadBytes > max(s.reachableBytes/4, allowedBytesOverReservation) || s.reservedBytes == 0 {
 		s.measureReachableMemory()
 		// If this fails, so does the next task that allocates.
 		s.adjustReservation(s.reachableBytes)

@@ -193,7 +193,7 @@ func (s *State) Set(t *Table, key, v Value) {
 // setConstructorItem sets array element i of a table while a Lua table
 // constructor is evaluated. Preceding nils stay in the array, so that #{1, nil,
 // 3} is 3 as in LuaJIT.
-func (s *State) setConstructorItem(t *Table, i int, v Value) {
+func (s *State) setTableLiteralItem(t *Table, i int, v Value) {
 	if i > len(t.array) && i <= cap(t.array) && t.numericKeyCount == 0 && !v.IsNil() {
 		t.array = t.array[:i]
 	}
@@ -203,13 +203,13 @@ func (s *State) setConstructorItem(t *Table, i int, v Value) {
 // setConstructorItems stores values as consecutive array elements of t while a
 // Lua table constructor is evaluated. The argument first is the index of the
 // first element.
-func (s *State) setConstructorItems(t *Table, first int, values []Value) {
+func (s *State) setTableLiteralItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
 	}
 	s.ChargeExecutionSteps(len(values))
 	for i, v := range values {
-		s.setConstructorItem(t, first+i, v)
+		s.setTableLiteralItem(t, first+i, v)
 	}
 }
 

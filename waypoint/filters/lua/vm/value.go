@@ -17,7 +17,7 @@ type Value struct {
 }
 
 // numberTag is never read or written. Only its address is used.
-var numberTag byte
+var numberSentinel byte
 
 // Kind is the type of a Value.
 type Kind uint8
@@ -44,7 +44,7 @@ func (k Kind) String() string {
 }
 
 // Number returns n as a Value.
-func Number(n float64) Value { return Value{unsafe.Pointer(&numberTag), math.Float64bits(n)} }
+func Number(n float64) Value { return Value{unsafe.Pointer(&numberSentinel), math.Float64bits(n)} }
 
 // Int returns n as a Value.
 func Int(n int) Value { return Number(float64(n)) }
@@ -71,7 +71,7 @@ func (v Value) IsNil() bool { return v == Value{} }
 // Truthy reports whether v is neither nil nor false.
 func (v Value) Truthy() bool { return v.objectPtr != nil || v.kindOrNumberBits == uint64(KindTrue) }
 
-func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberTag) }
+func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberSentinel) }
 func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
 
 // objectPtrIfKind returns the object pointer of v if v has kind k, and nil

@@ -13,7 +13,7 @@ import (
 
 // TestForbiddenAddresses verifies which addresses checkAddress rejects. It does
 // not dial any of them.
-func TestForbiddenAddresses(t *testing.T) {
+func TestCheckAddressRejectsForbiddenAddresses(t *testing.T) {
 	for address, want := range map[string]bool{
 		"169.254.169.254:80": true, "[::ffff:169.254.169.254]:80": true, "[fe80::1]:80": true,
 		"[fe80::1%eth0]:443": true, "224.0.0.1:80": true,

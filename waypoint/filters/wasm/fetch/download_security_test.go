@@ -96,7 +96,7 @@ func TestCredentialsAreChosenDeterministically(t *testing.T) {
 	}
 }
 
-func TestConfiguredLimits(t *testing.T) {
+func TestFetcherEnforcesBlockedRangesAndSize(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(emptyModule)
 	}))

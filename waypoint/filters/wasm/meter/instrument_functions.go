@@ -15,13 +15,13 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	if r.err == nil && uint64(n) != uint64(len(m.typeIndexByFunc)) {
 		return nil, errors.New("function count does not match the number of function bodies")
 	}
-	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuelGlobalIndex())),
-		binary.AppendUvarint(nil, uint64(m.fuelGlobalIndex())+1)
+	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.cpuCounterGlobalIndex())),
+		binary.AppendUvarint(nil, uint64(m.cpuCounterGlobalIndex())+1)
 	get := slices.Concat([]byte{opGlobalGet}, fuel)
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(
 		get, []byte{opConst, 1, opSub}, set, get, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opCall},
-		binary.AppendUvarint(nil, uint64(m.refuelFuncIndex())), []byte{opEnd},
+		binary.AppendUvarint(nil, uint64(m.cpuSliceRefillFuncIndex())), []byte{opEnd},
 	)
 	out := binary.AppendUvarint(nil, uint64(n)+1)
 	for i := range n {
@@ -76,7 +76,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	f.rewrittenBody = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheckCode)), f.fuelCheckCode...)
 	// The second added local holds the stack size including this frame. Storing
 	// it before each call avoids restoring the global at every function exit.
-	stack := binary.AppendUvarint(nil, uint64(f.fuelGlobalIndex())+2)
+	stack := binary.AppendUvarint(nil, uint64(f.cpuCounterGlobalIndex())+2)
 	frame := binary.AppendUvarint(nil, uint64(f.scratchLocal)+1)
 	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
 	calls := false
@@ -104,7 +104,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 			} else if f.skipBulkOperands(r, subOpcode) {
 				f.rewrittenBody = append(f.rewrittenBody, code[from:at]...)
 				from = at
-				f.emitBulkFuelCharge()
+				f.emitBulkOpCPUCharge()
 			}
 		default:
 			skipOperands(r, op)
@@ -130,14 +130,14 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 // is true, sets [CPUTimeSlicesGlobalName] to reason and traps.
 func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
-	return append(binary.AppendUvarint(code, uint64(f.fuelGlobalIndex())+1), opUnreachable, opEnd)
+	return append(binary.AppendUvarint(code, uint64(f.cpuCounterGlobalIndex())+1), opUnreachable, opEnd)
 }
 
 // emitTableGrowCheck emits code that traps if the preceding table.grow failed
 // on a limit that [Instrument] has added. A plugin that ignored the failure
 // would behave differently on Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
-	if uint64(table) >= uint64(len(f.tableMaxLowered)) || !f.tableMaxLowered[table] {
+	if uint64(table) >= uint64(len(f.isTableMaxSizeLowered)) || !f.isTableMaxSizeLowered[table] {
 		return
 	}
 	const minusOne = 0x7f
@@ -151,7 +151,7 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 // emitBulkFuelCharge emits code that charges the following bulk memory or table
 // instruction to the CPU budget. Every 64 bytes written cost as much as one
 // loop iteration. The length is on top of the operand stack, and stays there.
-func (f *funcRewriter) emitBulkFuelCharge() {
+func (f *funcRewriter) emitBulkOpCPUCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, length, f.getFuelCode, []byte{opLocalGet}, length,

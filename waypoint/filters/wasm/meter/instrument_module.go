@@ -113,17 +113,19 @@ type moduleInfo struct {
 	hasMemory                              bool
 	// tableMaxLowered records for each table whether its maximum size has been
 	// lowered.
-	tableMaxLowered []bool
+	isTableMaxSizeLowered []bool
 }
 
 // fuelGlobalIndex returns the index of the added Wasm global that counts the
 // loop iterations and calls left in the current CPU time slice. The next two
 // globals are CPUTimeSlicesGlobalName and StackSizeGlobalName.
-func (m *moduleInfo) fuelGlobalIndex() uint32 { return m.importedGlobalCount + m.definedGlobalCount }
+func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
+	return m.importedGlobalCount + m.definedGlobalCount
+}
 
 // refuelFuncIndex returns the index of the added Wasm function that runs
 // whenever the module has used up a CPU time slice.
-func (m *moduleInfo) refuelFuncIndex() uint32 {
+func (m *moduleInfo) cpuSliceRefillFuncIndex() uint32 {
 	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
 } // the function count fits in 32 bits
 
@@ -222,7 +224,7 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 	case sectionExport:
 		for i, name := range []string{CPUTimeSlicesGlobalName, StackSizeGlobalName} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
-			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuelGlobalIndex())+1+uint64(i)))
+			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.cpuCounterGlobalIndex())+1+uint64(i)))
 		}
 		return body, nil
 	case sectionCode:
@@ -267,7 +269,7 @@ func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 		kind := r.readByte()
 		initial, declared := r.readMemoryOrTableLimits()
 		limit := min(declared, initial+maxTableGrowth)
-		m.tableMaxLowered = append(m.tableMaxLowered, limit < declared)
+		m.isTableMaxSizeLowered = append(m.isTableMaxSizeLowered, limit < declared)
 		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
 	}
 	return out

@@ -17,20 +17,20 @@ import (
 // stored under the values of its most distinctive constraint. Even with
 // thousands of alternatives for one target, each is then compared with only a
 // few others.
-type coveringRuleIndex struct {
-	coveringPatternIndex
-	candidatesByKey     map[policyValueIndexKey][]coveringRuleCandidate
-	unindexedCandidates []coveringRuleCandidate // candidates for every lookup
+type broaderRuleIndex struct {
+	broaderPatternIndex
+	candidatesByKey     map[policyValueIndexKey][]broaderRuleCandidate
+	unindexedCandidates []broaderRuleCandidate // candidates for every lookup
 }
 
-type coveringRuleCandidate struct {
+type broaderRuleCandidate struct {
 	*dnf.RuleAlternative
 	policy          *lintedPolicy
 	positionInInput int
 }
 
-func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
-	c := &coveringRuleIndex{candidatesByKey: map[policyValueIndexKey][]coveringRuleCandidate{}}
+func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleIndex {
+	c := &broaderRuleIndex{candidatesByKey: map[policyValueIndexKey][]broaderRuleCandidate{}}
 	count := map[policyValueIndexKey]int{}
 	for _, p := range policies {
 		for i := range p.expandedRules {
@@ -44,7 +44,7 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 	place := 0
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			one := coveringRuleCandidate{&p.expandedRules[i], p, place}
+			one := broaderRuleCandidate{&p.expandedRules[i], p, place}
 			place++
 			var best []policyValueIndexKey
 			least := 0
@@ -75,7 +75,7 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 // indexKeysPerConstraint returns the keys under which the rule alternative a
 // can be indexed, with one list for each request attribute that a restricts. It
 // omits a restriction that contains a value without a key; see keyForValue.
-func (c *coveringRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]policyValueIndexKey {
+func (c *broaderRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]policyValueIndexKey {
 	var out [][]policyValueIndexKey
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
@@ -97,7 +97,7 @@ func (c *coveringRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]p
 
 // candidatesCovering returns, in input order, the indexed alternatives that may
 // match every request that the alternative a matches.
-func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coveringRuleCandidate {
+func (c *broaderRuleIndex) rulesThatMaySubsume(a *dnf.RuleAlternative) []broaderRuleCandidate {
 	out := slices.Clone(c.unindexedCandidates)
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
@@ -118,10 +118,10 @@ func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coverin
 			c.forEachBroaderPatternKey(t.Attribute, t.Values[0], add)
 		}
 	}
-	slices.SortFunc(out, func(a, b coveringRuleCandidate) int {
+	slices.SortFunc(out, func(a, b broaderRuleCandidate) int {
 		return cmp.Compare(a.positionInInput, b.positionInInput)
 	})
-	return slices.CompactFunc(out, func(a, b coveringRuleCandidate) bool {
+	return slices.CompactFunc(out, func(a, b broaderRuleCandidate) bool {
 		return a.positionInInput == b.positionInInput
 	})
 }
@@ -129,7 +129,7 @@ func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coverin
 // keyForValue returns the index key of v, a value of constraint t. The key of a
 // client identity is its namespace and service account, or only its namespace.
 // It returns false for values that can be written in several ways.
-func (c *coveringRuleIndex) keyForValue(
+func (c *broaderRuleIndex) keyForValue(
 	a *dnf.RuleAlternative, t *dnf.Constraint, v string,
 ) (policyValueIndexKey, bool) {
 	switch t.Attribute.Kind {

@@ -9,12 +9,14 @@ import (
 // awaitOrPark waits for the client's first bytes. If the tunnel stays idle, it
 // returns true, and the caller must return to release its goroutine. A new
 // goroutine then continues to serve the tunnel when data arrives.
-func (c *tunneledConn) awaitOrPark() bool {
-	waits, ok := c.httpConn.Conn.(interface{ AwaitOrPark(h2.Parkable) bool })
-	return ok && waits.AwaitOrPark(c)
+func (c *tunneledConn) awaitDataOrSuspend() bool {
+	waits, ok := c.httpConn.Conn.(interface {
+		AwaitDataOrSuspend(h2.SuspendableHandler) bool
+	})
+	return ok && waits.AwaitDataOrSuspend(c)
 }
 
 // Park implements [h2.Parkable].
-func (c *tunneledConn) Park() (resume func()) {
+func (c *tunneledConn) Suspend() (resume func()) {
 	return func() { c.server.serveWithHTTPCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

@@ -19,7 +19,7 @@ import (
 // generated from the values in the rules. If one rule is said to cover another,
 // it must match every request that the other matches. A rule that is said to be
 // contradictory must match no request.
-func TestProverIsSound(t *testing.T) {
+func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
 	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
 	covered, contradictory := 0, 0

@@ -60,10 +60,12 @@ import (
 // watchers" adds the route metrics, the tap and the failure log. "shows
 // no-endpoint" omits the endpoint's events, which a reset may overtake. The
 // last line lists the counters.
-func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt", runStepScript) }
+func TestScriptedRequestEventOrder(t *testing.T) {
+	runScriptFiles(t, "testdata/dialogues/*.txt", runTestScriptSection)
+}
 
-func runStepScript(t *testing.T, section string) string {
-	d := &stepScriptRunner{
+func runTestScriptSection(t *testing.T, section string) string {
+	d := &testScriptRunner{
 		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}),
 		latestPeerByRole: map[string]*scriptedPeer{},
 		connCounts:       map[string]int{},
@@ -97,34 +99,34 @@ func runStepScript(t *testing.T, section string) string {
 
 // A stepScriptRunner runs a test script in which a simulated client and
 // simulated endpoints exchange data through the proxy, one step at a time.
-type stepScriptRunner struct {
+type testScriptRunner struct {
 	*testEnv
-	env           *Env
-	startTime     time.Time
-	done          chan struct{}
-	activeChain   atomic.Pointer[compiled.Chain]
-	connInfo      filter.Conn
-	proxyConn     *h2.Conn     // proxy side of the HBONE connection
-	clientTunnel  message.Conn // client side of the tunnel
-	clientConn    *h2.Conn     // used if the client uses HTTP/2
-	accessLogPeer *scriptedPeer
-	tapWatcher    *tap.Watcher
+	env                *Env
+	startTime          time.Time
+	done               chan struct{}
+	activeChain        atomic.Pointer[compiled.Chain]
+	connInfo           filter.Conn
+	proxyConn          *h2.Conn     // proxy side of the HBONE connection
+	clientTunnel       message.Conn // client side of the tunnel
+	clientConn         *h2.Conn     // used if the client uses HTTP/2
+	proxyEventRecorder *scriptedPeer
+	tapWatcher         *tap.Watcher
 
 	// The following fields are guarded by testEnv.mu.
 	peers                  []*scriptedPeer
 	latestPeerByRole       map[string]*scriptedPeer
 	connCounts             map[string]int
 	tunnelBehavior         string
-	failingWriteKind       string
+	writeOperationToFail   string
 	pipes                  []net.Conn
 	usedExchanges          []*exchange
 	lastTunnelRecheckState *TunnelRecheckState // of the last CONNECT request
 }
 
-func (d *stepScriptRunner) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
+func (d *testScriptRunner) ChainForNewRequest() *compiled.Chain { return d.activeChain.Load() }
 
-func (d *stepScriptRunner) Current() (*compiled.Chain, recheck.Result) {
-	return d.ForNewRequest(), recheck.Result{}
+func (d *testScriptRunner) Current() (*compiled.Chain, recheck.Result) {
+	return d.ChainForNewRequest(), recheck.Result{}
 }
 
 var discardLogger = slog.New(slog.DiscardHandler)
@@ -138,7 +140,7 @@ func makeReachableOverHBONE(e *compiled.Endpoint) *compiled.Endpoint {
 	return e
 }
 
-func (d *stepScriptRunner) pushClusters() {
+func (d *testScriptRunner) pushClusters() {
 	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
 		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
 			makeReachableOverHBONE(&compiled.Endpoint{
@@ -149,9 +151,9 @@ func (d *stepScriptRunner) pushClusters() {
 }
 
 // startProxy starts the proxy and connects the client.
-func (d *stepScriptRunner) startProxy() {
+func (d *testScriptRunner) startProxy() {
 	d.compileConfiguredRoute()
-	d.accessLogPeer = d.addPeer("log", nil, nil)
+	d.proxyEventRecorder = d.addPeer("log", nil, nil)
 	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLog{d}, "chain"
 	d.activeChain.Store(&d.chain)
 	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
@@ -176,7 +178,7 @@ func (d *stepScriptRunner) startProxy() {
 		},
 	}
 	if d.memoryExhausted {
-		d.env.MemoryAdmission = rejectingMemoryAdmission(&d.env.Stats.Active)
+		d.env.MemoryAdmission = newAlwaysOutOfMemoryCheck(&d.env.Stats.Active)
 	}
 	if slices.Contains(d.responseHeadersToPrint, "watchers") {
 		d.enableTelemetryObservers()
@@ -216,9 +218,9 @@ func (d *stepScriptRunner) startProxy() {
 
 // serveInBackground serves the HTTP/2 connection c on a new goroutine. It
 // ignores the connection's error, because errors surface on the streams.
-func (d *stepScriptRunner) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
+func (d *testScriptRunner) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
 
-func (d *stepScriptRunner) newPipe() (local, remote net.Conn) {
+func (d *testScriptRunner) newPipe() (local, remote net.Conn) {
 	local, remote = net.Pipe()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -228,9 +230,9 @@ func (d *stepScriptRunner) newPipe() (local, remote net.Conn) {
 
 // serveHBONEStream is the proxy's handler for a stream of the client's HBONE
 // connection.
-func (d *stepScriptRunner) serveHBONEStream(s *h2.Stream) {
+func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 	if d.onHBONEPort {
-		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ForNewRequest(), d)
+		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ChainForNewRequest(), d)
 		return
 	}
 	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil ||
@@ -246,14 +248,14 @@ func (d *stepScriptRunner) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnSuspended) {
-		d.accessLogPeer.recordEvent("the connection is parked", false)
+		d.proxyEventRecorder.recordEvent("the connection is parked", false)
 	}
 }
 
 // newTunnelHandler simulates the internal listeners that receive CONNECT
 // tunnels. Only the listener named "echo" accepts tunnels, and it echoes their
 // data.
-func (d *stepScriptRunner) newTunnelHandler(
+func (d *testScriptRunner) newTunnelHandler(
 	x *filter.Exchange, a *TunnelRecheckState, to *compiled.InternalListener,
 ) TunnelHandler {
 	if to.Name != "echo" {
@@ -274,7 +276,7 @@ func (echoHandler) Serve(t message.Conn) {
 	_ = t.Close()
 }
 
-func (d *stepScriptRunner) addPeer(name string, tunnel message.Conn, s *h2.Stream) *scriptedPeer {
+func (d *testScriptRunner) addPeer(name string, tunnel message.Conn, s *h2.Stream) *scriptedPeer {
 	p := &scriptedPeer{name: name, startTime: d.startTime, tunnel: tunnel, stream: s}
 	role, _, _ := strings.Cut(name, " ")
 	d.mu.Lock()
@@ -284,14 +286,14 @@ func (d *stepScriptRunner) addPeer(name string, tunnel message.Conn, s *h2.Strea
 }
 
 // DialContext connects to the simulated node that hosts all endpoints.
-func (d *stepScriptRunner) DialContext(context.Context, string, string) (net.Conn, error) {
+func (d *testScriptRunner) DialContext(context.Context, string, string) (net.Conn, error) {
 	local, remote := d.newPipe()
 	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
 	return local, nil
 }
 
 // serveEndpointTunnel serves the endpoint's side of an upstream tunnel.
-func (d *stepScriptRunner) serveEndpointTunnel(s *h2.Stream) {
+func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
@@ -327,7 +329,7 @@ func (d *stepScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	}
 }
 
-func (d *stepScriptRunner) runStep(word, rest string) {
+func (d *testScriptRunner) runStep(word, rest string) {
 	switch word {
 	case "wait":
 		time.Sleep(mustParseDuration(rest))
@@ -338,7 +340,7 @@ func (d *stepScriptRunner) runStep(word, rest string) {
 	case "fails":
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.failingWriteKind = rest
+		d.writeOperationToFail = rest
 	case "push":
 		d.pushConfig(rest)
 	case "recheck":
@@ -346,19 +348,19 @@ func (d *stepScriptRunner) runStep(word, rest string) {
 	case "drain":
 		d.env.Draining.Store(true)
 	case "park":
-		d.proxyConn.ParkIdle() // the first call only marks idle streams
-		d.proxyConn.ParkIdle()
+		d.proxyConn.SuspendIdleHandlers() // the first call only marks idle streams
+		d.proxyConn.SuspendIdleHandlers()
 	default:
 		d.runPeerStep(word, rest)
 	}
 }
 
-func (d *stepScriptRunner) runPeerStep(role, line string) {
+func (d *testScriptRunner) runPeerStep(role, line string) {
 	begins := role == "client" && d.clientUsesHTTP2 && line[0] >= 'A' && line[0] <= 'Z'
 	if begins {
 		s, err := d.clientConn.Open()
 		if err != nil {
-			d.accessLogPeer.recordEvent("the client's connection takes no more requests", false)
+			d.proxyEventRecorder.recordEvent("the client's connection takes no more requests", false)
 			return
 		}
 		d.addPeer(role, d.clientTunnel, s)
@@ -367,7 +369,7 @@ func (d *stepScriptRunner) runPeerStep(role, line string) {
 	p := d.latestPeerByRole[role]
 	d.mu.Unlock()
 	if p == nil {
-		d.accessLogPeer.recordEvent("there is no "+role, false)
+		d.proxyEventRecorder.recordEvent("there is no "+role, false)
 		return
 	}
 	go func() {
@@ -377,7 +379,7 @@ func (d *stepScriptRunner) runPeerStep(role, line string) {
 	}()
 }
 
-func (d *stepScriptRunner) pushConfig(spec string) {
+func (d *testScriptRunner) pushConfig(spec string) {
 	switch spec {
 	case "nothing":
 		d.activeChain.Store(nil)
@@ -400,7 +402,7 @@ func (d *stepScriptRunner) pushConfig(spec string) {
 	}
 }
 
-func (d *stepScriptRunner) recheckRequestsAndTunnel() {
+func (d *testScriptRunner) recheckRequestsAndTunnel() {
 	d.env.Recheck()
 	d.mu.Lock()
 	a := d.lastTunnelRecheckState
@@ -408,15 +410,15 @@ func (d *stepScriptRunner) recheckRequestsAndTunnel() {
 	if a == nil {
 		return
 	}
-	if r := a.Recheck(d.ForNewRequest().HTTP); r.Action == recheck.Deny {
-		d.accessLogPeer.recordEvent("the tunnel is denied: "+r.Denial.TerminationDetails, false)
+	if r := a.Recheck(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
+		d.proxyEventRecorder.recordEvent("the tunnel is denied: "+r.Denial.TerminationDetails, false)
 	}
 }
 
 // formatEvents returns the events that a script step has caused: first those of
 // the endpoints, then those of the client, then the log entries. An event shows
 // its time if that differs from the argument before.
-func (d *stepScriptRunner) formatEvents(before time.Duration) (out string) {
+func (d *testScriptRunner) formatEvents(before time.Duration) (out string) {
 	d.mu.Lock()
 	all := slices.Clone(d.peers)
 	d.mu.Unlock()
@@ -438,7 +440,7 @@ func (d *stepScriptRunner) formatEvents(before time.Duration) (out string) {
 
 // close closes all connections, and checks that their requests left no
 // counters, reservations or data behind.
-func (d *stepScriptRunner) close() {
+func (d *testScriptRunner) close() {
 	d.mu.Lock()
 	pipes := d.pipes
 	d.mu.Unlock()
@@ -466,7 +468,7 @@ func (d *stepScriptRunner) close() {
 // rejectingMemoryAdmission returns a memory admission check that rejects every
 // request as if the proxy were out of memory. It does so for as long as the
 // simulated clock does not advance.
-func rejectingMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
+func newAlwaysOutOfMemoryCheck(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})

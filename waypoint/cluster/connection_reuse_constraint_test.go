@@ -154,7 +154,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 // connections that are reserved for one server name or client address. Without
 // it, a client that uses a new name or connection for each request could
 // exhaust the memory of the proxy or the endpoint.
-func TestIdleBoundConnectionsAreLimited(t *testing.T) {
+func TestIdleDedicatedConnectionsAreLimited(t *testing.T) {
 	one, _ := startHTTP1Backend(t)
 	release := make(chan struct{})
 	close(release)
@@ -262,7 +262,7 @@ func TestProxyProtocolHeader(t *testing.T) {
 // values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
 // the values and the HTTP/2 pool compares the keys, so both must agree on which
 // requests share a connection.
-func TestBindingEqualityMatchesPoolKey(t *testing.T) {
+func TestEqualReuseConstraintsSharePoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
 	all := []*ConnReuseConstraint{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
 		{ServerName: "a", VerifyServerName: true}, {ServerName: "a", SendSNI: true, VerifyServerName: true},

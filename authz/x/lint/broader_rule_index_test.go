@@ -14,7 +14,7 @@ import (
 // TestCoverIndexFindsAllCoveringRules verifies that the index's candidates
 // include every covering alternative that an exhaustive pairwise comparison
 // finds.
-func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
+func TestIndexFindsAllBroaderRules(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(values ...string) []string {
 		var out []string
@@ -58,12 +58,12 @@ func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
 			positionInInput: i, expandedRules: dnf.ExpandRules([]istio.Policy{one}),
 		})
 	}
-	c := newCoveringRuleIndex(policies)
+	c := newBroaderRuleIndex(policies)
 	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old"}})
 	found, candidates := 0, 0
 	for _, p := range policies {
 		a := &p.expandedRules[0]
-		some := c.candidatesCovering(a)
+		some := c.rulesThatMaySubsume(a)
 		candidates += len(some)
 		for _, o := range policies {
 			b := &o.expandedRules[0]
@@ -71,7 +71,7 @@ func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
 				continue
 			}
 			found++
-			if !slices.ContainsFunc(some, func(one coveringRuleCandidate) bool { return one.RuleAlternative == b }) {
+			if !slices.ContainsFunc(some, func(one broaderRuleCandidate) bool { return one.RuleAlternative == b }) {
 				t.Errorf("%v\ncovers\n%v\nand is no candidate", b.Constraints, a.Constraints)
 			}
 		}

@@ -39,8 +39,8 @@ func denyIf(denied bool) *filter.Denial {
 // guard:NAME is a filter that can reject requests, user:VALUE and path:VALUE
 // modify the request, and deny-user:VALUE and deny-path:VALUE are RBAC
 // policies.
-func buildPlanAndRunRequest(filters string) (*FilterPlan, *RequestSnapshots) {
-	plan, snapshots := new(FilterPlan), new(RequestSnapshots)
+func buildFiltersAndRunRequest(filters string) (*AccessFilters, *RequestSnapshots) {
+	plan, snapshots := new(AccessFilters), new(RequestSnapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
 	x.Request.Fields.SetByName("x-user", "ann")
 	snapshots.Save(x)
@@ -68,7 +68,7 @@ func buildPlanAndRunRequest(filters string) (*FilterPlan, *RequestSnapshots) {
 	return plan, snapshots
 }
 
-func TestRequestActionAfterPush(t *testing.T) {
+func TestRecheckKeepsDrainsOrDeniesRequest(t *testing.T) {
 	for _, c := range []struct {
 		old, current string
 		want         Action
@@ -100,8 +100,8 @@ func TestRequestActionAfterPush(t *testing.T) {
 		// A policy after a rewrite does not see the path that the client sent.
 		{"path:/b deny-path:/a", "path:/c deny-path:/a", Drain},
 	} {
-		old, snapshots := buildPlanAndRunRequest(c.old)
-		current, _ := buildPlanAndRunRequest(c.current)
+		old, snapshots := buildFiltersAndRunRequest(c.old)
+		current, _ := buildFiltersAndRunRequest(c.current)
 		clone := snapshots.Clone()
 		for name, s := range map[string]*RequestSnapshots{"snapshots": snapshots, "clone": &clone} {
 			if got := CheckRequest(old, current, s, ImmutableRequestAttributes{}); got.Action != c.want ||

@@ -17,22 +17,22 @@ import (
 
 // Log implements [filter.AccessLog]. It adds the telemetry record r to the
 // output of the test script.
-func (d *stepScriptRunner) Log(r *telemetry.Record) {
+func (d *testScriptRunner) Log(r *telemetry.Record) {
 	d.mu.Lock()
 	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*accessLogMetadata)))
 	d.mu.Unlock()
-	d.accessLogPeer.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags,
+	d.proxyEventRecorder.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags,
 		r.ResponseCodeDetails,
 		r.Attempts, r.BytesReceived, r.BytesSent), false)
 	if f := r.Failure; f != nil {
-		d.accessLogPeer.recordEvent("failure"+
+		d.proxyEventRecorder.recordEvent("failure"+
 			formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
 	}
 	if slices.Contains(d.responseHeadersToPrint, "record") {
-		d.accessLogPeer.recordEvent("record"+
+		d.proxyEventRecorder.recordEvent("record"+
 			formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
 				"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
-		d.accessLogPeer.recordEvent("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
+		d.proxyEventRecorder.recordEvent("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
 	}
 }
 
@@ -86,7 +86,7 @@ func formatCounters(prefix string, stats any, names ...string) (s string) {
 
 // formatClusterCounters formats the request counters of the named cluster and
 // its hosts.
-func (d *stepScriptRunner) formatClusterCounters(name, prefix string) string {
+func (d *testScriptRunner) formatClusterCounters(name, prefix string) string {
 	c := d.env.Clusters.Get(name)
 	s := formatCounters(prefix, &c.Stats, "RequestsActive", "RetriesActive", "RetriesTotal", "Timeouts", "Ejections")
 	for _, h := range c.Hosts() {
@@ -97,7 +97,7 @@ func (d *stepScriptRunner) formatClusterCounters(name, prefix string) string {
 
 // enableTelemetryObservers enables the route metrics, the tap and the failure
 // log.
-func (d *stepScriptRunner) enableTelemetryObservers() {
+func (d *testScriptRunner) enableTelemetryObservers() {
 	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
 		diagnosis.NewLog(eventlog.New(discardLogger))
 	d.env.RouteMetrics.Snapshot()
@@ -109,7 +109,7 @@ func (d *stepScriptRunner) enableTelemetryObservers() {
 
 // formatTelemetryCounts formats the number of requests that the route metrics,
 // the tap and the failure log have received.
-func (d *stepScriptRunner) formatTelemetryCounts() string {
+func (d *testScriptRunner) formatTelemetryCounts() string {
 	if d.tapWatcher == nil {
 		return ""
 	}

@@ -15,28 +15,28 @@ import (
 // handlers are waiting, therefore parks handlers that have been waiting since
 // its previous call. When the peer sends data, a new goroutine resumes the
 // handler. Busy streams are not affected.
-type parkState struct {
-	awaitingData   bool          // blocked in AwaitOrPark
-	idleAtLastScan bool          // already waiting at the last ParkIdle
-	parkRequested  bool          // set by ParkIdle
-	resumeHandler  func()        // non-nil while parked
-	idleTimeout    time.Duration // set by CloseIdle; 0 means none
+type suspendState struct {
+	awaitingData     bool          // blocked in AwaitOrPark
+	idleAtLastScan   bool          // already waiting at the last ParkIdle
+	suspendRequested bool          // set by ParkIdle
+	resumeHandler    func()        // non-nil while parked
+	idleTimeout      time.Duration // set by CloseIdle; 0 means none
 	// waitingSince is the time, in Unix nanoseconds, at which ParkIdle first
 	// found the handler waiting.
 	waitingSince int64
 	// parkCount counts the goroutines that parked, and handlerReturnCount those
 	// that have returned from the handler. The last goroutine to return
 	// finishes the stream.
-	parkCount, handlerReturnCount uint32
+	suspendCount, handlerReturnCount uint32
 }
 
 // A Parkable is a stream handler that can release its goroutine while it waits
 // in AwaitOrPark.
-type Parkable interface {
+type SuspendableHandler interface {
 	// Park is called on the handler's goroutine just before that goroutine is
 	// released. It frees the resources that an idle tunnel does not need, and
 	// returns the function that later resumes the handler.
-	Park() (resume func())
+	Suspend() (resume func())
 }
 
 // AwaitOrPark waits until Read would not block and returns false. It returns
@@ -47,14 +47,14 @@ type Parkable interface {
 // without using the stream again. The function returned by handler.Park is
 // called in another goroutine when data, the end of the stream or an error
 // arrives. That function replaces the handler, and the same rules apply to it.
-func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
+func (t tunnel) AwaitDataOrSuspend(handler SuspendableHandler) (parked bool) {
 	r := &t.recv
-	p := &r.parkState
+	p := &r.suspendState
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.awaitingData, p.idleAtLastScan, p.parkRequested = true, false, false
+	p.awaitingData, p.idleAtLastScan, p.suspendRequested = true, false, false
 	t.conn.requestIdleScan()
-	for wouldBlock() && !p.parkRequested {
+	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
 	}
 	p.awaitingData, parked = false, wouldBlock()
@@ -62,15 +62,15 @@ func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	if !parked {
 		return false
 	}
-	resume := handler.Park()
+	resume := handler.Suspend()
 	r.mu.Lock()
 	p.resumeHandler = resume
-	p.parkCount++
-	r.parked.Store(true)
+	p.suspendCount++
+	r.handlerSuspended.Store(true)
 	readable := !wouldBlock()
 	r.mu.Unlock()
 	if readable { // became readable while Park was running
-		t.unpark()
+		t.resumeSuspendedHandler()
 	}
 	return true
 }
@@ -82,7 +82,7 @@ func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 func (t tunnel) CloseIdle(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	t.recv.parkState.idleTimeout = after
+	t.recv.suspendState.idleTimeout = after
 }
 
 // requestIdleScan calls [Options.OnIdleScanNeeded], unless it has been called
@@ -97,7 +97,7 @@ func (c *Conn) requestIdleScan() {
 // AwaitOrPark since the previous call, and returns their number. It also
 // enforces the idle timeouts set by CloseIdle, and returns the time until the
 // next one expires, or 0 if there is none.
-func (c *Conn) ParkIdle() (parked int, nextTimeout time.Duration) {
+func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	c.idleScanRequested.Store(false)
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
@@ -106,7 +106,7 @@ func (c *Conn) ParkIdle() (parked int, nextTimeout time.Duration) {
 	for _, s := range list {
 		r := &s.recv
 		r.mu.Lock()
-		p := &r.parkState
+		p := &r.suspendState
 		if p.awaitingData && !p.idleAtLastScan {
 			p.waitingSince = now
 		}
@@ -122,7 +122,7 @@ func (c *Conn) ParkIdle() (parked int, nextTimeout time.Duration) {
 			r.readClosed, r.writeStillOpen = true, true
 		}
 		if p.awaitingData {
-			if p.parkRequested = p.idleAtLastScan; p.parkRequested {
+			if p.suspendRequested = p.idleAtLastScan; p.suspendRequested {
 				parked++
 				r.readCond.Broadcast()
 			} else {
@@ -142,17 +142,17 @@ func (c *Conn) ParkIdle() (parked int, nextTimeout time.Duration) {
 // handler if it is parked.
 func (s *Stream) wakeReader() {
 	s.recv.readCond.Broadcast()
-	if s.recv.parked.Load() {
-		s.unpark()
+	if s.recv.handlerSuspended.Load() {
+		s.resumeSuspendedHandler()
 	}
 }
 
-func (s *Stream) unpark() {
+func (s *Stream) resumeSuspendedHandler() {
 	r := &s.recv
 	r.mu.Lock()
-	f := r.parkState.resumeHandler
-	r.parkState.resumeHandler = nil
-	r.parked.Store(false)
+	f := r.suspendState.resumeHandler
+	r.suspendState.resumeHandler = nil
+	r.handlerSuspended.Store(false)
 	r.mu.Unlock()
 	if f != nil {
 		s.conn.opts.Workers.start(handlerJob{stream: s, resume: f})
@@ -167,6 +167,6 @@ func (s *Stream) countHandlerReturn() (last bool) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.parkState.handlerReturnCount++
-	return r.parkState.handlerReturnCount > r.parkState.parkCount
+	r.suspendState.handlerReturnCount++
+	return r.suspendState.handlerReturnCount > r.suspendState.suspendCount
 }

@@ -31,7 +31,7 @@ import (
 func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	t.Parallel()
 	const services = 24
-	text := perHopTestManifests(services)
+	text := proxyPathTestManifests(services)
 	m := Start(t, Options{Manifests: text})
 	set, err := manifest.Read([]manifest.SourceFile{
 		{Name: "mesh.yaml", Data: []byte(baseManifests + "\n---\n" + text)},
@@ -41,7 +41,7 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	judge := proxypath.Evaluator{Manifests: set, PathOptions: pathnorm.Base}
 	decisionCounts := map[string]int{}
 	for i := range services {
-		attached := m.ztunnelPolicies(perHopTestPodIP(i))
+		attached := m.ztunnelPolicies(proxyPathTestPodIP(i))
 		for _, client := range []string{"sleep", "curl", "sleep.other"} {
 			pod := m.ClientPod(client)
 			for _, request := range []string{"GET /a", "POST /a", "GET /b", "POST /b", "GET /secret", "GET /class"} {
@@ -72,7 +72,7 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 				m.RunFixtureLine(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))
 				connection := query.Query{
 					TCP: true, ClientIdentity: "cluster.local/ns/default/sa/waypoint",
-					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: perHopTestPodIP(i), Port: 8080,
+					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: proxyPathTestPodIP(i), Port: 8080,
 				}
 				if got := ztunnelAllows(attached, &connection); got != reached {
 					t.Errorf("way-%d: a ztunnel lets the waypoint in: %v, the library %v\nsent: %v", i, got,
@@ -88,9 +88,9 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	}
 }
 
-func perHopTestPodIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 3, byte(i + 1)}) }
+func proxyPathTestPodIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 3, byte(i + 1)}) }
 
-func perHopTestManifests(services int) string {
+func proxyPathTestManifests(services int) string {
 	r := rand.New(rand.NewPCG(5, 6))
 	var b strings.Builder
 	b.WriteString(`
@@ -131,7 +131,7 @@ kind: Pod
 metadata: {name: way-%[1]d, labels: {app: way-%[1]d}, annotations: {ambient.istio.io/redirection: enabled}}
 spec: {serviceAccountName: way, containers: [{name: app, image: echo, ports: [{containerPort: 8080}]}]}
 status: {podIP: %[3]s}
-`, i, i+1, perHopTestPodIP(i))
+`, i, i+1, proxyPathTestPodIP(i))
 		for k := range 1 + r.IntN(3) {
 			scope, rules := fmt.Sprintf(`targetRefs: [{kind: Service, group: "", name: way-%d}]`, i),
 				meshgen.RandomRules(r)

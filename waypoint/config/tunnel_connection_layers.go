@@ -16,9 +16,9 @@ import (
 // The metadata and filter state keys under which Envoy passes a restored
 // original destination.
 const (
-	originalDstNamespace   = "envoy.filters.listener.original_dst"
-	originalDstLocalKey    = "local"
-	originalDstOverrideKey = "envoy.network.transport_socket.original_dst_address"
+	originalDstNamespace          = "envoy.filters.listener.original_dst"
+	originalDstAddressMetadataKey = "local"
+	originalDstOverrideKey        = "envoy.network.transport_socket.original_dst_address"
 )
 
 // A tunnelForwarder is an internal listener whose chain forwards every
@@ -73,14 +73,14 @@ type tunnelDestinationCluster struct {
 // computeConnectionLayers returns the connection layers (TCP, TLS, CONNECT),
 // outermost first, that the tunneling listener p uses to reach an endpoint. e
 // holds the endpoint's address, metadata and filter state.
-func (p *tunnelForwarder) computeConnectionLayers(e internalConnContext) ([]compiled.Hop, error) {
+func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
 	e.localAddr = netip.AddrPort{}
 	if p.restoresOriginalDst {
 		// Like Envoy, try metadata first and then filter state.
-		s, ok := e.lookupMetadata(originalDstNamespace, originalDstLocalKey)
+		s, ok := e.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
 		if !ok {
 			s = e.filterState[filter.OriginalDstLocalKey].value
 		}
@@ -149,12 +149,12 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalConnContext) ([]comp
 // of the connection on which the tunneling listener p sends its CONNECT
 // request. The argument shared is the filter state that is passed upstream.
 func (p *tunnelForwarder) connectionLayersToCluster(
-	e internalConnContext, shared map[string]filterStateValue,
+	e internalListenerConnInfo, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {
 	c := &p.destinationCluster
 	switch {
 	case c.nextTunnelForwarder != nil:
-		return c.nextTunnelForwarder.computeConnectionLayers(internalConnContext{
+		return c.nextTunnelForwarder.computeConnectionLayers(internalListenerConnInfo{
 			endpointMetadata: c.internalEndpointMetadata, transportSocket: c.transportSocket, filterState: shared,
 		})
 	case c.dialAddr != "":
@@ -186,7 +186,7 @@ func (p *tunnelForwarder) connectionLayersToCluster(
 	return plainTCPConnectionLayers(dst), nil
 }
 
-func originalDstFromMetadata(e *internalConnContext, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
+func originalDstFromMetadata(e *internalListenerConnInfo, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
 	k := c.GetMetadataKey()
 	if k == nil {
 		return "", false

@@ -13,7 +13,7 @@ type FilterConfigKey [16]byte
 // A FilterPlan lists those HTTP filters or network filters of a filter chain
 // that determine whether a request or connection is allowed. It is immutable
 // once built. A nil FilterPlan has no such filters.
-type FilterPlan struct {
+type AccessFilters struct {
 	nonRBACFilters []nonRBACFilter
 	rbacFilters    []rbacPolicy
 }
@@ -36,7 +36,7 @@ type rbacPolicy struct {
 }
 
 // AddRejectingFilter appends to the plan a filter that can reject a request.
-func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
+func (p *AccessFilters) AddRejectingFilter(key FilterConfigKey) {
 	p.AddMutatingFilter(key)
 	for i := range p.nonRBACFilters {
 		p.nonRBACFilters[i].canReject = true
@@ -45,24 +45,24 @@ func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
 
 // AddMutatingFilter appends to the plan a filter that changes a request's
 // attributes but never rejects the request.
-func (p *FilterPlan) AddMutatingFilter(key FilterConfigKey) {
+func (p *AccessFilters) AddMutatingFilter(key FilterConfigKey) {
 	p.nonRBACFilters = append(p.nonRBACFilters, nonRBACFilter{configKey: key})
 }
 
 // AddPolicy appends an RBAC filter.
-func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
+func (p *AccessFilters) AddPolicy(key FilterConfigKey, f filter.Policy) {
 	p.rbacFilters = append(p.rbacFilters, rbacPolicy{key, f, len(p.nonRBACFilters)})
 }
 
 // HaveSameNonRBACFilters reports whether two plans have the same rejecting and
 // mutating filters in the same order. It ignores RBAC filters.
-func HaveSameNonRBACFilters(a, b *FilterPlan) bool {
+func HaveSameNonRBACFilters(a, b *AccessFilters) bool {
 	return slices.Equal(a.orEmpty().nonRBACFilters, b.orEmpty().nonRBACFilters)
 }
 
-func (p *FilterPlan) orEmpty() *FilterPlan {
+func (p *AccessFilters) orEmpty() *AccessFilters {
 	if p == nil {
-		return &FilterPlan{}
+		return &AccessFilters{}
 	}
 	return p
 }
@@ -70,7 +70,7 @@ func (p *FilterPlan) orEmpty() *FilterPlan {
 // CheckConnection decides whether an open connection is kept, drained or denied
 // after a configuration push. It compares the network filters that originally
 // allowed the connection with the current ones.
-func CheckConnection(old, current *FilterPlan, c *filter.Conn) Result {
+func CheckConnection(old, current *AccessFilters, c *filter.Conn) Result {
 	return recheckAgainstNewFilters(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})
@@ -86,7 +86,7 @@ type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filt
 // filters allowed is kept, drained or denied under the current filters. It
 // matches each non-RBAC filter of the current plan with one of the old plan, in
 // order, and uses the callback to evaluate RBAC filters.
-func recheckAgainstNewFilters(old, current *FilterPlan, evaluate policyEvaluator) (result Result) {
+func recheckAgainstNewFilters(old, current *AccessFilters, evaluate policyEvaluator) (result Result) {
 	if old == current {
 		return result
 	}
@@ -121,7 +121,7 @@ func recheckAgainstNewFilters(old, current *FilterPlan, evaluate policyEvaluator
 	}
 }
 
-func (p *FilterPlan) hasPolicy(key FilterConfigKey, position int) bool {
+func (p *AccessFilters) hasPolicy(key FilterConfigKey, position int) bool {
 	return slices.ContainsFunc(p.rbacFilters, func(q rbacPolicy) bool {
 		return q.configKey == key && q.precedingFilterCount == position
 	})

@@ -15,10 +15,10 @@ import (
 // after its wildcard, or its address range. A covering value can then have only
 // a few possible keys: a prefix, suffix or wider range of the covered value,
 // with a length that occurs in the index.
-type coveringPatternIndex struct {
+type broaderPatternIndex struct {
 	// seenKeysWithoutLiteral holds each key that was added, with its literal
 	// field cleared so that only the length remains.
-	seenKeysWithoutLiteral map[policyValueIndexKey]bool
+	seenKeyKindsAndLengths map[policyValueIndexKey]bool
 }
 
 type policyValueIndexKey struct {
@@ -33,12 +33,12 @@ type policyValueIndexKey struct {
 // add registers v, a policy value for the request attribute d, and returns its
 // lookup key, which is based on the literal part of v. It returns false if v
 // can never make another value redundant.
-func (k *coveringPatternIndex) add(d dnf.RequestAttribute, v string) (own policyValueIndexKey, ok bool) {
+func (k *broaderPatternIndex) add(d dnf.RequestAttribute, v string) (own policyValueIndexKey, ok bool) {
 	if own, ok = indexKeyForPolicyValue(d, v); ok {
-		if k.seenKeysWithoutLiteral == nil {
-			k.seenKeysWithoutLiteral = map[policyValueIndexKey]bool{}
+		if k.seenKeyKindsAndLengths == nil {
+			k.seenKeyKindsAndLengths = map[policyValueIndexKey]bool{}
 		}
-		k.seenKeysWithoutLiteral[policyValueIndexKey{d, own.matchKind, own.literalLength, ""}] = true
+		k.seenKeyKindsAndLengths[policyValueIndexKey{d, own.matchKind, own.literalLength, ""}] = true
 	}
 	return own, ok
 }
@@ -68,7 +68,7 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 // forEachBroaderPatternKey calls f with the lookup key of each pattern that
 // could match everything that v matches, such as a shorter prefix or a wider
 // CIDR range. The string v is a policy value for the request attribute d.
-func (k *coveringPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
+func (k *broaderPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
 	own, ok := indexKeyForPolicyValue(d, v)
 	if !ok {
 		return
@@ -76,7 +76,7 @@ func (k *coveringPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, 
 	if own.matchKind == '/' {
 		p := netip.MustParsePrefix(own.literal)
 		for n := range own.literalLength + 1 {
-			if k.seenKeysWithoutLiteral[policyValueIndexKey{d, '/', n, ""}] {
+			if k.seenKeyKindsAndLengths[policyValueIndexKey{d, '/', n, ""}] {
 				f(policyValueIndexKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
 			}
 		}
@@ -86,10 +86,10 @@ func (k *coveringPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, 
 		f(own)
 	}
 	for n := range own.literalLength + 1 {
-		if own.matchKind != '>' && k.seenKeysWithoutLiteral[policyValueIndexKey{d, '<', n, ""}] {
+		if own.matchKind != '>' && k.seenKeyKindsAndLengths[policyValueIndexKey{d, '<', n, ""}] {
 			f(policyValueIndexKey{d, '<', n, own.literal[:n]})
 		}
-		if own.matchKind != '<' && k.seenKeysWithoutLiteral[policyValueIndexKey{d, '>', n, ""}] {
+		if own.matchKind != '<' && k.seenKeyKindsAndLengths[policyValueIndexKey{d, '>', n, ""}] {
 			f(policyValueIndexKey{d, '>', n, own.literal[own.literalLength-n:]})
 		}
 	}

@@ -46,14 +46,14 @@ func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
 // alternative b satisfies the constraint t. The constraint belongs to the
 // alternative a.
 func (pr ruleOverlapAnalyzer) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
-	if len(t.Values) > 0 && !pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
+	if len(t.Values) > 0 && !pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 &&
 			allMatch(o.Values, func(v string) bool { return pr.anyValueSubsumes(t, a, o, b, v) })
 	}) {
 		return false
 	}
 	return allMatch(t.NotValues, func(n string) bool {
-		return pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
+		return pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
 			if fieldsShareValueSyntax(t, o, a, b) &&
 				anyMatch(o.NotValues, func(v string) bool {
 					return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
@@ -61,12 +61,12 @@ func (pr ruleOverlapAnalyzer) isConstraintImplied(t *dnf.Constraint, a, b *dnf.R
 				return true
 			}
 			return len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) &&
-				allMatch(o.Values, func(v string) bool { return pr.isDisjointFromNotValue(t, a, o, b, n, v) })
+				allMatch(o.Values, func(v string) bool { return pr.isDisjointFromExcludedValue(t, a, o, b, n, v) })
 		})
 	})
 }
 
-func (pr ruleOverlapAnalyzer) anyConstraintSatisfies(
+func (pr ruleOverlapAnalyzer) anyConstraintOnAttribute(
 	b *dnf.RuleAlternative, d dnf.RequestAttribute, f func(*dnf.Constraint) bool,
 ) bool {
 	for i := range b.Constraints {
@@ -126,7 +126,7 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 // have no matching request in common. The value n is excluded by the field t of
 // the rule alternative a, as in notPaths. The value v is required by the field
 // o of the rule alternative b.
-func (pr ruleOverlapAnalyzer) isDisjointFromNotValue(
+func (pr ruleOverlapAnalyzer) isDisjointFromExcludedValue(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
 ) bool {
 	if r := pr.requestsForExactValue(o, v); r != nil {

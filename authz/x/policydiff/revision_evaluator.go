@@ -17,11 +17,11 @@ import (
 // that are being compared: the one before the change or the one after it.
 type revisionEvaluator struct {
 	proxypath.Evaluator
-	options       proxypath.Options
-	proxyPathPlan *proxypath.Plan
-	policies      []istio.Policy // enforced by some proxy on the path
-	jwtIssuers    []string       // JWT issuers that those proxies accept
-	err           error          // evaluation error; aborts the comparison
+	options            proxypath.Options
+	possibleProxyPaths *proxypath.Plan
+	policies           []istio.Policy // enforced by some proxy on the path
+	jwtIssuers         []string       // JWT issuers that those proxies accept
+	err                error          // evaluation error; aborts the comparison
 }
 
 func newRevisionEvaluator(s PolicyRevision) (*revisionEvaluator, error) {
@@ -29,11 +29,11 @@ func newRevisionEvaluator(s PolicyRevision) (*revisionEvaluator, error) {
 		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, PathOptions: s.PathOptions}, options: s.Options,
 	}
 	var err error
-	if j.proxyPathPlan, err = j.Plan(s.Options); err != nil {
+	if j.possibleProxyPaths, err = j.Plan(s.Options); err != nil {
 		return nil, err
 	}
 	var indexes []int
-	for _, p := range j.proxiesOnPaths() {
+	for _, p := range j.proxiesOnRequestPaths() {
 		for _, i := range s.Manifests.PolicyIndexesFor(&p.Target.Target) {
 			if policy := &s.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 				indexes = append(indexes, i)
@@ -52,11 +52,11 @@ func newRevisionEvaluator(s PolicyRevision) (*revisionEvaluator, error) {
 	return j, nil
 }
 
-func (j *revisionEvaluator) proxiesOnPaths() []*proxypath.Proxy {
+func (j *revisionEvaluator) proxiesOnRequestPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for i := range j.proxyPathPlan.Paths {
-		for k := range j.proxyPathPlan.Paths[i].Proxies {
-			out = append(out, &j.proxyPathPlan.Paths[i].Proxies[k])
+	for i := range j.possibleProxyPaths.Paths {
+		for k := range j.possibleProxyPaths.Paths[i].Proxies {
+			out = append(out, &j.possibleProxyPaths.Paths[i].Proxies[k])
 		}
 	}
 	return out
@@ -91,7 +91,7 @@ func ComparisonKey(
 // apply to the evaluator's destination. Two evaluators with equal keys make the
 // same decisions, provided that the contents of their policies are unchanged.
 func (j *revisionEvaluator) decisionEquivalenceKey() string {
-	return j.proxyPathPlanCacheKey(j.proxyPathPlan) + j.rewriteRoutesCacheKey()
+	return j.cacheKeyForProxyPaths(j.possibleProxyPaths) + j.rewriteRoutesCacheKey()
 }
 
 // rewriteRoutesCacheKey returns a summary of the routes that rewrite requests
@@ -99,14 +99,14 @@ func (j *revisionEvaluator) decisionEquivalenceKey() string {
 // routes perform the same rewrites.
 func (j *revisionEvaluator) rewriteRoutesCacheKey() string {
 	var all []string
-	for _, r := range j.Manifests.RewriteRoutesTo(j.proxyPathPlan.Destination) {
-		all = append(all, r.BehaviorKey())
+	for _, r := range j.Manifests.RewriteRoutesTo(j.possibleProxyPaths.Destination) {
+		all = append(all, r.DeduplicationKey())
 	}
 	slices.Sort(all)
 	return strings.Join(all, "")
 }
 
-func (j *revisionEvaluator) proxyPathPlanCacheKey(plan *proxypath.Plan) string {
+func (j *revisionEvaluator) cacheKeyForProxyPaths(plan *proxypath.Plan) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.PathOptions, plan.TCP, plan.Port, j.jwtIssuers)
 	for _, w := range plan.Paths {
@@ -135,18 +135,18 @@ func (j *revisionEvaluator) proxyPathPlanCacheKey(plan *proxypath.Plan) string {
 // clientProxyPathCacheKey returns a string that is equal for clients whose
 // requests are evaluated by the same proxies. It returns "" if client takes the
 // same path as an unknown client.
-func (j *revisionEvaluator) clientProxyPathCacheKey(client string) string {
+func (j *revisionEvaluator) cacheKeyForClient(client string) string {
 	o := j.options
 	o.Client = client
 	plan, err := j.Plan(o)
-	if err != nil || plan == j.proxyPathPlan ||
-		j.proxyPathPlanCacheKey(plan) == j.proxyPathPlanCacheKey(j.proxyPathPlan) {
+	if err != nil || plan == j.possibleProxyPaths ||
+		j.cacheKeyForProxyPaths(plan) == j.cacheKeyForProxyPaths(j.possibleProxyPaths) {
 		return ""
 	}
 	if len(j.Manifests.RewriteRoutesTo(plan.Destination)) > 0 {
 		return client // each gateway has different routes
 	}
-	return j.proxyPathPlanCacheKey(plan)
+	return j.cacheKeyForProxyPaths(plan)
 }
 
 // requestGenerationTarget returns the target for which test requests are
@@ -155,7 +155,7 @@ func (j *revisionEvaluator) clientProxyPathCacheKey(client string) string {
 func (j *revisionEvaluator) requestGenerationTarget() istio.Target {
 	t := istio.Target{
 		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
-		TCP: j.proxyPathPlan.TCP,
+		TCP: j.possibleProxyPaths.TCP,
 	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Manifests.TrustDomains()
@@ -190,8 +190,8 @@ func (j *revisionEvaluator) decide(q *query.Query) Decision {
 	decision, decider := result.Decision()
 	out := Decision{
 		Result: map[proxypath.Decision]string{
-			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
-			proxypath.DependsOnProxyPath: Depends,
+			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: DelegatedToProvider,
+			proxypath.DependsOnProxyPath: DependsOnProxyPath,
 		}[decision],
 	}
 	if decision == proxypath.DependsOnProxyPath {
