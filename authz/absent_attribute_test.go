@@ -2,9 +2,9 @@ package authz
 
 import "testing"
 
-// TestAbsentAttributes verifies that a request attribute that is absent never
-// makes an ALLOW policy match. It also verifies that an attribute that might be
-// present is enough to make a DENY policy match.
+// TestAbsentAttributesNeverMatchAllow verifies that a request attribute that is
+// absent never makes an ALLOW policy match. It also verifies that an attribute
+// that might be present is enough to make a DENY policy match.
 func TestAbsentAttributesNeverMatchAllow(t *testing.T) {
 	anyName := &Certificate{Names: AnyName}
 	lacks := func(from MetadataSource) Clause {

@@ -9,9 +9,10 @@ import (
 )
 
 // matchCertificate reports whether the peer's certificate satisfies the clause
-// c under match mode r. If no name of the peer is known, the peer may have a
-// certificate without names or no certificate at all. An [AnyName] clause then
-// matches in possibleMatch mode, but not in certainMatch mode.
+// c. If no name of the peer is known, the peer may have a certificate without
+// names or no certificate at all. In that ambiguous case, an [AnyName] clause
+// matches if r is possibleMatch (used to deny requests), but not if r is
+// certainMatch (used to allow them).
 func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
@@ -84,10 +85,12 @@ func hostMatchesDNSName(host, name string) bool {
 func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
 // matchAddressText reports whether the string form of a request's IP address or
-// destination port matches the pattern of the clause c. An unknown address
-// matches only if r is possibleMatch. An IPv4-mapped IPv6 address is tested as
-// written. In possibleMatch mode it is also tested in its IPv4 form; see
-// addressInRange.
+// destination port matches the pattern of the clause c. An IPv4-mapped IPv6
+// address is tested as written.
+//
+// The mode r decides ambiguous cases. If r is possibleMatch, as it is for DENY
+// rules, an unknown address matches, and an IPv4-mapped address is also tested
+// in its IPv4 form; see addressInRange.
 func (e *requestEvaluation) matchAddressText(c *AddressText, r matchMode) bool {
 	if also := e.alternateClientAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true

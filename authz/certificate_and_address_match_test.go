@@ -71,9 +71,9 @@ func TestAddressIn(t *testing.T) {
 	}
 }
 
-// TestIPv4MappedAddress verifies that every address clause interprets an
-// IPv4-mapped IPv6 address in two ways: as written, like Envoy, and as an IPv4
-// address.
+// TestIPv4MappedAddressMatchedInBothForms verifies that every address clause
+// interprets an IPv4-mapped IPv6 address in two ways: as written, like Envoy,
+// and as an IPv4 address.
 func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 	mapped := netip.MustParseAddr("::ffff:10.0.0.1")
 	four := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}

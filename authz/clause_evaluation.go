@@ -120,14 +120,14 @@ func (e *requestEvaluation) requestAddress(selector Address) netip.Addr {
 	return netip.Addr{}
 }
 
-// alternateClientAddress returns a second client address,
-// [Request].AlsoRemoteIP, that an address clause has to test in addition to the
-// address chosen by selector. It returns the zero address if the clause has no
-// second address to test.
+// alternateClientAddress returns [Request].AlsoRemoteIP, a second client
+// address such as that of a gateway in front of the client, if an address
+// clause has to test it in addition to the address chosen by selector.
+// Otherwise it returns the zero address.
 //
-// The second address is used only where a match causes a denial. It is not used
-// under a negation: a policy that denies everything except an office's
-// addresses refers to the client, not to the gateway in front of it.
+// The second address is used only where a match causes a denial, and not under
+// a negation. For example, a policy that denies everything except an office's
+// addresses refers to the client, not to the gateway.
 func (e *requestEvaluation) alternateClientAddress(selector Address, r matchMode) netip.Addr {
 	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}

@@ -1,8 +1,9 @@
 package authz
 
-// mismatchReasons explains why evaluating the clause c for the request, under
-// match mode r, does not return wantMatch. The caller must already know that
-// the evaluation returns the opposite of wantMatch.
+// mismatchReasons explains why the clause c fails to match the request (if
+// wantMatch is true), or why it matches although it should not (if wantMatch is
+// false). The caller must already have evaluated c under match mode r and found
+// that unwanted result.
 func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
@@ -21,10 +22,10 @@ func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, wantMatch boo
 }
 
 // mismatchReasonsForOperands explains why an And or Or clause with the given
-// operands does not evaluate to wantMatch. It combines the reasons of the
-// operands that evaluate to the opposite. The flag oneIsEnough means that
-// changing any one operand would change the result. The reasons are then
-// returned as alternatives.
+// operands does not have the result wantMatch. It collects the reasons from
+// each operand that does not have that result. Set oneIsEnough if changing a
+// single operand would change the result of the whole clause. The reasons are
+// then grouped in Reason.AnyOf.
 func (e *requestEvaluation) mismatchReasonsForOperands(
 	operands []Clause, r matchMode, wantMatch, oneIsEnough bool,
 ) []Reason {

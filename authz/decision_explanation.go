@@ -84,10 +84,11 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// unmatchableRulePenalty is the score that minClausesToChangeForMatch gives a
-// rule that can never match. The score of any other rule is the number of its
-// clauses that would have to change, which is always lower. An unmatchable rule
-// thus ranks last in the search for the policy that was closest to matching.
+// unmatchableRulePenalty ranks a rule that can never match last when an
+// explanation looks for the policy that was closest to matching. Rules are
+// ranked by how many of their clauses would have to change for them to match
+// (see minClausesToChangeForMatch), and this value is higher than any such
+// count.
 const unmatchableRulePenalty = 1 << 20
 
 // minClausesToChangeForMatch returns the smallest number of clauses in reasons

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// headerEqualsOneClause returns a clause that requires the named header to have
-// the value "1".
+// headerIsSetTo1 returns a clause that requires the named header to have the
+// value "1".
 func headerIsSetTo1(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
-// anyHeaderEqualsOneClause returns an Or of headerEqualsOneClause clauses for
-// the headers named "0" to n-1.
+// anyHeaderIsSetTo1 returns an Or of headerIsSetTo1 clauses for the headers
+// named "0" to n-1.
 func anyHeaderIsSetTo1(n int) Or {
 	var all Or
 	for i := range n {
@@ -120,9 +120,10 @@ one of the following:
 	}
 }
 
-// TestNearestPolicy verifies which policy an explanation reports as closest to
-// matching a request. It is the first policy with the fewest failing clauses.
-// For an Or, only the alternative with the fewest failing clauses is counted.
+// TestExplainReportsClosestPolicy verifies which policy an explanation reports
+// as closest to matching a request. It is the first policy with the fewest
+// failing clauses. For an Or, only the alternative with the fewest failing
+// clauses is counted.
 func TestExplainReportsClosestPolicy(t *testing.T) {
 	a, b, c, d := headerIsSetTo1("a"), headerIsSetTo1("b"), headerIsSetTo1("c"),
 		headerIsSetTo1("d")

@@ -283,10 +283,10 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 	})
 }
 
-// hasIPClauseOnNonIPKey reports whether c contains a FilterStateIP clause on
-// the filter state key "a". Generated requests never store an IP address under
-// that key. The result of such a clause is therefore ambiguous, even if the
-// generator produces no other ambiguous values.
+// hasIPClauseOnNonIPKey reports whether c contains a clause that tests the
+// filter state key "a" as an IP address. Generated requests never store an IP
+// address under that key, so the address is unknown and the clause's result is
+// always ambiguous.
 func (w policyGenerator) hasIPClauseOnNonIPKey(c Clause) bool {
 	switch c := c.(type) {
 	case And:

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestHostAndRemoteAddress verifies that clauses on the host and on the remote
-// address match more broadly in a DENY policy than in an ALLOW policy. See
-// "Differences from Envoy" in the package documentation.
+// TestDenyMatchesHostAndAddressMoreBroadly verifies that clauses on the host
+// and on the remote address match more broadly in a DENY policy than in an
+// ALLOW policy. See "Differences from Envoy" in the package documentation.
 func TestDenyMatchesHostAndAddressMoreBroadly(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
 	regex, err := Regex(`(www|admin)\.example`)
@@ -114,10 +114,10 @@ func TestKeepHostCaseInAllClauses(t *testing.T) {
 	}
 }
 
-// TestUnknownPeerIdentity verifies that a client that did not have to present
-// an identity is treated as if it could have any identity. It is allowed
-// neither by a policy that requires an identity nor by one that only excludes
-// some.
+// TestUnknownPeerIdentityFailsClosed verifies that a client that did not have
+// to present an identity is treated as if it could have any identity. It is
+// allowed neither by a policy that requires an identity nor by one that only
+// excludes some.
 func TestUnknownPeerIdentityFailsClosed(t *testing.T) {
 	evil := &FilterStateIs{PeerPrincipal, Prefix("spiffe://cluster.local/ns/evil/")}
 	for _, c := range []struct {

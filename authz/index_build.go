@@ -24,8 +24,8 @@ type policySetIndexer struct {
 
 	keyExtractor *indexKeyExtractor
 	indexes      []*matchIndex
-	// conditionsByIndexAndMember[i][j] lists the conditions that are necessary
-	// for member j of indexes[i] to match.
+	// matchConditionsPerIndex[i][j] lists the conditions that are necessary for
+	// member j of indexes[i] to match.
 	matchConditionsPerIndex [][][]indexCondition
 	// indexedAttributePositions maps each of the extractor's attributes to its
 	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
@@ -116,20 +116,22 @@ func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 	return chosen
 }
 
-// A policyToIndex is a policy, or an alternative of an Or, that the index
-// builder is assigning to a node.
+// A policyToIndex identifies a policy that is being inserted into the lookup
+// tree of a policy index. In the index of a large Or clause, it identifies one
+// of the Or's operands instead.
 type policyToIndex struct {
 	positionInList        int32
 	usedConditionsBitmask uint32 // bit mask of conditions already split on
 }
 
-// A policyIndexTreeBuilder builds the lookup tree of one matchIndex node by
-// node. It partitions groups of policies or Or alternatives by the attribute
-// values (keys) that they require, starting with the largest groups.
+// A policyIndexTreeBuilder builds the lookup tree of one policy index. It
+// groups policies (or the operands of an Or clause) by the attribute values
+// that they require, such as a path or a principal. It then splits large groups
+// by another attribute, starting with the largest.
 //
-// The builder spends at most as many keys on splitting groups as the policies
-// require in total. An index therefore has at most twice as many entries as its
-// policies have clauses, regardless of how they share keys.
+// Splitting may add at most as many lookup keys as the policies require in
+// total. An index therefore has at most twice as many entries as its policies
+// have clauses, regardless of how they share keys.
 type policyIndexTreeBuilder struct {
 	*matchIndex
 	indexedAttributePositions   []int8
@@ -141,9 +143,10 @@ type policyIndexTreeBuilder struct {
 	policyPositionArena         sliceArena[int32]
 }
 
-// An unsplitPolicyGroup is a list of policies or Or alternatives that the index
-// builder still has to partition by another request attribute. Several
-// attribute values can lead to the same list, which is then split only once.
+// An unsplitPolicyGroup is a group of policies (or Or operands) that share an
+// index key, such as a path. The group is too large to scan, so the index
+// builder still has to partition it by another request attribute. If several
+// keys lead to the same policies, they share one group.
 type unsplitPolicyGroup struct {
 	referringIndexEntries []indexEntry
 	policiesToIndex       []policyToIndex
@@ -196,11 +199,11 @@ func (w *policyIndexTreeBuilder) countCandidateKeys(candidates []policyToIndex) 
 // capped, so collisions increase above half a million keys.
 func keyCounterRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
-// buildNode returns an index node that partitions the candidate policies by the
-// request attribute values that they require. Each candidate is filed under the
-// requirement whose most frequent value is rarest among the candidates. For
-// example, candidates that share a principal are filed by path, and candidates
-// that share a path are filed by principal.
+// buildNode returns an index node that groups the given policies by the request
+// attribute values that they require. Each policy is stored under its most
+// selective requirement, which is the one whose most common value the fewest
+// policies share. For example, policies that share a principal are stored by
+// path, and policies that share a path are stored by principal.
 func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNode {
 	w.countKeyFrequencies(candidates)
 	n := &indexNode{}
@@ -257,9 +260,10 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNod
 	return n
 }
 
-// countKeyFrequencies counts how many of the candidate policies require each
-// attribute value, and replaces w.keyCounts with the result. It skips the
-// requirements by which a candidate has already been partitioned.
+// countKeyFrequencies counts how many of the given policies require each
+// attribute value, such as a particular path, and stores the counts in
+// w.keyFrequencyCounters. It skips the requirements that a parent node of the
+// index has already used to look up the policy.
 func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
 	w.keyHashMask = uint32(keyCounterRowSize(w.countCandidateKeys(candidates))) - 1
 	clear(w.keyFrequencyCounters[:2*(w.keyHashMask+1)])
@@ -277,19 +281,20 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex)
 	}
 }
 
-// keyCounterIndexes returns the positions in w.keyCounts of the two frequency
-// counters for a key with the given hash, one in each row. Other keys may share
-// either counter. A rare key appears frequent only if frequent keys share both
-// of its counters, which is unlikely.
+// keyCounterIndexes returns the two positions in w.keyFrequencyCounters that
+// count the index key with the given hash. The counters form a count-min sketch
+// with two rows, so other keys may share either counter. A rare key appears
+// frequent only if frequent keys share both of its counters, which is unlikely.
 func (w *policyIndexTreeBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
 
-// mostSelectiveCondition chooses the requirement, such as a path or a
-// principal, under which the policy or Or alternative c is filed in the index.
-// It returns the position of the indexCondition that the fewest other
-// candidates share, or -1 if c has no usable one left.
+// mostSelectiveCondition chooses which of the requirements of the policy c,
+// such as its path or its principal, the index uses to look c up. It returns
+// the position of the requirement that the fewest other policies share, or -1
+// if c has no usable requirement left. In the index of an Or clause, c is one
+// of the operands.
 func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
 	conditions := w.conditionsByPolicyOrOperand[c.positionInList]
@@ -325,9 +330,9 @@ func firstKeyMatchKind(keys []indexKey) keyMatchKind {
 	return keys[0].matchKind
 }
 
-// maxKeyFrequency estimates, for each attribute value in keys, how many of the
-// policies being indexed require it, and returns the highest estimate. It
-// returns false if any key refers to a request attribute that is not indexed.
+// maxKeyFrequency returns an estimate of how many of the policies being indexed
+// require the most common of the attribute values in keys. It returns false if
+// any key refers to a request attribute that is not indexed.
 func (w *policyIndexTreeBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
 	for i := range keys {
 		if w.indexedAttributePositions[keys[i].attributeIndex] < 0 {
@@ -348,9 +353,9 @@ func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *indexKey) lookupTableID 
 	return lookupTableID{uint8(w.indexedAttributePositions[k.attributeIndex]), k.matchKind}
 }
 
-// addPolicyUnderKey adds the policy or Or alternative with the given position
-// to keys[text], the index entry for the attribute value text. Positions must
-// be inserted in ascending order.
+// addPolicyUnderKey records in the lookup table keys that the policy (or Or
+// operand) at the given position requires the attribute value text. Calls must
+// be made in ascending order of position.
 func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, text string, position int32) {
 	to, ok := keys[text]
 	switch {
@@ -367,10 +372,11 @@ func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, t
 	}
 }
 
-// compactAndQueuePolicyGroups compacts the policy lists of the index groups in
-// w.memberGroups[from:]. It queues the large groups so that they are later
-// partitioned by another request attribute. Groups with identical policies are
-// queued together.
+// compactAndQueuePolicyGroups finishes the policy groups of a new index node,
+// which are w.policyGroups[from:]. It copies each group's list of policies to a
+// slice of the exact size. It also queues each group that is too large to scan,
+// so that it is later partitioned by another request attribute. Groups with
+// identical policies are queued together.
 func (w *policyIndexTreeBuilder) compactAndQueuePolicyGroups(from int, candidates []policyToIndex) {
 	same := map[string]int{} // member list to index in groupsToSplit
 	for i := from; i < len(w.policyGroups); i++ {
@@ -394,8 +400,9 @@ func (w *policyIndexTreeBuilder) compactAndQueuePolicyGroups(from int, candidate
 	}
 }
 
-// candidatesAtPositions returns the candidates that have the given positions.
-// Both slices must be sorted by position.
+// candidatesAtPositions returns the elements of candidates whose
+// positionInList, the policy's position in the indexed list, is in positions.
+// Both slices must be sorted by that position.
 func candidatesAtPositions(candidates []policyToIndex, positions []int32) []policyToIndex {
 	some := make([]policyToIndex, 0, len(positions))
 	for _, position := range positions {

@@ -86,9 +86,9 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 	}
 }
 
-// TestLargeGroupsAreSplit covers indexed policies that all require the same
-// attribute value. It verifies that up to six of them are evaluated one by one,
-// and that a larger group is partitioned by another attribute.
+// TestIndexSplitsLargePolicyGroups covers indexed policies that all require the
+// same attribute value. It verifies that up to six of them are evaluated one by
+// one, and that a larger group is partitioned by another attribute.
 func TestIndexSplitsLargePolicyGroups(t *testing.T) {
 	tried := &FilterStateIs{"k", Contains("never")} // reads filter state on each evaluation
 	for size, want := range map[int]int{6: 6, 7: 1} {

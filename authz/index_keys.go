@@ -29,13 +29,13 @@ const (
 	keyPort // the value is a two-byte port number
 )
 
-// An indexCondition is a requirement of a clause in a form that a policy index
-// can look up, such as "the method is GET or HEAD". It lists keys, which are
-// attribute values. A request can match the clause only if it has at least one
-// of them. A condition without keys means that the clause never matches.
+// An indexCondition is a requirement that a request must meet to match a
+// clause, such as "the method is GET or HEAD". It is stored as a list of
+// attribute values that a policy index can look up, and the request must have
+// at least one of them. An empty list means that the clause never matches.
 type indexCondition struct {
 	anyOfKeys      []indexKey
-	attributeIndex int32 // common to all keys, or mixedAttributesIndex
+	attributeIndex int32 // common to all keys, or noCommonAttributeIndex
 }
 
 const noCommonAttributeIndex = -1
@@ -43,8 +43,8 @@ const noCommonAttributeIndex = -1
 // maxConditionsPerClause limits how many lookup requirements (indexCondition
 // values) the policy index derives from one clause, because an And of Ors can
 // be arbitrarily long. The limit of 32 is the number of bits in
-// policyToIndex.splitConditionsBitmask. istiod generates at most one
-// requirement per field of a rule.
+// policyToIndex.usedConditionsBitmask. istiod generates at most one requirement
+// per field of a rule.
 const maxConditionsPerClause = 32
 
 // An indexKeyExtractor determines the attribute values, such as paths or
@@ -59,8 +59,8 @@ type indexKeyExtractor struct {
 	conditionArena      sliceArena[indexCondition]
 }
 
-// A requestAttributeID is a comparable value that uniquely identifies an
-// attribute.
+// A requestAttributeID identifies a request attribute, such as the path or one
+// header, in a form that can be used as a map key.
 type requestAttributeID struct {
 	kind            attributeKind
 	addressSelector Address
@@ -104,14 +104,13 @@ func newIndexCondition(keys []indexKey) indexCondition {
 }
 
 // extractConditions returns the requirements that a request must meet to match
-// the clause c and that a policy index can look up, such as an exact path. Each
-// requirement is necessary in both match modes. The result is empty if c has no
-// such requirement.
+// the clause c and that a policy index can look up, such as an exact path. The
+// result is empty if c has no such requirement. Clauses under a Not yield none,
+// because an index cannot look up the fact that a value does not match.
 //
-// Both match modes can share the same keys, because
-// attributeCache.valuesOfAttribute returns all values that can satisfy a clause
-// in the given mode. Clauses under a Not yield no conditions, because an index
-// cannot look up the fact that a value does not match.
+// The requirements are valid however ambiguous attributes are treated (see
+// matchMode), because attributeCache.valuesOfAttribute returns all values that
+// can satisfy a clause in the given mode.
 func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 	switch c := c.(type) {
 	case And:
@@ -187,12 +186,12 @@ func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
 }
 
 // conditionsForOr returns the attribute values that a request must have to
-// match an Or clause with n alternatives, for use as lookup keys in a policy
-// index. The call part(i) returns the requirements of alternative i.
+// match an Or clause with n operands. A policy index uses them as lookup keys.
+// The callback part(i) returns the required values of operand i.
 //
-// The result has one condition for each attribute that every alternative
-// constrains. That condition is the union of the alternatives' values. For
-// example, "GET /a or POST /b" can be looked up both by method and by path.
+// The result has one entry for each attribute that all operands test, with the
+// values of all operands. For example, "GET /a or POST /b" requires the method
+// GET or POST, and also the path /a or /b.
 func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondition) []indexCondition {
 	if n == 0 {
 		return x.conditionListFromKeys(nil)
@@ -232,15 +231,14 @@ func hasConditionOnAttribute(conditions []indexCondition, attr int32) bool {
 	return false
 }
 
-// unionOfConditions returns a lookup requirement that holds for a whole Or
-// clause. Each element of the slice parts lists the requirements of one
-// alternative, and the result is the union of the most selective requirement of
-// each.
+// unionOfConditions computes index lookup keys for an Or clause. Each element
+// of parts lists the attribute values that one operand of the Or requires. The
+// function picks the most selective requirement of each operand and returns
+// their union. It returns false if some operand has no suitable requirement. An
+// operand that never matches contributes no keys.
 //
 // Only requirements on the attribute attr are considered, or all of them if
-// attr is mixedAttributesIndex. An alternative that never matches contributes
-// no keys. The second result is false if some alternative has no suitable
-// requirement.
+// attr is noCommonAttributeIndex.
 func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int32) (indexCondition, bool) {
 	chosen := make([]*indexCondition, len(parts))
 	n := 0
@@ -266,8 +264,9 @@ func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int
 	return newIndexCondition(dedupeAdjacentKeys(keys)), true
 }
 
-// dedupeAdjacentKeys removes consecutive duplicate keys, which occur when the
-// globs of one regular expression share a key.
+// dedupeAdjacentKeys removes consecutive duplicates from a list of index keys.
+// They occur when a regular expression expands to several wildcard patterns
+// that have the same key, such as the same prefix.
 func dedupeAdjacentKeys(keys []indexKey) []indexKey {
 	distinct := keys[:0]
 	for i := range keys {
@@ -300,10 +299,10 @@ func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 	return worst
 }
 
-// singleKeyCondition returns the lookup requirement that the request attribute
-// a matches the string text, using the given kind of comparison. It returns nil
-// if the extractor has not seen a before and already tracks too many
-// attributes.
+// singleKeyCondition returns a condition for the policy index that requires the
+// request attribute a to match the string text. The argument test selects the
+// comparison, such as exact or prefix. The result is nil if a is a new
+// attribute and the limit on distinct attributes has been reached.
 func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	id := requestAttributeID{a.kind, a.addressSelector, a.name}
 	n, ok := x.attributeIndexes[id]
@@ -430,11 +429,11 @@ func (x *indexKeyExtractor) conditionsForURITemplate(t *Template) []indexConditi
 		x.prefixOrSuffixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
-// conditionsForValueTest returns the strings that the metadata value selected
-// by m must have to pass the test t, for use as lookup keys in a policy index.
-// The index sees only a string value or the strings of a top-level list, so a
-// test on an element of a nested list yields no key. topLevel is false if t is
-// inside a list test.
+// conditionsForValueTest returns the strings that a metadata value must have to
+// pass the test t, for use as lookup keys in a policy index. The clause m
+// identifies the metadata value. Only a string or the strings of a top-level
+// list can be looked up, so a test on a nested list yields no key. topLevel is
+// false if t tests an element of a list.
 func (x *indexKeyExtractor) conditionsForValueTest(m *MetadataIs, t ValueTest, topLevel bool) []indexCondition {
 	switch t := t.(type) {
 	case *ValueString:

@@ -53,10 +53,10 @@ func formatConditions(t *testing.T, c Clause) string {
 	return strings.Join(all, "; ")
 }
 
-// TestKeyExtraction verifies, for each type of clause, the attribute values
-// under which a policy index files the clause. In the expected strings, "~"
-// marks a case-insensitive comparison. An empty string means that the clause
-// cannot be indexed and is evaluated for every request.
+// TestIndexKeysForEachClauseType verifies, for each type of clause, the
+// attribute values under which a policy index files the clause. In the expected
+// strings, "~" marks a case-insensitive comparison. An empty string means that
+// the clause cannot be indexed and is evaluated for every request.
 func TestIndexKeysForEachClauseType(t *testing.T) {
 	a := Exact("a")
 	path := func(s string) Clause { return &Path{Exact(s)} }
@@ -178,7 +178,7 @@ func TestIndexSizeThresholds(t *testing.T) {
 	}
 }
 
-// TestTooManyAttributesForKeys verifies that the policy index stops accepting
+// TestIndexLimitsAttributeCount verifies that the policy index stops accepting
 // new request attributes well before the 16-bit attribute number in an indexKey
 // can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {

@@ -98,10 +98,10 @@ func (c *attributeCache) release(pool *sync.Pool) {
 	pool.Put(c)
 }
 
-// valuesOfAttribute returns the values that the request has for the indexed
-// attribute number id, such as all lines of a header. The policy index looks up
-// each of them. If a clause on the attribute matches the request under match
-// mode r, it matches at least one returned value. In certainMatch mode every
+// valuesOfAttribute returns the request's values for the attribute with the
+// given id, such as all lines of a header, so that the policy index can look
+// each of them up. Any clause on the attribute that matches the request under
+// match mode r matches at least one returned value. If r is certainMatch, every
 // line of a repeated header has to match, so the first line is sufficient.
 func (c *attributeCache) valuesOfAttribute(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
@@ -165,9 +165,10 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 	}
 }
 
-// storeCollectedValues assigns the values in c.valueBuffer[start:] to v. It
-// removes duplicates, so that a header line that is repeated a thousand times
-// is looked up once.
+// storeCollectedValues sets v to the request attribute values that were just
+// appended to c.multiValueBuffer, beginning at the index start. It removes
+// duplicates, so that a header line that is repeated a thousand times is looked
+// up once.
 func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
 	all := c.multiValueBuffer[start:]
 	slices.Sort(all)
@@ -206,9 +207,10 @@ func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marke
 	c.storeCollectedValues(v, start)
 }
 
-// pathSegmentAfterMarker returns the path segment that follows marker, which
-// must be a prefix of s. The returned rest starts at the marker's trailing
-// slash, because another marker may start there.
+// pathSegmentAfterMarker parses s, the part of a SPIFFE ID that starts with a
+// marker such as "/ns/", and returns the path segment after the marker. For
+// example, the segment of "/ns/shop/sa/web" is "shop". The result rest starts
+// at the marker's trailing slash, because another marker may start there.
 func pathSegmentAfterMarker(s, marker string) (segment, rest string) {
 	rest = s[len(marker)-1:]
 	segment, _, _ = strings.Cut(rest[1:], "/")

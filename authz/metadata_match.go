@@ -23,8 +23,8 @@ type (
 	ValueBool bool
 	// ValueNull matches an explicit null value.
 	ValueNull struct{}
-	// ValuePresent matches any value that is present. ValuePresent(false)
-	// never matches, as in Envoy.
+	// ValuePresent matches any value that is present. ValuePresent(false) never
+	// matches, as in Envoy.
 	ValuePresent bool
 	// ValueListHas matches a list in which at least one element passes the test
 	// Element.

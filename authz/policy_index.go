@@ -15,9 +15,9 @@ type matchIndex struct {
 	policyGroups []indexedPolicyGroup
 }
 
-// An indexNode is a node in the tree of a matchIndex. It partitions the indexed
-// policies or alternatives by their keys, which are attribute values that a
-// request must have to match them.
+// An indexNode is a node in the lookup tree of a policy index. It groups
+// policies (or the operands of an Or clause) by attribute values, such as
+// paths, that a request must have to match them.
 type indexNode struct {
 	lookupTables             []indexLookupTable
 	unindexedPolicyPositions []int32 // members without a usable key, in order
@@ -114,9 +114,10 @@ func (x *matchIndex) findFirstMatchAtPositions(
 	return bestPosition
 }
 
-// matchesAtPosition reports whether the indexed policy or alternative at the
-// given position matches the request. A policy uses its own match mode, and an
-// alternative of an Or uses r, the mode of the Or.
+// matchesAtPosition reports whether the request matches the policy at the given
+// position in the indexed list. If x indexes an Or clause instead of policies,
+// it evaluates the operand at that position under the match mode r. Policies
+// ignore r and use their own mode.
 func (x *matchIndex) matchesAtPosition(e *requestEvaluation, position int32, r matchMode) bool {
 	if x.orOperands != nil {
 		return e.matchClause(x.orOperands[position], r)

@@ -256,8 +256,9 @@ func (w largePolicySetGenerator) maybeMutateString(s string) string {
 	return s
 }
 
-// compileForEveryActionAndOrdered compiles rules as an Allow set, a Deny set, a
-// Log set and an ordered set.
+// compileAllPolicySetKinds compiles rules into four policy sets: one for each
+// of the actions Allow, Deny and Log, and one in which the rules keep their
+// order and their own actions.
 func compileAllPolicySetKinds(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
@@ -322,9 +323,9 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	}
 }
 
-// TestLongCaseInsensitiveKeys verifies that case-insensitive lookups also work
-// for keys and values longer than maxCaseInsensitiveKeyLength, the size of the
-// stack buffer.
+// TestIndexFindsLongCaseInsensitiveKeys verifies that case-insensitive lookups
+// also work for keys and values longer than maxCaseInsensitiveKeyLength, the
+// size of the stack buffer.
 func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 	long := strings.Repeat("a.B", maxCaseInsensitiveKeyLength)
 	var policies []Policy
@@ -350,9 +351,9 @@ func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 	}
 }
 
-// TestPoliciesOnUnindexedAttributes verifies that policies are still found, in
-// the right order, if they test more than maxIndexedAttributes distinct
-// attributes.
+// TestPoliciesOnUnindexedAttributesAreFound verifies that policies are still
+// found, in the right order, if they test more than maxIndexedAttributes
+// distinct attributes.
 func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 	var policies []Policy
 	headers := mapHeaders{}

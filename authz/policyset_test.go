@@ -120,8 +120,9 @@ func TestChainVerdictFields(t *testing.T) {
 	}
 }
 
-// These types show that other packages can create unsupported clauses and value
-// tests by embedding.
+// These types implement Clause and ValueTest by embedding an existing
+// implementation, as another package could. Tests use them as examples of types
+// that the evaluator does not support.
 type (
 	unsupportedEmbeddingClause    struct{ Always }
 	unsupportedEmbeddingValueTest struct{ ValueNull }

@@ -68,7 +68,7 @@ func (p *prefixTable) hasPrefixOrSuffix(s, with string) bool {
 
 // longestMatch returns the index of the longest key that is a prefix of v (a
 // suffix if p.matchSuffixes is set), or -1 if there is none. Following
-// p.parentIndexes from that index yields the other matching keys.
+// p.longestPrefixKeyIndexes from that index yields the other matching keys.
 //
 // The search skips bytes that are known to be equal: if two keys both share n
 // bytes with v, so do all keys between them.

@@ -75,10 +75,10 @@ func (f *caseFoldExpander) copyBytes(n int) {
 	f.remainingExpr = f.remainingExpr[n:]
 }
 
-// expandCharacter consumes the next n bytes, which form a token that matches
-// one character. If n is 1, the token is a letter. If (?i) is in effect,
-// expandCharacter writes a class of all matching bytes, and otherwise it copies
-// the token.
+// expandCharacter copies the next token of the regular expression to the
+// output. The token is n bytes long and matches one character; if n is 1, it is
+// a letter. If (?i) is in effect, the token is replaced with a character class
+// that matches both cases, such as [aA] for a.
 func (f *caseFoldExpander) expandCharacter(n int) error {
 	if !f.ignoreCaseActive {
 		f.copyBytes(n)

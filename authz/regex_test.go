@@ -81,8 +81,8 @@ func TestUnterminatedQuoteIsRejected(t *testing.T) {
 	}
 }
 
-// TestMaxLengthRegex verifies that an expression of the maximum length
-// compiles. In a host clause, adding (?i) would exceed the limit, so the
+// TestRegexOfMaxLengthCompiles verifies that an expression of the maximum
+// length compiles. In a host clause, adding (?i) would exceed the limit, so the
 // expression is used unchanged.
 func TestRegexOfMaxLengthCompiles(t *testing.T) {
 	host := strings.Repeat("a", maxRegexLength)
@@ -113,10 +113,10 @@ func TestGlobCountLimit(t *testing.T) {
 	}
 }
 
-// TestGlobStructure verifies the wildcard pattern (glob) that a regular
-// expression is compiled to. Adjacent wildcards and adjacent literals must be
-// merged. Literals separated by single .* wildcards must be converted without
-// the regexp parser.
+// TestRegexCompilesToExpectedGlob verifies the wildcard pattern (glob) that a
+// regular expression is compiled to. Adjacent wildcards and adjacent literals
+// must be merged. Literals separated by single .* wildcards must be converted
+// without the regexp parser.
 func TestRegexCompilesToExpectedGlob(t *testing.T) {
 	for _, c := range []struct {
 		expr  string
@@ -139,8 +139,8 @@ func TestRegexCompilesToExpectedGlob(t *testing.T) {
 	}
 }
 
-// TestCaseFoldingScope verifies that (?i) applies until the end of its group,
-// and only to letters and character classes.
+// TestIgnoreCaseFlagEndsWithGroup verifies that (?i) applies until the end of
+// its group, and only to letters and character classes.
 func TestIgnoreCaseFlagEndsWithGroup(t *testing.T) {
 	for expr, want := range map[string]string{
 		`(?s)\Qa.\E`:          `(?s)\Qa.\E`,
@@ -167,9 +167,9 @@ func TestIgnoreCaseFlagEndsWithGroup(t *testing.T) {
 	}
 }
 
-// TestEscapeAndClassLength verifies that escapeLen and charClassLen find the
-// same token boundaries as regexp/syntax. In each case, a space marks the end
-// of the first token.
+// TestRegexTokenLengthsMatchGoParser verifies that escapeLen and charClassLen
+// find the same token boundaries as regexp/syntax. In each case, a space marks
+// the end of the first token.
 func TestRegexTokenLengthsMatchGoParser(t *testing.T) {
 	for _, row := range []string{
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,

@@ -84,10 +84,9 @@ func equalUnescaped(a, b string) bool {
 	return errA == nil && errB == nil && textA == textB
 }
 
-// matchPath reports whether the predicate accepts returns true for the request
-// path without its query and fragment. The match mode r determines how an
-// ambiguous path is treated. In possibleMatch mode, an unknown path always
-// matches.
+// matchPath reports whether matchFunc returns true for the request path without
+// its query and fragment. The match mode r determines how an ambiguous path is
+// treated. In possibleMatch mode, an unknown path always matches.
 func (e *requestEvaluation) matchPath(r matchMode, matchFunc func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
@@ -100,10 +99,9 @@ func (e *requestEvaluation) matchPath(r matchMode, matchFunc func(path string) b
 	return r == possibleMatch && p.parseState == pathUnknown
 }
 
-// matchPathWithQuery reports whether the predicate accepts returns true for the
-// request path including its query. The match mode r determines how an
-// ambiguous path is treated. In possibleMatch mode, an unknown path always
-// matches.
+// matchPathWithQuery reports whether matchFunc returns true for the request
+// path including its query. The match mode r determines how an ambiguous path
+// is treated. In possibleMatch mode, an unknown path always matches.
 func (e *requestEvaluation) matchPathWithQuery(r matchMode, matchFunc func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {

@@ -77,9 +77,9 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	return mustCompileSet(a, policies...).Decide(r).Allowed
 }
 
-// TestIndexedPathHeader covers indexed policies that test the :path header. It
-// verifies that the index finds a policy for every form of the request path
-// that policies are matched against.
+// TestIndexFindsPathHeaderPolicies covers indexed policies that test the :path
+// header. It verifies that the index finds a policy for every form of the
+// request path that policies are matched against.
 func TestIndexFindsPathHeaderPolicies(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
@@ -129,10 +129,10 @@ func TestIgnoredPathParameters(t *testing.T) {
 	}
 }
 
-// TestOtherPaths covers Request.OtherPaths, the other ways in which a backend
-// might interpret the request path. It verifies that a DENY policy and a path
-// exclusion match any of these paths, while an ALLOW policy matches only the
-// request path itself.
+// TestDenyMatchesAlternativePaths covers Request.OtherPaths, the other ways in
+// which a backend might interpret the request path. It verifies that a DENY
+// policy and a path exclusion match any of these paths, while an ALLOW policy
+// matches only the request path itself.
 func TestDenyMatchesAlternativePaths(t *testing.T) {
 	template, err := ParseTemplate("/admin/*")
 	if err != nil {

@@ -87,10 +87,11 @@ func (p *Peer) spiffeID() (id string, ambiguous bool) {
 	return id, false
 }
 
-// UsePeerIdentity makes the chain take the client's identity from Request.Peer
-// whenever Request.FilterState has none. By default the chain does so only if
-// FilterState is nil, because Envoy treats the two as independent. Chains from
-// package policyfile have this setting. UsePeerIdentity must be called before
+// UsePeerIdentity makes the chain use the client certificate in Request.Peer as
+// the client's identity whenever Request.FilterState contains no identity. By
+// default, the certificate is used only if FilterState is nil, because Envoy
+// treats certificates and filter state as independent. Chains from package
+// policyfile already have this setting. UsePeerIdentity must be called before
 // the chain is first used.
 func (c Chain) UsePeerIdentity() {
 	for _, stage := range c {

@@ -82,8 +82,9 @@ func (c Chain) Decide(r *Request) Verdict {
 	return v
 }
 
-// applyStage evaluates s, the stage with index i, for r and records the result
-// in v. It reports whether the request continues to the next stage.
+// applyStage evaluates the policies of s, the i-th authorization filter of a
+// chain, for the request r and records the result in v. It reports whether the
+// request continues to the next filter.
 func (v *Verdict) applyStage(i int, s *Stage, r *Request) bool {
 	if s.Shadow != nil {
 		d := s.Shadow.decide(r)

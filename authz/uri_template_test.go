@@ -91,8 +91,8 @@ func TestTemplateErrorMessages(t *testing.T) {
 	}
 }
 
-// TestWildcardMatchesOnlyPchar verifies that a wildcard matches exactly the
-// bytes that RFC 3986 defines as pchar.
+// TestWildcardMatchesOnlyRFC3986PathBytes verifies that a wildcard matches
+// exactly the bytes that RFC 3986 defines as pchar.
 func TestWildcardMatchesOnlyRFC3986PathBytes(t *testing.T) {
 	const pchar = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~%!$&'()*+,;=:@"
 	star := mustTemplate(t, "/*").Template

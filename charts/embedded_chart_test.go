@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestVersionsMatch verifies that the chart, the image that it references and
-// the binary have the same version.
+// TestChartImageAndBinaryVersionsMatch verifies that the chart, the image that
+// it references and the binary have the same version.
 func TestChartImageAndBinaryVersionsMatch(t *testing.T) {
 	found := map[string][]string{}
 	for file, pattern := range map[string]string{

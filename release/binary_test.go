@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// TestArchives unpacks each archive with standard tools and verifies that its
-// binary is built for the right platform. Linux binaries must also be static
-// and pass a smoke test.
+// TestArchivesContainWorkingBinaries unpacks each archive with standard tools
+// and verifies that its binary is built for the right platform. Linux binaries
+// must also be static and pass a smoke test.
 func TestArchivesContainWorkingBinaries(t *testing.T) {
 	for _, target := range releasedTargets(t) {
 		t.Run(target.os+"_"+target.arch, func(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestDebianPackage verifies that the binary works when installed from each
-// package. As root, the test installs the package with dpkg into a separate
-// root directory. Otherwise it only extracts the package.
+// TestDebianPackageInstallsAndRuns verifies that the binary works when
+// installed from each package. As root, the test installs the package with dpkg
+// into a separate root directory. Otherwise it only extracts the package.
 func TestDebianPackageInstallsAndRuns(t *testing.T) {
 	dpkg := requireTool(t, "dpkg", "dpkg")
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {

@@ -109,7 +109,8 @@ func runInChroot(t *testing.T, root, version string) {
 	}
 }
 
-// TestMakeImage verifies that "make image" can build for another architecture.
+// TestMakeImageCrossBuilds verifies that "make image" can build for another
+// architecture.
 func TestMakeImageCrossBuilds(t *testing.T) {
 	arch := linuxArchitectures(releasedTargets(t))
 	other := arch[len(arch)-1]
@@ -124,8 +125,8 @@ func TestMakeImageCrossBuilds(t *testing.T) {
 	}
 }
 
-// TestChartArtifact verifies that the OCI artifact contains the packed chart.
-// e2e/chart tests such a package with Helm.
+// TestOCIArtifactContainsHelmChart verifies that the OCI artifact contains the
+// packed chart. e2e/chart tests such a package with Helm.
 func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	skopeo := requireTool(t, "skopeo", "skopeo")
 	packed, version := releaseArtifact(t, "waypoint-VERSION.tgz")

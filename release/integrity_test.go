@@ -13,8 +13,8 @@ import (
 	"github.com/spdx/tools-golang/spdxlib"
 )
 
-// TestReproducible verifies that building the same commit in another directory
-// yields identical artifacts.
+// TestReleaseIsReproducible verifies that building the same commit in another
+// directory yields identical artifacts.
 func TestReleaseIsReproducible(t *testing.T) {
 	sums, version := releaseArtifact(t, "SHA256SUMS")
 	root := ".."
@@ -49,8 +49,8 @@ func TestChecksumsMatchArtifacts(t *testing.T) {
 	}
 }
 
-// TestSBOM verifies that the SBOM is valid SPDX and lists the binary's main
-// dependencies with their licenses.
+// TestSBOMListsDependencies verifies that the SBOM is valid SPDX and lists the
+// binary's main dependencies with their licenses.
 func TestSBOMListsDependencies(t *testing.T) {
 	file, version := releaseArtifact(t, "gowaypoint_VERSION.spdx.json")
 	doc, err := json.Read(bytes.NewReader(readFile(t, file)))

@@ -73,7 +73,7 @@ type Timing struct {
 	DownstreamFirstTx, DownstreamLastTx RelativeTime
 }
 
-// startRelativeTime is Record.Start expressed as a RelativeTime.
+// relativeTimeAtStart is Record.Start expressed as a RelativeTime.
 const relativeTimeAtStart RelativeTime = 1
 
 // A Hop is one named phase of a request, such as connecting to the endpoint.

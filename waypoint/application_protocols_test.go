@@ -246,8 +246,8 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 	}
 }
 
-// TestPipelining verifies that pipelined HTTP/1.1 requests get their responses
-// in order.
+// TestPipelinedResponsesArriveInOrder verifies that pipelined HTTP/1.1 requests
+// get their responses in order.
 func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
@@ -276,8 +276,8 @@ func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	}
 }
 
-// TestUpstreamPooling verifies that upstream connections are reused, and that
-// tunnels to the same pod share one HBONE connection.
+// TestUpstreamConnectionsAreReused verifies that upstream connections are
+// reused, and that tunnels to the same pod share one HBONE connection.
 func TestUpstreamConnectionsAreReused(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	p := m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))

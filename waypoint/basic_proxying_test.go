@@ -139,9 +139,9 @@ func (m *testMesh) startHelloPods() {
 	m.startNonHBONEPod(podV2IP+":5000", helloHandler("v2"))
 }
 
-// TestGetOnlyPolicy verifies an authorization policy that allows only GET. GET
-// requests reach both backend pods, one over HBONE and one over plain TCP. All
-// other methods are denied with the same response as in Envoy.
+// TestPolicyAllowsOnlyGETRequests verifies an authorization policy that allows
+// only GET. GET requests reach both backend pods, one over HBONE and one over
+// plain TCP. All other methods are denied with the same response as in Envoy.
 func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
@@ -210,8 +210,8 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	}
 }
 
-// TestConnectToUnknownDestination verifies that a CONNECT request without a
-// matching destination fails in one of Envoy's two ways: with status 503, or
+// TestConnectToUnknownDestinationFails verifies that a CONNECT request without
+// a matching destination fails in one of Envoy's two ways: with status 503, or
 // with a reset after status 200.
 func TestConnectToUnknownDestinationFails(t *testing.T) {
 	m := newSampleMesh(t)
@@ -252,9 +252,9 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 	}
 }
 
-// TestServerFirstTCP verifies that the client of a TCP port receives the
-// greeting of a server-first protocol, and that half-closes are propagated in
-// order.
+// TestServerFirstProtocolIsProxied verifies that the client of a TCP port
+// receives the greeting of a server-first protocol, and that half-closes are
+// propagated in order.
 func TestServerFirstProtocolIsProxied(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
@@ -293,7 +293,7 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 	}
 }
 
-// serveServerFirstGreeting implements a server-first protocol on c. It sends a
+// serveServerFirstProtocol implements a server-first protocol on c. It sends a
 // greeting, replies to each line, and sends "bye" when the client closes its
 // side.
 func serveServerFirstProtocol(c net.Conn) {
@@ -328,8 +328,8 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	}
 }
 
-// TestSniffedPort verifies that a port without a declared protocol serves HTTP
-// clients as HTTP and all other clients as TCP.
+// TestProtocolSniffingSelectsHTTPOrTCP verifies that a port without a declared
+// protocol serves HTTP clients as HTTP and all other clients as TCP.
 func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
@@ -410,7 +410,8 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	}
 }
 
-// TestLargeBodies verifies that 100 MB bodies arrive intact in both directions.
+// TestLargeBodiesArriveIntact verifies that 100 MB bodies arrive intact in both
+// directions.
 func TestLargeBodiesArriveIntact(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	size := int64(100 << 20)
@@ -461,7 +462,7 @@ func TestLargeBodiesArriveIntact(t *testing.T) {
 // varying bytes. Tests use it to generate large bodies.
 type bytePatternReader struct{}
 
-// bytePatternBlock is the data that a bytePatternReader repeats.
+// repeatingBodyPattern is the data that a bytePatternReader repeats.
 var repeatingBodyPattern = func() (b [32 << 10]byte) {
 	for i := range b {
 		b[i] = byte(i * 7)

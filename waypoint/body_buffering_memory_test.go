@@ -38,7 +38,7 @@ type bodyBufferingCase struct {
 	// buffersResponse is true if the response body is buffered instead of the
 	// request body.
 	buffersResponse bool
-	// continuesOverMemoryBudget is true if requests continue when the memory
+	// succeedsWhenOutOfMemory is true if requests continue when the memory
 	// budget is exhausted.
 	succeedsWhenOutOfMemory bool
 }

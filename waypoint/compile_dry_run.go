@@ -14,11 +14,11 @@ import (
 	fileaccesslogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
 )
 
-// DryRun compiles the xDS resources res without serving traffic, as a waypoint
-// with the node c.Node would compile them. It assumes that all secrets exist.
-// It returns the unsupported-configuration report and the report's findings for
-// each part of the configuration. Only the Node, Compressors and Extensions
-// fields of c are used.
+// DryRun checks which parts of the xDS resources res gowaypoint supports, by
+// compiling them without serving traffic. It returns the report of unsupported
+// configuration, and a list of each use of an unsupported field. It assumes
+// that all secrets exist. Only the Node, Compressors and Extensions fields of c
+// are used.
 func DryRun(c Config, res config.Resources) (*config.Report, []config.UnsupportedFieldFinding, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,

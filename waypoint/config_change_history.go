@@ -12,10 +12,11 @@ import (
 // Service, for the admin UI.
 func (s *Server) TrafficHistory() *history.Recorder { return &s.trafficHistory }
 
-// recordConfigChanges records in the traffic history which filter chains and
-// clusters differ between oldConfig and newConfig. Only the clusters named in
-// the argument clusters can differ. The compiler reuses unchanged chains and
-// clusters, so comparing pointers is enough.
+// recordConfigChanges notes in the admin UI's traffic history which filter
+// chains and clusters changed from oldConfig to newConfig. The argument
+// clusters names the clusters to compare; the others are known to be unchanged.
+// Comparing pointers is enough, because the compiler reuses unchanged chains
+// and clusters.
 func (s *Server) recordConfigChanges(oldConfig, newConfig *compiled.Config, clusters iter.Seq[string]) {
 	if oldConfig == nil || s.trafficHistory.IsEmpty() {
 		return

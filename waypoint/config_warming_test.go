@@ -16,9 +16,9 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// TestModuleDelaysOnlyItsService verifies that a Service keeps its previous
-// configuration while it waits for a Wasm module, and that a policy for another
-// port takes effect meanwhile.
+// TestPendingWasmModuleDelaysOnlyItsService verifies that a Service keeps its
+// previous configuration while it waits for a Wasm module, and that a policy
+// for another port takes effect meanwhile.
 func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)

@@ -59,8 +59,7 @@ func (s *Server) markDraining() { s.httpProxyDeps.Draining.Store(true) }
 
 // StartDrain starts draining connections while the process keeps running. It
 // implements POST /drain_listeners and POST /drain. If skipExit is true, a
-// later SIGTERM ends the process immediately, because the server has already
-// drained.
+// later SIGTERM ends the process immediately instead of draining a second time.
 func (s *Server) StartDrain(skipExit bool) {
 	s.markDraining()
 	if skipExit {

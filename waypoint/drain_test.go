@@ -13,9 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// TestDrain verifies the shutdown sequence after SIGTERM. The server
-// immediately becomes unready and sends GOAWAY. In-flight requests complete,
-// the old connection accepts no new tunnels, and Run then returns.
+// TestDrainCompletesInFlightRequests verifies the shutdown sequence after
+// SIGTERM. The server immediately becomes unready and sends GOAWAY. In-flight
+// requests complete, the old connection accepts no new tunnels, and Run then
+// returns.
 func TestDrainCompletesInFlightRequests(t *testing.T) {
 	t.Parallel()
 	const grace = 6 * time.Second
@@ -118,9 +119,9 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	}
 }
 
-// TestControlPlaneOutage verifies that the proxy keeps serving with its last
-// configuration while istiod is down, and receives changes after istiod
-// returns.
+// TestKeepsServingDuringControlPlaneOutage verifies that the proxy keeps
+// serving with its last configuration while istiod is down, and receives
+// changes after istiod returns.
 func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()

@@ -64,7 +64,7 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 	}
 }
 
-// TestEarlyResponseEndsRequestDuration verifies that the request duration
+// TestDurationMetricStopsAtEarlyResponse verifies that the request duration
 // metric stops when the response is complete, even if the client has not
 // finished sending a body that is no longer needed.
 func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {

@@ -13,7 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// An echoSession is a TCP session or an in-flight request that echoes lines.
+// An echoSession is a test client's open TCP session or in-flight HTTP request.
+// The backend sends back each line that the client writes, which shows that the
+// session is still alive.
 type echoSession struct {
 	w     io.Writer
 	r     *bufio.Reader
@@ -29,9 +31,10 @@ type echoSession struct {
 type sessionAdmissionResult string
 
 const (
-	sessionAdmitted      sessionAdmissionResult = "admitted"
-	sessionDenied        sessionAdmissionResult = "denied"   // by RBAC, or reset without a response
-	sessionGotLocalReply sessionAdmissionResult = "rejected" // with a response from a route or a filter
+	sessionAdmitted sessionAdmissionResult = "admitted"
+	sessionDenied   sessionAdmissionResult = "denied" // by RBAC, or reset without a response
+	// With a response from a route or a filter.
+	sessionGotLocalReply sessionAdmissionResult = "rejected"
 )
 
 const sessionKindAwaitingResponse = "POST awaiting its response"
@@ -123,7 +126,7 @@ func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
 	return sessionGotLocalReply
 }
 
-// probeWhetherAllowed determines whether the waypoint allowed the session s by
+// probeAdmission determines whether the waypoint allowed the session s by
 // sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
 func (s *echoSession) probeAdmission() (*echoSession, sessionAdmissionResult) {

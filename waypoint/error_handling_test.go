@@ -84,8 +84,9 @@ func (m *testMesh) waitForNewConfig(t *testing.T, before uint64) {
 	})
 }
 
-// TestBadConfiguration verifies that an error in one resource is reported with
-// the resource's name and field, and that the other services keep working.
+// TestInvalidResourceAffectsOnlyItsService verifies that an error in one
+// resource is reported with the resource's name and field, and that the other
+// services keep working.
 func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 	healthy := func(t *testing.T, m *testMesh) {
 		t.Helper()
@@ -165,8 +166,8 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 	})
 }
 
-// TestMalformedRequests verifies that malformed requests get an error response
-// and never reach the backend.
+// TestMalformedRequestsNeverReachBackend verifies that malformed requests get
+// an error response and never reach the backend.
 func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	var reached atomic.Int64
@@ -218,8 +219,9 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 	}
 }
 
-// startChunkedUpload starts the waypoint and a pod, and sends the first chunk of
-// a request body. It returns the tunnel once the pod has received the request.
+// startChunkedUpload starts the waypoint and a pod, and sends the first chunk
+// of a request body. It returns the tunnel once the pod has received the
+// request.
 func (m *testMesh) startChunkedUpload(t *testing.T) net.Conn {
 	t.Helper()
 	var forwarded atomic.Bool
@@ -237,8 +239,9 @@ func (m *testMesh) startChunkedUpload(t *testing.T) net.Conn {
 	return conn
 }
 
-// TestMalformedBody verifies that a framing error in the middle of a request
-// body gets status 400, even though the request has already been forwarded.
+// TestMalformedRequestBodyGets400 verifies that a framing error in the middle
+// of a request body gets status 400, even though the request has already been
+// forwarded.
 func TestMalformedRequestBodyGets400(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
@@ -252,9 +255,9 @@ func TestMalformedRequestBodyGets400(t *testing.T) {
 	}
 }
 
-// TestTruncatedRequestBody verifies that a client that closes its connection in
-// the middle of a request is treated as disconnected. It gets no response, and
-// the endpoint is not blamed.
+// TestTruncatedRequestCountsAsClientDisconnect verifies that a client that
+// closes its connection in the middle of a request is treated as disconnected.
+// It gets no response, and the endpoint is not blamed.
 func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
@@ -264,9 +267,9 @@ func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 	}
 }
 
-// TestBackendFaults verifies the handling of a backend that fails before it
-// responds. The proxy retries the request if nothing was sent, and otherwise
-// sends a local reply.
+// TestBackendFailureIsRetriedOrReported verifies the handling of a backend that
+// fails before it responds. The proxy retries the request if nothing was sent,
+// and otherwise sends a local reply.
 func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.setEndpoints(httpClusterName, podV1IP+":5000") // no pod listens there yet
@@ -311,8 +314,8 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	}
 }
 
-// TestTruncatedResponse verifies that a response that the upstream cuts short
-// does not look complete to the client.
+// TestTruncatedResponseIsVisibleToClient verifies that a response that the
+// upstream cuts short does not look complete to the client.
 func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {

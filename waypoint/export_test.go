@@ -2,8 +2,8 @@ package waypoint
 
 // RecheckActiveStreams reevaluates all open tunnels and requests against the
 // active configuration, and returns when it is done. The server normally does
-// this in the background after an xDS push. Tests call Recheck so that they do
-// not have to wait.
+// this in the background after an xDS push. Tests call this method so that they
+// do not have to wait for the background check.
 func (s *Server) RecheckActiveStreams() { s.tunnelServer.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.

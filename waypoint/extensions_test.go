@@ -28,8 +28,9 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// startWithExtension starts a waypoint that runs e, and returns a function that
-// sends a request and returns its status.
+// startWithExtension starts a test waypoint that runs the Go extension e with
+// the given configuration. It returns the test mesh, and a function that sends
+// one request through the waypoint and returns the response status.
 func startWithExtension(t *testing.T, e extend.Extension, config string) (*testMesh, func() int) {
 	t.Helper()
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
@@ -157,9 +158,9 @@ type panickingCollector struct{ prometheus.Collector }
 
 func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken collector") }
 
-// wasmFilter returns the configuration of a Wasm filter that runs the module
-// from the data source code. The argument name becomes the plugin's
-// configuration, which the test plugin uses as its greeting.
+// wasmFilter returns the configuration of a Wasm filter that loads its module
+// from the given data source. The argument name is both the plugin's name and
+// its configuration string, which the test plugin uses as its greeting.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: name, Configuration: mustPackAny(wrapperspb.String(name)),
@@ -173,9 +174,10 @@ func wasmModuleFileSource(name string) *corev3.AsyncDataSource {
 	}}}
 }
 
-// startWasmModuleServer starts an HTTP server that serves the test Wasm plugin.
-// A download of /stalled sends on the channel requested, and then blocks until
-// the channel release is closed.
+// startWasmModuleServer starts an HTTP server that serves the test Wasm plugin,
+// and returns its URL and two channels. A request for the path /stalled
+// simulates a slow download: it signals on the first channel, and then blocks
+// until the test closes the second.
 func startWasmModuleServer(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
@@ -195,7 +197,7 @@ func startWasmModuleServer(t *testing.T) (url string, requested, release chan st
 	return server.URL, requested, release
 }
 
-// TestPluginOfAnotherServiceNeverRuns configures two ports with plugins that
+// TestWasmPluginRunsOnlyForItsService configures two ports with plugins that
 // have the same filter name. It verifies that a port that is loading its next
 // module runs its own previous plugin and not the other port's.
 func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
@@ -243,9 +245,9 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 	}
 }
 
-// TestNotReadyWhileAModuleLoads verifies that the pod becomes ready only after
-// its Wasm module has loaded, even if the download outlasts the timeouts for
-// all other resources.
+// TestNotReadyWhileWasmModuleLoads verifies that the pod becomes ready only
+// after its Wasm module has loaded, even if the download outlasts the timeouts
+// for all other resources.
 func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 	t.Parallel()
 	url, requested, release := startWasmModuleServer(t)
@@ -265,8 +267,8 @@ func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 	}
 }
 
-// TestPluginPropertiesAndCallWithEmptyAuthority runs a plugin that traps unless
-// it can read the xds properties and dispatch an HTTP call with an empty
+// TestWasmPluginReadsPropertiesAndCallsHTTP runs a plugin that traps unless it
+// can read the xds properties and dispatch an HTTP call with an empty
 // authority.
 func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)

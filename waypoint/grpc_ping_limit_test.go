@@ -19,8 +19,8 @@ import (
 // server streams to a client.
 const streamMessageBytes = 32 << 10
 
-// TestGRPCServerKeepsConnection verifies that the proxy's PINGs do not make a
-// gRPC server close the connection. With default settings, a server closes
+// TestPingsStayBelowGRPCServerLimit verifies that the proxy's PINGs do not make
+// a gRPC server close the connection. With default settings, a server closes
 // connections that get too many PINGs while it is not sending. That happens
 // when it has sent a snapshot and the client is still reading it slowly.
 func TestPingsStayBelowGRPCServerLimit(t *testing.T) {
@@ -44,10 +44,13 @@ func TestPingsStayBelowGRPCServerLimit(t *testing.T) {
 	checkSlowStreamSurvives(t, func(c net.Conn) { conns.conns <- c })
 }
 
-// checkSlowStreamSurvives slowly reads a long gRPC stream while another
-// client's stream is idle, and verifies that both streams survive. The function
-// serve runs the gRPC server, on a connection with a delay of 15 ms. For each
-// number that the server receives, it must send that many messages.
+// checkSlowStreamSurvives verifies that a gRPC server does not close its
+// connection while one client slowly reads a long stream and another client's
+// stream is idle.
+//
+// The argument serve must run the gRPC server on the given connection, which
+// has 15 ms of simulated latency. When the server receives the number n on a
+// stream, it must reply with n messages.
 func checkSlowStreamSurvives(t *testing.T, serve func(net.Conn)) {
 	const messages, readSlowly = 300, 100
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)

@@ -97,8 +97,8 @@ func readRawHeaders(r *bufio.Reader) (string, error) {
 	}
 }
 
-// TestHeaderCase verifies that preserve_case keeps the spelling of header names
-// such as "X-FOO" and "X-bar" in both directions.
+// TestPreserveCaseKeepsHeaderSpelling verifies that preserve_case keeps the
+// spelling of header names such as "X-FOO" and "X-bar" in both directions.
 func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
 	testutil.NoError(t, err)

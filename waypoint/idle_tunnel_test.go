@@ -59,10 +59,10 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	}
 }
 
-// TestParkedTunnelsKeepState verifies that an idle (parked) tunnel keeps its
-// state although it releases its goroutine and its HTTP/1.1 codec. The
-// connection's limits, its request count and partially received headers must
-// survive.
+// TestIdleTunnelsKeepConnectionState verifies that an idle (parked) tunnel
+// keeps its state although it releases its goroutine and its HTTP/1.1 codec.
+// The connection's limits, its request count and partially received headers
+// must survive.
 func TestIdleTunnelsKeepConnectionState(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
@@ -127,9 +127,9 @@ func waitForIdleTunnelGoroutinesExit(t *testing.T) {
 	})
 }
 
-// TestParkedTunnelDetectsClose verifies that an idle tunnel that has released
-// its goroutine is still closed when its client disconnects, either gracefully
-// or abruptly.
+// TestIdleTunnelDetectsClientDisconnect verifies that an idle tunnel that has
+// released its goroutine is still closed when its client disconnects, either
+// gracefully or abruptly.
 func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()

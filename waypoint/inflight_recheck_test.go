@@ -110,10 +110,10 @@ func waitForReadError(t *testing.T, r io.Reader) {
 	}
 }
 
-// TestSentRequestKeepsItsResponse verifies that a push does not replace the
-// response to a request that was already forwarded, because the upstream may
-// have acted on the request. For example, a client that got a redirect instead
-// would place its order twice.
+// TestPushKeepsResponseOfForwardedRequest verifies that a push does not replace
+// the response to a request that was already forwarded, because the upstream
+// may have acted on the request. For example, a client that got a redirect
+// instead would place its order twice.
 func TestPushKeepsResponseOfForwardedRequest(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
@@ -151,8 +151,8 @@ func TestPushKeepsResponseOfForwardedRequest(t *testing.T) {
 	}
 }
 
-// TestPushDuringAuthorization verifies that a push that arrives during an
-// ext_authz check applies to the request, and that the service is not called
+// TestPushDuringExtAuthzCheckApplies verifies that a push that arrives during
+// an ext_authz check applies to the request, and that the service is not called
 // again.
 func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -228,9 +228,9 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	}
 }
 
-// TestPerRouteGuardChange verifies that open streams are drained when the
-// per-route configuration of an access control filter, such as ext_authz,
-// changes. A change to an unrelated route does not drain them.
+// TestPerRouteAuthzChangeDrainsStreams verifies that open streams are drained
+// when the per-route configuration of an access control filter, such as
+// ext_authz, changes. A change to an unrelated route does not drain them.
 func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 	disable := func(path string) func(*listenerv3.Listener) {
 		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -260,10 +260,10 @@ func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 	waitForReadError(t, socket.reader)
 }
 
-// TestMatcherChangeDrains verifies that changing only the matcher of an
-// ExtensionWithMatcher drains open streams. The proxy cannot reevaluate the
-// wrapped policy for a stream that is already open, so it drains the stream as
-// it does after an ext_authz change.
+// TestFilterMatcherChangeDrainsStreams verifies that changing only the matcher
+// of an ExtensionWithMatcher drains open streams. The proxy cannot reevaluate
+// the wrapped policy for a stream that is already open, so it drains the stream
+// as it does after an ext_authz change.
 func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 	skipping := func(prefix string) func(*listenerv3.Listener) {
 		var wrapper matchingv3.ExtensionWithMatcher
@@ -296,9 +296,9 @@ func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 	waitForReadError(t, socket.reader)
 }
 
-// TestNewConnectGuardDrainsTunnels verifies that open tunnels are drained, as
-// in Envoy, when an xDS push adds an access control filter for CONNECT
-// requests. The filter cannot run for a tunnel that is already open.
+// TestNewConnectAuthzFilterDrainsTunnels verifies that open tunnels are
+// drained, as in Envoy, when an xDS push adds an access control filter for
+// CONNECT requests. The filter cannot run for a tunnel that is already open.
 func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
 		t.Run(drainTime.String(), func(t *testing.T) {

@@ -58,7 +58,7 @@ type testMesh struct {
 	podBaggageHeader    string             // baggage header in pods' CONNECT responses
 	connLifetime        compiled.ConnectionLifetime
 	drainTime           time.Duration // see Config.DrainTime
-	receiveWindowBudget int64         // see Config.WindowBudget
+	receiveWindowBudget int64         // see Config.ReceiveWindowBudgetBytes
 	// beforeCertIssuedHook, if non-nil, runs concurrently with the waypoint,
 	// which gets its certificate only after the function returns. If it is nil,
 	// the waypoint starts with a certificate.
@@ -265,8 +265,9 @@ func httpConnHandler(h http.Handler) func(net.Conn) {
 	}
 }
 
-// A singleConnListener is a listener for one connection that already exists.
-// Accept never fails, because the connection's goroutine belongs to the server.
+// A singleConnListener is a net.Listener that hands one existing connection to
+// an HTTP server. Accept never returns an error, because the server owns the
+// goroutine that serves the connection.
 type singleConnListener struct{ conns chan net.Conn }
 
 func (l *singleConnListener) Accept() (net.Conn, error) { return <-l.conns, nil }
@@ -430,8 +431,9 @@ func (a *fakeADS) removeResource(typeURL, name string) {
 	a.resourcesChanged = make(chan struct{})
 }
 
-// withholdResource stops the server from sending the endpoints or the extension
-// config with the given name.
+// withholdResource makes the fake control plane stop sending the named
+// resource, which is either a cluster's endpoints or an extension
+// configuration.
 func (a *fakeADS) withholdResource(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

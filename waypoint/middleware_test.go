@@ -98,7 +98,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 	}
 }
 
-// TestCustomRateLimitFilterIsKept verifies that a custom filter named
+// TestCustomRateLimitFilterOverridesBuiltIn verifies that a custom filter named
 // "ratelimit" takes precedence over the built-in one.
 func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)

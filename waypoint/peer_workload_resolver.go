@@ -110,9 +110,10 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 	return p
 }
 
-// Apply applies a workload update from istiod and returns the rejected
-// resources. It evicts the cached peers of changed workloads, so that the
-// caches stay consistent with the table.
+// Apply applies a workload discovery update from istiod to the workload table,
+// and returns the resources that it rejected. It also removes the cached
+// descriptions of the changed workloads, so that later lookups return current
+// data.
 func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	rejected := t.workloadTable.Apply(u)
 	t.peersByMetadata.Clear()

@@ -49,17 +49,17 @@ type configFeature struct {
 	inFlightRequestEffect effectOnActiveRequests
 }
 
-// An inFlightRequestEffect describes how adding a configFeature affects
+// An effectOnActiveRequests describes how adding a configFeature affects
 // in-flight requests.
 type effectOnActiveRequests uint8
 
 const (
 	effectUnclassified effectOnActiveRequests = iota
-	// inFlightEffectAccessControl marks a filter that could reject requests.
+	// effectChangesAccessControl marks a filter that could reject requests.
 	// filterCallCounts counts its calls.
 	effectChangesAccessControl
 	effectRewritesHeaders // a filter that changes request headers
-	// inFlightEffectRouteOnly marks an unsupported route, which fails closed
+	// effectFailsMatchingRoute marks an unsupported route, which fails closed
 	// only for the requests that match it.
 	effectFailsMatchingRoute
 )
@@ -94,9 +94,10 @@ next:
 	return names
 }
 
-// responseAffectingFeaturesKey returns a string that identifies the features in
-// s that can affect a response. It joins their names, and omits ignored and
-// invalid features.
+// joinEffectiveFeatureNames returns the names of the features in s as one
+// string, without the features that the waypoint ignores or rejects as invalid.
+// The result identifies the part of a test configuration that can affect
+// responses.
 func (s configFeatureList) joinEffectiveFeatureNames() string {
 	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
 }
@@ -330,7 +331,7 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
 }
 
-// setXWhoHeaderFilter returns a filter configuration that sets the x-who
+// headerSettingFilterConfig returns a filter configuration that sets the x-who
 // request header to the given value.
 func headerSettingFilterConfig(who string) proto.Message {
 	return &mutationv3.HeaderMutation{

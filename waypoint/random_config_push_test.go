@@ -28,20 +28,20 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Each seed sends pushesPerSeed pushes to servicesPerSeed services. Their
-// product is the number of pairs of an old and a new configuration that the
-// seed tests.
+// For each random seed, the test sends pushesPerSeed configuration pushes, and
+// each push configures servicesPerSeed Services. The product of the two is the
+// number of configuration changes that one seed tests.
 const (
 	pushesPerSeed   = 5
 	servicesPerSeed = 20
 )
 
-// TestPushMatchesFreshProxy pushes a sequence of random configurations to
-// services whose clients keep their connections open. After each push, every
-// response must equal the response of a fresh waypoint that starts with the new
-// configuration. No request can therefore succeed that the fresh waypoint would
-// deny. If a push changes only ignored features, the responses must also equal
-// those before the push.
+// TestUpdatedProxyBehavesLikeNewProxy pushes a sequence of random
+// configurations to services whose clients keep their connections open. After
+// each push, every response must equal the response of a fresh waypoint that
+// starts with the new configuration. No request can therefore succeed that the
+// fresh waypoint would deny. If a push changes only ignored features, the
+// responses must also equal those before the push.
 //
 // A configuration with a route that Envoy would reject is compared with a fresh
 // waypoint that lacks the route. The service must return the same response or
@@ -55,7 +55,7 @@ const (
 //
 // Set GOWAYPOINT_PAIRS=10000 for a long run, and GOWAYPOINT_PAIRS_FROM=1000 to
 // start at a seed other than 0. To rerun a failed seed, use -run
-// TestPushMatchesFreshProxy/seed=7.
+// TestUpdatedProxyBehavesLikeNewProxy/seed=7.
 func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
 	testutil.NoError(t, err)
@@ -99,8 +99,9 @@ type configPushSimulation struct {
 	connectTerminateFeatures, prevConnectTerminateFeatures configFeatureList
 }
 
-// A simulatedService is a service with an HTTP port and a TCP port, together
-// with its clients.
+// A simulatedService is one of the Services in the random configuration push
+// test. It has an HTTP port and a TCP port, and holds the test clients that use
+// them.
 type simulatedService struct {
 	configFeatures, prevConfigFeatures configFeatureList
 	// By protocol; connections are reused.
@@ -191,8 +192,10 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 	}
 }
 
-// pushConfig sends the current configuration to m. If the waypoint is running,
-// pushConfig waits until the configuration is active.
+// pushConfig sends the simulation's current listeners to the waypoint of the
+// test mesh m. If that waypoint is running, pushConfig waits until they are
+// active. If skipInvalid is true, the main listener omits the features that
+// Envoy would reject.
 func (x *configPushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 	x.t.Helper()
 	put := func(name string, l *listenerv3.Listener) {

@@ -50,10 +50,10 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 	return c
 }
 
-// checkAccessFiltersRanOnce verifies that access control filters ran exactly
-// once for the session s. It returns an error if a filter of the configuration
-// under which s started saw s more or less than once, or if any other access
-// control filter saw s.
+// checkAccessFiltersRanOnce verifies that a configuration push did not run
+// access control filters again for the open session s. Each such filter that
+// was configured when s was opened must have seen s exactly once, and no other
+// such filter may have seen it. It returns an error otherwise.
 func (c *filterCallCounts) checkAccessFiltersRanOnce(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.configFeaturesWhenOpened {
@@ -79,10 +79,10 @@ const (
 	sessionMayDrain  sessionOutcome = "may drain" // The rules allow both.
 )
 
-// expectedSessionOutcome returns the required effect of the last configuration
-// push on the open session of the given kind to the Service s. freshResult is
-// the result of the same request on a waypoint that started with the new
-// configuration.
+// expectedSessionOutcome returns what the last configuration push should do to
+// an open session: leave it open, reset it, or possibly drain it. The session
+// has the given kind and belongs to the Service s. freshResult tells whether a
+// newly started waypoint with the new configuration admits the same session.
 func (x *configPushSimulation) expectedSessionOutcome(
 	kind string, s *simulatedService, freshResult sessionAdmissionResult,
 ) sessionOutcome {
@@ -122,10 +122,13 @@ func (x *configPushSimulation) expectedSessionOutcome(
 	return sessionContinues
 }
 
-// checkSessionsAfterPush verifies the outcome of the Service's sessions that
-// were open during the push, and then opens the missing sessions. c is a client
-// of a freshly started waypoint. existingClients holds the clients of the
-// waypoint that received the push, by session kind.
+// checkSessionsAfterPush verifies that each session that was open to the
+// Service during a configuration push continued or ended as expected. It then
+// opens the sessions that are missing.
+//
+// The client c is connected to a newly started waypoint, for comparison.
+// existingClients holds the clients of the waypoint that received the push, by
+// session kind.
 func (x *configPushSimulation) checkSessionsAfterPush(
 	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
 ) {
@@ -169,8 +172,9 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 	}
 }
 
-// openSession opens the Service's session of the given kind, stores it in
-// s.sessions and returns the admission result.
+// openSession opens an echo session of the given kind to the Service, using the
+// client c. It stores the session in s.echoSessionsByKind, and returns whether
+// the waypoint admitted it.
 func (s *simulatedService) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
 	opened, result := sessionOpenFuncsByKind[kind](c, service)
 	if s.echoSessionsByKind[kind] = opened; opened != nil {

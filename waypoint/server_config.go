@@ -114,9 +114,9 @@ type Config struct {
 	DrainTime time.Duration
 
 	Drain DrainOptions
-	// WindowBudget limits the total size of the receive windows of all HTTP/2
-	// streams, in bytes. If it is zero, the budget is a quarter of the memory
-	// limit, or 256 MiB if there is no memory limit.
+	// ReceiveWindowBudgetBytes limits the total size of the receive windows of
+	// all HTTP/2 streams, in bytes. If it is zero, the budget is a quarter of
+	// the memory limit, or 256 MiB if there is no memory limit.
 	ReceiveWindowBudgetBytes int64
 	// LogFiles holds the log files of the process. If it is set, the caller
 	// must close it. If it is nil, [New] creates a set of files and

@@ -17,7 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
-// unreadBytesFromPort returns the total number of unread bytes in all TCP
+// unreadSocketBytesFromPort returns the total number of unread bytes in all TCP
 // sockets whose remote port is port.
 func unreadSocketBytesFromPort(t *testing.T, port int) (total int64) {
 	table, err := os.ReadFile("/proc/net/tcp")

@@ -79,7 +79,7 @@ func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
 func (h *recordingConn) Close() error                     { return nil }
 
 // clientHelloFor returns the bytes of a TLS ClientHello whose SNI is name. It
-// appends a newline, because the test backend (serveServerFirstGreeting)
+// appends a newline, because the test backend (serveServerFirstProtocol)
 // replies only to complete lines.
 func clientHelloFor(name string) string {
 	h := &recordingConn{}

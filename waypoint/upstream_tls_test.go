@@ -28,11 +28,12 @@ import (
 // The tests in this file change the TLS settings for endpoints while upstream
 // connections are in use.
 
-// startTLSPod starts a pod that serves the handler h both in plaintext and over
-// TLS with the identity id. The pod is at podV1IP behind HBONE if behindHBONE
-// is true, and at podV2IP without HBONE otherwise. The returned counter counts
-// the plaintext requests that have a header named "after", which marks requests
-// sent after a configuration push.
+// startTLSPod starts a test pod that serves the handler h both in plaintext and
+// over TLS with the identity id. If behindHBONE is true, the pod is reached
+// over HBONE at podV1IP. Otherwise it is reached directly at podV2IP.
+//
+// The returned counter counts the plaintext requests that were sent after a
+// configuration push. The test marks such requests with a header named "after".
 func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
 	m.t.Helper()
 	plain = new(atomic.Int64)
@@ -154,10 +155,10 @@ func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (sto
 	return func() int64 { cancel(); wg.Wait(); return failed.Load() }
 }
 
-// TestEnablingTLSUnderLoad verifies that no request is sent in plaintext after
-// TLS is enabled, however busy the connections are, and that no request fails
-// because of the change. Long-lived plaintext streams such as WebSockets must
-// be reset.
+// TestEnablingTLSUnderLoadStopsPlaintext verifies that no request is sent in
+// plaintext after TLS is enabled, however busy the connections are, and that no
+// request fails because of the change. Long-lived plaintext streams such as
+// WebSockets must be reset.
 func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	plain := m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,

@@ -58,7 +58,7 @@ func (m *testMesh) pushWasmPluginConfig(url, greeting string) {
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
-// TestStartWithUnavailableRegistry verifies that a Wasm registry that is down
+// TestStartsWhileWasmRegistryIsDown verifies that a Wasm registry that is down
 // does not keep a new pod from serving its other Services. The kubelet would
 // restart the pod after 30 seconds.
 func TestStartsWhileWasmRegistryIsDown(t *testing.T) {

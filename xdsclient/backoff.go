@@ -38,8 +38,9 @@ func (b Backoff) withDefaults() Backoff {
 	return b
 }
 
-// beforeFirstConfig returns the backoff for a client that has not received any
-// configuration yet, which is b capped at b.Waiting.
+// beforeFirstConfig returns the backoff settings to use until the client has
+// received its first configuration. They equal b, except that delays are capped
+// at b.Waiting.
 func (b Backoff) beforeFirstConfig() Backoff {
 	b.Max, b.Initial = b.Waiting, min(b.Initial, b.Waiting)
 	return b

@@ -123,9 +123,10 @@ func (m *stateMachine) acceptedResource(typeURL, name string) (*Resource, bool) 
 	return s.withoutDigest(s.entries[name].accepted), true
 }
 
-// withoutDigest returns the cached resource r for use outside the cache. For a
-// type in [Config.DigestOnly], the cache stores a SHA-256 digest in Value, so
-// it returns a copy with Value unset.
+// withoutDigest returns the cached resource r in the form that callers of the
+// client may see. For a type in [Config.DigestOnly], the cached Value is only a
+// SHA-256 digest, so the result is a copy with Value unset. Any other resource
+// is returned unchanged.
 func (s *subscription) withoutDigest(r *Resource) *Resource {
 	if r == nil || !s.cachesDigestOnly {
 		return r

@@ -39,7 +39,7 @@ const (
 	// largeBlockSize is only reserved address space. Pages that are never
 	// touched use no memory.
 	largeBlockSize = 128 << 20
-	// blockSwitchThresholdBytes is the amount of a block after which the next
+	// blockBytesBeforeSwitching is the amount of a block after which the next
 	// message starts in another block. Consecutive large messages thus
 	// alternate between two blocks, and each block uses no more memory than one
 	// message.
@@ -58,8 +58,8 @@ type memBlock struct {
 }
 
 // contains reports whether the given buffer was allocated from the memory block
-// b. The capacity of every buffer extends to the end of its block, so it
-// compares the addresses of the last bytes.
+// b. Every buffer's capacity extends to the end of its memory block, so it is
+// enough to check whether the two end at the same address.
 func (b *memBlock) contains(part []byte) bool {
 	return &part[:cap(part)][cap(part)-1] == &b.memory[len(b.memory)-1]
 }
@@ -94,9 +94,10 @@ func newFramePool() *framePool {
 	return f
 }
 
-// Get implements mem.BufferPool. The capacity of the returned buffer is never 0
-// and extends to the end of its block. Only contiguousPrefix and
-// memBlock.contains rely on that extra capacity.
+// Get implements mem.BufferPool and returns a buffer of n bytes. The buffer's
+// capacity is never 0, and extends to the end of the memory block that it was
+// allocated from. Only contiguousPrefix and memBlock.contains rely on that
+// extra capacity.
 func (f *framePool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()

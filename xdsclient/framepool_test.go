@@ -54,8 +54,8 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 	}
 }
 
-// TestBackToBackMessagesReuseBlocks simulates services that are added in quick
-// succession, so that each push starts before the previous one has been
+// TestConsecutiveMessagesReusePoolMemory simulates services that are added in
+// quick succession, so that each push starts before the previous one has been
 // processed. No push may need additional memory.
 func TestConsecutiveMessagesReusePoolMemory(t *testing.T) {
 	f := newFramePool()
@@ -79,9 +79,9 @@ func TestConsecutiveMessagesReusePoolMemory(t *testing.T) {
 	}
 }
 
-// TestMessagesAreReadInPlace verifies that contiguous frames are read without
-// copying, that the remaining frames are returned as a second slice, and that
-// all buffers are released.
+// TestMessagesAreReadWithoutCopying verifies that contiguous frames are read
+// without copying, that the remaining frames are returned as a second slice,
+// and that all buffers are released.
 func TestMessagesAreReadWithoutCopying(t *testing.T) {
 	frame := func(f *framePool, what, n int) mem.Buffer {
 		if n <= 1<<10 { // gRPC also bypasses the pool here

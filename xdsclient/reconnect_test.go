@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A scriptedAttempt describes one connection attempt and the wait after it.
+// A scriptedConnectAttempt describes one connection attempt and the wait after
+// it.
 type scriptedConnectAttempt struct {
 	// code rejects the stream. With OK, the server sends one response and then
 	// closes the stream.
@@ -62,10 +63,10 @@ func TestReconnectBackoff(t *testing.T) {
 	}
 }
 
-// serveAttempts starts a plaintext ADS server and returns its address. The
-// server handles each successive stream as the next scriptedAttempt specifies.
-// It must run outside the synctest bubble, where a goroutine blocked in Accept
-// would stop the clock.
+// startScriptedADSServer starts a plaintext ADS server and returns its address.
+// The server handles each successive stream as the next scriptedConnectAttempt
+// specifies. It must run outside the synctest bubble, where a goroutine blocked
+// in Accept would stop the clock.
 func startScriptedADSServer(t *testing.T, attempts []scriptedConnectAttempt) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
@@ -82,10 +83,10 @@ func startScriptedADSServer(t *testing.T, attempts []scriptedConnectAttempt) str
 	return l.Addr().String()
 }
 
-// measureWaits runs a client against the given server address, and returns how
-// long the client waits after each of the scripted connection attempts.
-// Simulated time does not advance while the client's socket is open, so the
-// time between the ends of two attempts is exactly the wait.
+// measureReconnectDelays runs a client against the given server address, and
+// returns how long the client waits after each of the scripted connection
+// attempts. Simulated time does not advance while the client's socket is open,
+// so the time between the ends of two attempts is exactly the wait.
 func measureReconnectDelays(t *testing.T, target string, attempts []scriptedConnectAttempt) (waits []time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -15,8 +15,8 @@ const (
 	// largeResourceThresholdBytes is the size at or above which a message is
 	// stored as separate fields in Resource.Fields.
 	largeResourceThresholdBytes = 1 << 20
-	// unchangedFieldSearchWindow is the number of the previous version's fields
-	// that reuseUnchangedFields searches for a match. If that many consecutive
+	// maxOldFieldsToSearch is the number of the previous version's fields that
+	// reuseUnchangedFields searches for a match. If that many consecutive
 	// fields were removed, the fields after them are treated as new.
 	maxOldFieldsToSearch = 8
 )
@@ -73,9 +73,9 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	}
 }
 
-// A fieldsAllocation describes the single allocation that holds the copy of a
-// large serialized xDS resource. The entire allocation stays in memory as long
-// as any protobuf field in it is in use.
+// A resourceBackingArray describes the single allocation that holds the copy of
+// a large serialized xDS resource. The entire allocation stays in memory as
+// long as any protobuf field in it is in use.
 type resourceBackingArray struct {
 	size       int
 	holdsField []bool // whether Fields[i] is in the allocation
@@ -94,12 +94,15 @@ func (r *Resource) copyFields(value []byte) {
 	}
 }
 
-// reuseUnchangedFields sets r.Fields to the top-level protobuf fields of the
-// given serialized message. A field that the previous version of the resource
-// also has shares that version's memory, assuming that the order is mostly
-// unchanged. The remaining fields are copied separately. r is left unchanged if
-// the message is invalid, or if sharing would keep the previous version's
-// allocation alive with at least half of it unused.
+// reuseUnchangedFields stores the given serialized message in r.Fields, with
+// one slice for each top-level protobuf field. A field that is also in the
+// previous version of the resource shares that version's memory, and other
+// fields are copied. The search for unchanged fields assumes that their order
+// is mostly the same.
+//
+// It leaves r unchanged if the message is invalid. It also does so if sharing
+// would keep the previous version's memory alive with at least half of it
+// unused.
 func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0

@@ -96,9 +96,9 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 }
 
 // classifyResource determines whether the received resource r is unchanged,
-// changed or malformed, and records the result in f. The string argument is
-// empty unless the response uses r's name ambiguously. In that case it is the
-// reason for rejecting r.
+// changed or malformed, and records the result in f. If the string argument is
+// not empty, the response uses r's name ambiguously, and r is rejected with
+// that string as the reason.
 func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
@@ -254,9 +254,9 @@ func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied [
 	}
 }
 
-// dropNeverAcceptedEntries removes the cache entries of resources that were
-// rejected and never accepted. The server does not know that the client
-// remembers them, so it would not report their removal after a reconnect. If
+// dropNeverAcceptedEntries removes the cache entries of resources that have
+// only ever been rejected. After a reconnect, the client does not list such
+// resources to the server, so the server would never report their removal. If
 // they still exist, the first response on the new stream includes them again.
 func (s *subscription) dropNeverAcceptedEntries() {
 	for name, e := range s.entries {

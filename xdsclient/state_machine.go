@@ -81,10 +81,10 @@ func (m *stateMachine) disconnect() {
 	m.streamOpen, m.pendingAcks = false, nil
 }
 
-// takeRequests returns the requests to send now and marks them as sent. The
-// ACKs and NACKs are first, in the order of their responses. They are followed
-// by one request for each type whose subscription has changed, or two if a name
-// was unsubscribed and subscribed again; see subscription.takeRequests.
+// takeRequests returns the xDS requests to send now and marks them as sent.
+// ACKs and NACKs are first, in the order of their responses. Then there is one
+// request for each resource type whose subscription has changed. A type gets
+// two requests if a name was unsubscribed and then subscribed again.
 func (m *stateMachine) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !m.streamOpen || m.inflightResponse != nil {
 		return nil

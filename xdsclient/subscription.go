@@ -67,10 +67,10 @@ func (s *subscription) add(name string) {
 	s.toSubscribe[name] = true
 }
 
-// remove unsubscribes from name and removes the resource from the cache. If the
-// name is added again before the server is notified, it is in both
-// toUnsubscribe and toSubscribe. The server must see both changes, or it would
-// not send the resource again.
+// remove unsubscribes from the named resource and removes it from the cache. If
+// the name is subscribed again before the server has been notified, the client
+// still sends both changes. Otherwise the server would not send the resource
+// again.
 func (s *subscription) remove(name string) {
 	if !s.wantedNames[name] {
 		return

@@ -105,10 +105,11 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 	return nil
 }
 
-// decodeSimpleResource decodes a resource that has only a name, a version and a
-// value into r, without copying the value. It returns false if the resource has
-// other fields or is invalid. typeURL holds the previous resource's type URL,
-// so that consecutive resources share that string.
+// decodeSimpleResource decodes the serialized xDS resource raw into r without
+// copying its value. It supports only resources that consist of a name, a
+// version and a value, and returns false for any other or invalid input.
+// *typeURL holds the previous resource's type URL, so that consecutive
+// resources can share that string.
 func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
 	err := forEachField(raw, func(num protowire.Number, _, v []byte) error {
 		switch {

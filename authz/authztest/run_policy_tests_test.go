@@ -11,8 +11,8 @@ import (
 
 func TestRun(t *testing.T) { authztest.Run(t, "testdata/policies", "testdata/cases.yaml") }
 
-// TestFailure verifies the output of Run when a policy test case has an
-// unexpected result. It runs the failing test in a subprocess.
+// TestRunReportsFailingCase verifies the output of Run when a policy test case
+// has an unexpected result. It runs the failing test in a subprocess.
 func TestRunReportsFailingCase(t *testing.T) {
 	if os.Getenv("AUTHZTEST_FAILS") != "" {
 		authztest.Run(t, "testdata/policies", "testdata/fails.yaml")

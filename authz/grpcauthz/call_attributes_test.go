@@ -52,8 +52,8 @@ func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 	return p
 }
 
-// TestRequestAttributes verifies the attributes that Options.Request derives
-// from a call.
+// TestAttributesAreDerivedFromCall verifies the attributes that Options.Request
+// derives from a call.
 func TestAttributesAreDerivedFromCall(t *testing.T) {
 	claims := func(context.Context) (map[string]any, error) { return map[string]any{"iss": "me"}, nil }
 	r, err := grpcauthz.Options{

@@ -151,8 +151,9 @@ func TestDenialLogNamesClient(t *testing.T) {
 	}
 }
 
-// TestFailsClosed verifies that a client without TLS is treated as if it could
-// have any identity, and that a server without policies denies all calls.
+// TestFailsClosedWithoutTLSOrPolicies verifies that a client without TLS is
+// treated as if it could have any identity, and that a server without policies
+// denies all calls.
 func TestFailsClosedWithoutTLSOrPolicies(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -159,8 +159,8 @@ func TestIdentityFromCertificate(t *testing.T) {
 	}
 }
 
-// TestUnverifiedCertificate verifies that an unverified certificate provides no
-// identity, and that the log suggests Options.Identity.
+// TestUnverifiedCertificateGivesNoIdentity verifies that an unverified
+// certificate provides no identity, and that the log suggests Options.Identity.
 func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
 	log := &syncLogBuffer{}
@@ -186,8 +186,9 @@ func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 	}
 }
 
-// TestAmbiguousRequests verifies that a client cannot bypass policies with raw
-// requests that could be mistaken for a different host or path.
+// TestAmbiguousRequestsCannotBypassPolicies verifies that a client cannot
+// bypass policies with raw requests that could be mistaken for a different host
+// or path.
 func TestAmbiguousRequestsCannotBypassPolicies(t *testing.T) {
 	guard := loadPolicies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`,
 		`ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
@@ -304,8 +305,8 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 	}
 }
 
-// TestRequestAttributes verifies that Options.Request provides every attribute
-// that policies can test.
+// TestRequestProvidesAllPolicyAttributes verifies that Options.Request provides
+// every attribute that policies can test.
 func TestRequestProvidesAllPolicyAttributes(t *testing.T) {
 	r := httptest.NewRequest("PUT", "https://shop.example/a/./b?q=1", nil)
 	r.RemoteAddr = "10.0.0.9:1234"

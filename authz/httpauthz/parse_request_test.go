@@ -85,8 +85,8 @@ func TestHostValidation(t *testing.T) {
 	}
 }
 
-// TestSchemeAndServerName verifies that the scheme and the server name are
-// taken from the connection.
+// TestSchemeAndServerNameTakenFromConnection verifies that the scheme and the
+// server name are taken from the connection.
 func TestSchemeAndServerNameTakenFromConnection(t *testing.T) {
 	for _, c := range []struct {
 		state        *tls.ConnectionState
@@ -101,7 +101,7 @@ func TestSchemeAndServerNameTakenFromConnection(t *testing.T) {
 	}
 }
 
-// TestClientAndDestinationAddresses verifies the peer, client and destination
+// TestAddressesSeenByPolicies verifies the peer, client and destination
 // addresses that policies see. An unknown address stays unset, so that policies
 // that test it fail closed.
 func TestAddressesSeenByPolicies(t *testing.T) {
@@ -171,9 +171,9 @@ func TestAddressesSeenByPolicies(t *testing.T) {
 	}
 }
 
-// TestIdentityAndClaimsErrors verifies that Options.Request returns an error
-// and no request if the Identity or Claims function fails or returns an invalid
-// value.
+// TestIdentityAndClaimsErrorsAreReturned verifies that Options.Request returns
+// an error and no request if the Identity or Claims function fails or returns
+// an invalid value.
 func TestIdentityAndClaimsErrorsAreReturned(t *testing.T) {
 	failed := errors.New("the directory is down")
 	for desc, o := range map[string]httpauthz.Options{

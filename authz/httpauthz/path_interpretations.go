@@ -86,11 +86,11 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addEncodingVariants adds to r.spellings the ways in which a policy might
-// write the decoded path text: as is, and in the percent-encoded forms that
-// applications produce. Code that escapes whole URLs leaves reserved characters
-// unescaped, and code that escapes single segments escapes them too. A form
-// that equals normalizedPath is skipped.
+// addEncodingVariants adds to r.encodingVariants the forms in which a policy
+// might write a path: decoded, as given in the argument text, and
+// percent-encoded in the ways that applications use. Code that escapes whole
+// URLs leaves reserved characters unescaped, and code that escapes single
+// segments escapes them too. A form that equals normalizedPath is skipped.
 func (r *pathInterpretations) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
 		if s != normalizedPath && !slices.Contains(r.encodingVariants, s) {

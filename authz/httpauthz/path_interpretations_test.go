@@ -98,9 +98,9 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	}
 }
 
-// TestOtherPathSpellings verifies that Request.OtherPaths lists each path that
-// a handler might derive from the request, in each of its percent-encoded
-// forms, exactly once.
+// TestOtherPathsListsEachEncodingOnce verifies that Request.OtherPaths lists
+// each path that a handler might derive from the request, in each of its
+// percent-encoded forms, exactly once.
 func TestOtherPathsListsEachEncodingOnce(t *testing.T) {
 	for target, want := range map[string][]string{
 		"/":             nil,

@@ -97,7 +97,8 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 
 // A customPolicyGroup holds the CUSTOM policies that share one ext_authz
 // filter. Its rules are split into enforced and dry-run rules as the policies
-// specify, before istiod's quirks are applied.
+// specify. istiod's special cases, such as denying requests if the provider is
+// unusable, are applied later by buildFilters.
 type customPolicyGroup struct {
 	providerNames []string // sorted
 	rules         Pair

@@ -44,9 +44,9 @@ func customPolicy(provider string) Policy {
 
 var helloworldTarget = Target{Objects: []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}}}
 
-// TestUnusableProviders verifies which configurations make a provider unusable.
-// The requests that match its policies are then denied, and a note reports the
-// reason.
+// TestUnusableProviderDeniesRequests verifies which configurations make a
+// provider unusable. The requests that match its policies are then denied, and
+// a note reports the reason.
 func TestUnusableProviderDeniesRequests(t *testing.T) {
 	const good = `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`
 	for _, c := range []struct {
@@ -183,8 +183,9 @@ func noteTexts(r *Rules) (out []string) {
 	return out
 }
 
-// TestCustomChain verifies that a chain reports the provider to call for a
-// matching request, and denies the request if the provider is unusable.
+// TestChainReportsCustomActionProvider verifies that a chain reports the
+// provider to call for a matching request, and denies the request if the
+// provider is unusable.
 func TestChainReportsCustomActionProvider(t *testing.T) {
 	target := helloworldTarget
 	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
@@ -239,8 +240,8 @@ func TestInvalidUTF8IsRejected(t *testing.T) {
 	}
 }
 
-// TestMalformedProviders verifies that providers are validated even if the
-// hosts of the mesh are not known.
+// TestProvidersValidatedWithoutMeshHosts verifies that providers are validated
+// even if the hosts of the mesh are not known.
 func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 	notText := parseProviders(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
 	notText[0].GetEnvoyExtAuthzHttp().HeadersToUpstreamOnAllow = []string{"\xff"}
@@ -258,9 +259,10 @@ func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 	}
 }
 
-// TestSeveralProvidersInOneGroup covers CUSTOM policies that name different
-// extension providers. It verifies that, before Istio 1.30, they are combined
-// into one Custom entry that has no provider and is marked as unusable.
+// TestMultipleProvidersUnusableInOlderIstio covers CUSTOM policies that name
+// different extension providers. It verifies that, before Istio 1.30, they are
+// combined into one Custom entry that has no provider and is marked as
+// unusable.
 func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 	target := helloworldTarget
 	target.Version = V127
@@ -284,9 +286,9 @@ func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
 	}
 }
 
-// TestProviderHeaderLists verifies that each header list of an HTTP provider is
-// translated independently, and that no empty message is generated if there are
-// no lists.
+// TestProviderHeaderListsAreTranslated verifies that each header list of an
+// HTTP provider is translated independently, and that no empty message is
+// generated if there are no lists.
 func TestProviderHeaderListsAreTranslated(t *testing.T) {
 	a := headerNameMatchers([]string{"a"})
 	type response = httpextauthzv3.AuthorizationResponse

@@ -240,8 +240,8 @@ func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads 
 	}
 }
 
-// allowsGatewayAsSource reports whether a rule of the policy may allow g as a
-// client.
+// policyMayAllowGatewayAsClient reports whether a rule of the policy may allow
+// g as a client.
 func (e *enforcementQuery) policyMayAllowGatewayAsClient(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)

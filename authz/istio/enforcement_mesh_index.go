@@ -27,7 +27,7 @@ type meshIndex struct {
 	namespaceAllowsGatewayCache   map[gatewayAndNamespaceKey]bool
 }
 
-// A gatewayAndNamespaceKey is the key of meshIndex.gatewayAllowedAsSourceCache.
+// A gatewayAndNamespaceKey is the key of meshIndex.namespaceAllowsGatewayCache.
 // That cache records whether the namespace-wide ALLOW policies of a namespace
 // allow connections from a gateway.
 type gatewayAndNamespaceKey struct {

@@ -23,8 +23,9 @@ const (
 	tcpStatPrefix     = "tcp."
 )
 
-// shadowStatPrefix returns the shadow_rules_stat_prefix for p. If there are no
-// shadow rules, istiod sends the ALLOW prefix regardless of the action.
+// shadowStatPrefix returns the shadow_rules_stat_prefix of the RBAC filter for
+// the rules p, which depends on the action of the dry-run rules. If there are
+// no dry-run rules, it returns the prefix for ALLOW, as istiod does.
 func (p Pair) shadowStatPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":

@@ -94,7 +94,7 @@ func (v Version) orNewest() Version {
 	return v
 }
 
-// includesChangeFromReleases reports whether v includes a change that first
+// includesChangeIntroducedIn reports whether v includes a change that first
 // appeared in the given releases. For a backported fix, pass the first fixed
 // release of each minor version, oldest first. All minor versions after the
 // last one listed include the change.

@@ -140,9 +140,10 @@ func TestTargetRefsPitfallsAreReported(t *testing.T) {
 	}
 }
 
-// TestIngressGatewayTrap covers a namespace-wide ALLOW policy with rules on the
-// client. Such a policy also applies to the namespace's ingress gateway and
-// locks out its clients. The test verifies that this is reported exactly once.
+// TestIngressGatewayLockoutIsReportedOnce covers a namespace-wide ALLOW policy
+// with rules on the client. Such a policy also applies to the namespace's
+// ingress gateway and locks out its clients. The test verifies that this is
+// reported exactly once.
 func TestIngressGatewayLockoutIsReportedOnce(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
@@ -156,9 +157,9 @@ func TestIngressGatewayLockoutIsReportedOnce(t *testing.T) {
 	}
 }
 
-// TestWorkloadWaypointTraps verifies that traffic addressed to a workload is
-// considered to pass through the workload's waypoint only if that waypoint
-// handles workload traffic.
+// TestWorkloadTrafficNeedsWorkloadWaypoint verifies that traffic addressed to a
+// workload is considered to pass through the workload's waypoint only if that
+// waypoint handles workload traffic.
 func TestWorkloadTrafficNeedsWorkloadWaypoint(t *testing.T) {
 	const unused, behind = "waypoint-unused", "selector-behind-waypoint"
 	for _, c := range []struct {
@@ -186,9 +187,9 @@ func TestWorkloadTrafficNeedsWorkloadWaypoint(t *testing.T) {
 	}
 }
 
-// TestWaypointBypassTrap verifies that a waypoint is reported as bypassable
-// unless ALLOW policies are enforced at the pods and none of their rules allows
-// every client.
+// TestBypassableWaypointIsReported verifies that a waypoint is reported as
+// bypassable unless ALLOW policies are enforced at the pods and none of their
+// rules allows every client.
 func TestBypassableWaypointIsReported(t *testing.T) {
 	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
 	closes := in("shop", cartSelector+", "+waypointSourceRulesYAML)
@@ -312,9 +313,9 @@ func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	}
 }
 
-// TestTrapTextAbbreviatesServiceList verifies that the description of a policy
-// misconfiguration names at most four services, in the order of Mesh.Services,
-// and gives the number of the remaining ones.
+// TestPitfallTextAbbreviatesServiceList verifies that the description of a
+// policy misconfiguration names at most four services, in the order of
+// Mesh.Services, and gives the number of the remaining ones.
 func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 	const four = "Traffic to Service shop/a, Service shop/b, Service shop/c, Service shop/d "
 	backwards := newShopMesh("a", "b", "c", "d")
@@ -337,7 +338,7 @@ func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 	}
 }
 
-// TestTrapsLimitedToFourServices verifies that each kind of policy
+// TestPitfallsLimitedToFourServices verifies that each kind of policy
 // misconfiguration is reported only for the first four affected services behind
 // a waypoint.
 func TestPitfallsLimitedToFourServices(t *testing.T) {

@@ -158,12 +158,13 @@ func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []jwtRuleWithO
 	return out
 }
 
-// buildConfig sets a.Config, with one JWT provider for each rule. A request
-// must either satisfy one provider or, for each provider, carry no token in
-// that provider's locations. Providers that read the same location therefore do
-// not reject each other's tokens. If any rule requires a token, satisfying one
-// provider is not sufficient, and the request must meet the requirement of
-// every rule.
+// buildConfig sets a.Config to a jwt_authn filter configuration with one
+// provider for each rule.
+//
+// The filter accepts a request if any provider finds a valid token, or if no
+// provider finds a token at all. Providers that read the same header therefore
+// do not reject each other's tokens. If any rule requires a token, one valid
+// token is not sufficient, and the request must satisfy every rule.
 func (a *Authentication) buildConfig(rules []jwtRuleWithOwner, t *Target) error {
 	if len(rules) == 0 {
 		return nil

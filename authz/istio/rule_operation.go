@@ -39,9 +39,9 @@ func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operati
 	}
 }
 
-// translatePermissionCondition translates c, a condition on an attribute of the
-// requested operation. It returns false if the condition tests any other
-// attribute.
+// translatePermissionCondition translates the "when" condition c if Envoy tests
+// its attribute with an RBAC permission, as it does for destination.port or
+// connection.sni. It returns false for any other attribute.
 func translatePermissionCondition(
 	path string, c *securityv1beta1.Condition,
 ) (f ruleField[*rbacv3.Permission], ok bool) {

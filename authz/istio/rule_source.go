@@ -58,8 +58,10 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 	}
 }
 
-// translatePrincipalCondition translates c, a condition on an attribute of the
-// client. It returns false if istiod does not recognize the attribute.
+// translatePrincipalCondition translates the "when" condition c, whose
+// attribute Envoy tests with an RBAC principal, such as the client's identity
+// or a request header. It returns false if istiod does not recognize the
+// attribute.
 func (t *ruleTranslator) translatePrincipalCondition(
 	path string, c *securityv1beta1.Condition,
 ) (f ruleField[*rbacv3.Principal], ok bool) {
@@ -167,11 +169,11 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 	}}}, nil
 }
 
-// policyValueAsRegex prepares the policy value v for insertion into a regular
-// expression. It escapes v if escapesValues is true, which means that the
-// emulated istiod release does so. Older releases do not, so "." and "|" act as
-// operators (CVE-2026-39350). For those, policyValueAsRegex returns v unchanged
-// and adds a note that recommends fixedReleases.
+// policyValueAsRegex returns the policy value v in the form in which istiod
+// inserts it into a regular expression. If escapesValues is true, v is escaped.
+// Otherwise v is returned unchanged, as by older istiod releases, where "." and
+// "|" then act as operators (CVE-2026-39350). A note then recommends upgrading
+// to one of fixedReleases.
 func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedReleases string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || escapesValues {

@@ -41,9 +41,10 @@ type ruleField[M any] struct {
 	buildFieldMatchers func(f *ruleField[M]) ([]M, error)
 }
 
-// An unsupportedFieldError reports a field that the selected istiod version
-// does not support. It fails the translation, unlike the errors on which istiod
-// drops a value or a rule.
+// An unsupportedFieldError reports a policy field that the selected istiod
+// version does not support. Unlike other translation errors, which only drop
+// the affected value or rule as istiod does, it makes the whole translation
+// fail.
 type unsupportedFieldError struct{ error }
 
 func unsupportedFieldErrorf(format string, args ...any) error {
@@ -51,7 +52,7 @@ func unsupportedFieldErrorf(format string, args ...any) error {
 }
 
 // errRuleDropped indicates that istiod drops the whole rule. The reason has
-// already been recorded in ruleTranslator.droppedPartReasons.
+// already been recorded in ruleTranslator.droppedValueOrRuleReasons.
 var errRuleDropped = errors.New("rule left out")
 
 // translateRule translates r into an RBAC policy. It returns nil and no error

@@ -8,11 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// sourceIPField completes f, a policy field that tests the client's IP address,
-// with the function that builds its Envoy matcher, and returns f. Inside a
-// tunnel, the connection's peer is the proxy itself. istiod therefore matches
-// the tunnel's peer, which the tunnel listener stores in filter state. Older
-// releases match the connection's peer.
+// sourceIPField adds a matcher builder to f, a policy field that tests the
+// client's IP address, and returns f. For a request inside an HBONE tunnel, the
+// connection's peer is the proxy itself. The matcher therefore tests the
+// tunnel's client address, which the tunnel listener stores in filter state.
+// For older istiod releases, it tests the connection's peer instead.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
 	if t.target.Version.matchesIPBlocksOnTunnelPeer() {
 		f.buildFieldMatchers = t.tunnelPeerPrincipals
@@ -30,11 +30,13 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: c}}, nil
 }
 
-// tunnelPeerPrincipals returns the principals that match the tunnel's peer
-// address against the values and notValues of f. They are constructed so that a
-// missing address fails closed. A filter state matcher never matches a missing
-// object, even if it is inverted. ALLOW therefore uses the matcher directly,
-// and the other actions use the negation of the inverse matcher.
+// tunnelPeerPrincipals returns the RBAC principals that test the client address
+// of the HBONE tunnel against the IP ranges in f, both values and notValues.
+//
+// The address is read from filter state, and Envoy's matcher never matches if
+// it is missing, even if the matcher is inverted. To fail closed in that case,
+// ALLOW rules use "address is in the ranges", and the other actions use "not
+// (address is outside the ranges)".
 func (t *ruleTranslator) tunnelPeerPrincipals(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
 	var out []*rbacv3.Principal
 	for _, side := range []struct {

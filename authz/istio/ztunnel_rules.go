@@ -175,10 +175,10 @@ func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	})
 }
 
-// mayMatchGateway reports whether the policy rule r may match, at a ztunnel, a
-// connection whose client is the gateway g. The policy is in the given
-// namespace, and allow reports whether its action is ALLOW. The gateway's
-// addresses are unknown, so address fields are assumed to match in an ALLOW
+// mayMatchGateway reports whether a ztunnel might match the policy rule r
+// against a connection from the gateway g. The argument namespace is the
+// policy's namespace, and allow is true if its action is ALLOW. The gateway's
+// IP addresses are unknown, so address fields are assumed to match in an ALLOW
 // rule and not to match in a DENY rule.
 func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.namespaceAndServiceAccount()

@@ -129,9 +129,9 @@ func TestLoadFilesAndDirectories(t *testing.T) {
 	}
 }
 
-// TestWatchConfigMap verifies that a Watcher follows a mounted ConfigMap, which
-// the kubelet updates by swapping a symbolic link to a directory. After an
-// invalid update, the last valid policies stay in effect.
+// TestWatchFollowsConfigMapUpdates verifies that a Watcher follows a mounted
+// ConfigMap, which the kubelet updates by swapping a symbolic link to a
+// directory. After an invalid update, the last valid policies stay in effect.
 func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 	dir := t.TempDir()
 	version := 0

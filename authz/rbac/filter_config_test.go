@@ -53,8 +53,8 @@ func TestFromHTTP(t *testing.T) {
 	}
 }
 
-// TestShadowRules verifies the filter for a CUSTOM policy, which is a shadow
-// set whose result enables ext_authz.
+// TestCustomPolicyCompilesToShadowRules verifies the filter for a CUSTOM
+// policy, which is a shadow set whose result enables ext_authz.
 func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
 		"shadow_rules": {"action": "DENY", "policies": {"istio-ext-authz-opa-ns[a]-policy[b]-rule[1]": {

@@ -36,8 +36,9 @@ func TestFixtures(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/*.txt", regenerateFixtureOutput)
 }
 
-// regenerateFixtureOutput returns the fixture text with regenerated "=>"
-// blocks.
+// regenerateFixtureOutput evaluates the configurations and requests in a test
+// fixture. It returns the fixture's text with the expected results, which start
+// with "=>", replaced by the actual results.
 func regenerateFixtureOutput(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
@@ -62,15 +63,18 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 	return out.String()
 }
 
-// A fixtureBlock is a line of a fixture together with the indented lines that
-// follow it. A line of prose has no body.
+// A fixtureSection is one line of a test fixture together with the indented
+// lines that follow it, such as "rules:" and its YAML. A line of prose has no
+// body.
 type fixtureSection struct{ heading, body string }
 
 func (b fixtureSection) isConfig() bool {
 	return b.heading == "rules:\n" || b.heading == "http filter:\n" || b.heading == "network filter:\n"
 }
 
-// splitFixtureBlocks splits a fixture into blocks, omitting the "=>" blocks.
+// splitFixtureSections splits the text of a test fixture into sections, each an
+// unindented line with the indented lines below it. It omits the expected
+// results, which start with "=>".
 func splitFixtureSections(text string) []fixtureSection {
 	var all []fixtureSection
 	lines := strings.SplitAfter(text, "\n")
@@ -92,7 +96,8 @@ func splitFixtureSections(text string) []fixtureSection {
 // the "type.googleapis.com/" prefix.
 var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
-// parseConfigBlock returns the protobuf message in the configuration block b.
+// parseConfigSection returns the RBAC configuration that the fixture section b
+// defines, as a protobuf message.
 func parseConfigSection(t testing.TB, b fixtureSection) proto.Message {
 	t.Helper()
 	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,
@@ -139,8 +144,9 @@ func compileRBACMessage(m proto.Message) (*Filter, error) {
 	return &Filter{Enforced: set, EnforcedAudit: a}, err
 }
 
-// formatFilterSettings returns the "=>" lines that describe the notes, audit
-// options and stat settings of f.
+// formatFilterSettings describes the notes, audit options and stat settings of
+// f in the format of a fixture's expected results, as lines that start with
+// "=>".
 func formatFilterSettings(f *Filter) string {
 	var b strings.Builder
 	for _, note := range f.Notes {

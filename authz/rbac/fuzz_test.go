@@ -15,9 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// FuzzCompile mutates a request and the wire format of rules and filters. For
-// every configuration that compiles, it verifies that Decide and Explain agree,
-// and that exactly the denials have well-formed details.
+// FuzzCompile fuzzes serialized RBAC rules and filter configurations together
+// with a request. For every configuration that compiles, it verifies that
+// Decide and Explain agree. It also verifies that denials, and only denials,
+// have response code details, and that these contain no white space.
 func FuzzCompile(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil {

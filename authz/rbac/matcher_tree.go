@@ -17,24 +17,22 @@ import (
 // depth that Envoy's protobuf parser accepts.
 const maxMatcherDepth = 100
 
-// A matcherTreeFlattener flattens a matcher tree into an ordered list of rules,
-// one for each action. Each rule requires all conditions on the path from the
-// root to its action.
+// A matcherTreeFlattener converts an Envoy RBAC matcher tree to an ordered list
+// of rules, one for each action in the tree. Each rule requires all conditions
+// on the path from the root to its action. The first matching rule decides, and
+// a request that matches no rule is denied.
 //
-// The list is equivalent to the tree because of how Envoy 1.40 traverses it. If
-// a branch ends without an action, the search continues with the next
-// candidate: the next matcher of a list, the next shorter prefix of a prefix
-// map, or the next wider range or domain. Then it tries on_no_match, and then
-// it continues in the parent matcher. An action is therefore reached exactly if
-// the conditions above it match and no earlier action, in depth-first order, is
-// reached. A request that reaches no action is denied.
+// The list is equivalent to the tree because Envoy 1.40 searches the tree
+// depth-first. If a branch ends without an action, Envoy tries the next matcher
+// of a list, the next shorter prefix of a prefix map, or the next wider range
+// or domain. Then it tries on_no_match, and then it continues in the parent
+// matcher.
 //
-// Flattening also preserves the handling of ambiguous attributes (see package
-// authz). At any position, a rule that allows or logs must match certainly, and
-// a rule that denies only needs to match possibly. So if a request is allowed,
-// it is allowed under every interpretation. Under any one interpretation, the
-// allowing rule still matches, and no earlier denying rule does, because none
-// matched even possibly.
+// The list also fails closed for ambiguous attributes, such as repeated headers
+// (see package authz). A rule that allows or logs must match under every
+// interpretation of the request, whereas a rule that denies needs to match
+// under only one. An allowed request is therefore allowed under every
+// interpretation.
 type matcherTreeFlattener struct {
 	layer          filterLayer
 	flattenedRules *translatedRules
@@ -132,8 +130,9 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	return errors.New("tree_type: missing or unsupported type")
 }
 
-// flattenOnMatch appends the rules for a branch, which is a nested matcher or
-// an action.
+// flattenOnMatch converts m, one branch of a matcher tree, to ordered rules and
+// appends them to t.flattenedRules. The branch is a nested matcher or an
+// action. The argument path lists the conditions for reaching it.
 func (t *matcherTreeFlattener) flattenOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
@@ -147,8 +146,9 @@ func (t *matcherTreeFlattener) flattenOnMatch(m *matcherv3.Matcher_OnMatch, path
 	return errors.New("on_match: missing or unsupported type")
 }
 
-// appendRuleForAction appends the rule for the action in ext, which applies
-// under the conditions in path.
+// appendRuleForAction appends a rule for one leaf of a matcher tree. The rule
+// applies the RBAC action in ext to the requests that meet all conditions in
+// path.
 func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
 	var config rbacv3.Action
 	if !ext.GetTypedConfig().MessageIs(&config) {

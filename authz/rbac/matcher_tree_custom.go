@@ -43,9 +43,10 @@ type ipMatcherRange struct {
 	rangeMatcherIndex   int
 }
 
-// addIPMatcher appends the rules for an IPMatcher. Longer prefixes take
-// precedence, and prefixes of equal length keep their order. An exclusive range
-// matches only if it is the first that contains the address.
+// addIPMatcher converts the xDS IPMatcher m to ordered rules, one for each IP
+// range, and appends them. Longer prefixes take precedence, and prefixes of
+// equal length keep their order. A range that is marked as exclusive matches
+// only if no earlier range contains the address.
 func (t *matcherTreeFlattener) addIPMatcher(
 	m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int,
 ) error {

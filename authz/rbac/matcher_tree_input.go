@@ -37,10 +37,11 @@ type matcherInput struct {
 	inputUnavailableClause authz.Clause
 }
 
-// translateInput translates an input that Envoy's RBAC filters accept. It
-// rejects the client's port, the network namespace and the proxy's environment
-// variables, because [authz.Request] does not provide them. It also rejects CEL
-// attributes, because CEL is not supported.
+// translateInput converts ext, the configuration of a matcher tree input, to
+// the request attribute that it reads. Of the inputs that Envoy's RBAC filters
+// accept, it rejects the client's port, the network namespace and the proxy's
+// environment variables, because [authz.Request] does not provide them. It also
+// rejects CEL attributes, because CEL is not supported.
 func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*matcherInput, error) {
 	config := ext.GetTypedConfig()
 	is := func(m proto.Message) bool { return config.MessageIs(m) }
@@ -96,8 +97,9 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 	return nil, unknownExtensionError(config)
 }
 
-// newStringMatcherInput returns an input for a plain string attribute. The
-// function text builds the clause that tests the attribute against a pattern.
+// newStringMatcherInput returns a matcher tree input that reads a plain string
+// attribute of the request. Its argument builds the clause that tests the
+// attribute against a pattern.
 func newStringMatcherInput(text func(authz.Pattern) authz.Clause) *matcherInput {
 	return &matcherInput{
 		buildPatternClause:    text,
@@ -156,8 +158,10 @@ func serverNameInput() *matcherInput {
 	return in
 }
 
-// certificateInput returns an input for the comma-joined certificate names of
-// the given kind. Without TLS, Envoy aborts the search and denies the request.
+// certificateInput returns a matcher tree input that reads the client
+// certificate's names of the given kind, joined by commas. For a connection
+// without TLS, Envoy stops evaluating the tree at this input and denies the
+// request.
 func certificateInput(names authz.CertificateNames) *matcherInput {
 	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}

@@ -22,9 +22,11 @@ type matcherTreePredicate struct {
 	inputUnavailableClause authz.Clause // nil if the data is always available
 }
 
-// translatePredicate translates a condition of a matcher list. As in Envoy, an
-// "and" stops at the first part that does not match or is unavailable. An "or"
-// is unavailable only if none of its parts matches.
+// translatePredicate converts m, a condition in an xDS matcher list, to
+// clauses. In Envoy, a condition matches, does not match, or lacks the data
+// that it tests, such as a client certificate. An "and" has the result of its
+// first operand that does not match or lacks data. An "or" can lack data only
+// if none of its operands matches.
 func (t *matcherTreeFlattener) translatePredicate(
 	m *matcherv3.Matcher_MatcherList_Predicate,
 ) (matcherTreePredicate, error) {

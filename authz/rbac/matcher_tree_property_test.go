@@ -347,8 +347,8 @@ const (
 	resultInputUnavailable
 )
 
-// evalMatcher traverses m as Envoy does, and returns the name and action that p
-// reaches.
+// evalMatcher evaluates the matcher tree m for the request p as Envoy does. It
+// returns the name and the RBAC action of the leaf that is selected.
 func (p singleValuedRequest) evalMatcher(
 	m *xdsmatcherv3.Matcher,
 ) (name string, action rbacv3.RBAC_Action, r matchResult) {
@@ -376,9 +376,9 @@ func (p singleValuedRequest) evalMatcher(
 }
 
 // onMatchBranchesInOrder returns the branches of the matcher m that Envoy would
-// try for the request p, in order, with on_no_match last. It returns nil if p
-// has no data for the attribute that m tests. A nil element marks a list
-// predicate for which p has no data.
+// try for the request p, in order, with on_no_match last. It returns nil if the
+// request lacks the attribute that m tests. For a matcher list, a nil element
+// marks a predicate whose attribute the request lacks.
 func (p singleValuedRequest) onMatchBranchesInOrder(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {

@@ -152,8 +152,9 @@ func fixtureMessages(t *testing.T) []proto.Message {
 	return all
 }
 
-// comparableTranslation returns the complete translation of m in a comparable
-// form, before package authz compiles it into policy sets.
+// translateForComparison converts the RBAC message m to the policies and
+// settings that package authz would compile. Tests compare the results for two
+// messages to find out whether a field has any effect.
 func translateForComparison(m proto.Message) (any, error) {
 	f, err := compileRBACMessage(m)
 	if err != nil {
@@ -189,8 +190,8 @@ type messageWithClearedField struct {
 	clearedEnumValues []string // enum values that the field had
 }
 
-// variantsWithOneFieldCleared returns one variant of m for every field that is
-// set in it, at any depth.
+// copiesWithOneFieldCleared returns one copy of m for every field that is set
+// in it, at any depth. In each copy, that field is cleared.
 func copiesWithOneFieldCleared(m protoreflect.Message) []messageWithClearedField {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()

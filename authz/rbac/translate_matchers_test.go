@@ -44,9 +44,9 @@ func TestPortRangeValidation(t *testing.T) {
 	}
 }
 
-// TestTranslationWithoutValidation verifies that the translation itself rejects
-// malformed RBAC messages that would otherwise allow all requests. It must not
-// rely on protobuf validation having rejected them earlier.
+// TestTranslationRejectsMalformedRBAC verifies that the translation itself
+// rejects malformed RBAC messages that would otherwise allow all requests. It
+// must not rely on protobuf validation having rejected them earlier.
 func TestTranslationRejectsMalformedRBAC(t *testing.T) {
 	for rules, want := range map[string]string{
 		`{"action": 77}`: "action: unknown value 77",

@@ -79,8 +79,8 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 	}
 }
 
-// TestUnknownFieldInOneOfManyPolicies verifies that an unknown field in one of
-// many policies is found regardless of map iteration order.
+// TestUnknownFieldFoundAmongManyPolicies verifies that an unknown field in one
+// of many policies is found regardless of map iteration order.
 func TestUnknownFieldFoundAmongManyPolicies(t *testing.T) {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 100 {
@@ -93,9 +93,9 @@ func TestUnknownFieldFoundAmongManyPolicies(t *testing.T) {
 	}
 }
 
-// TestUnknownFieldsInUnsupportedMessages verifies that the search for unknown
-// fields continues past a map of scalars, and into the extension of a string
-// matcher.
+// TestUnknownFieldsFoundInUnsupportedMessages verifies that the search for
+// unknown fields continues past a map of scalars, and into the extension of a
+// string matcher.
 func TestUnknownFieldsFoundInUnsupportedMessages(t *testing.T) {
 	cel := parseJSON(t, &rbacv3.Policy{},
 		`{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)

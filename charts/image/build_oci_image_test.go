@@ -335,8 +335,8 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	}
 }
 
-// TestLinkBeforeTargetIsRejected verifies that writeTar returns an error if a
-// hard link would precede its target in the tar archive.
+// TestHardLinkBeforeTargetIsRejected verifies that writeTar returns an error if
+// a hard link would precede its target in the tar archive.
 func TestHardLinkBeforeTargetIsRejected(t *testing.T) {
 	err := writeTar(io.Discard, []tarEntry{{path: "a", linkTarget: "b"}, {path: "b"}}, time.Unix(0, 0))
 	if err == nil {

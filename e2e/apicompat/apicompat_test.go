@@ -18,9 +18,9 @@ import (
 
 const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
 
-// TestStableAPI compares the stable packages with those of each release. A
-// release has a file in testdata that is named after its commit and lists the
-// incompatible changes that can no longer be undone.
+// TestStableAPIIsBackwardCompatible compares the stable packages with those of
+// each release. A release has a file in testdata that is named after its commit
+// and lists the incompatible changes that can no longer be undone.
 func TestStableAPIIsBackwardCompatible(t *testing.T) {
 	releases, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(releases) == 0 {

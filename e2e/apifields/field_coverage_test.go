@@ -18,10 +18,10 @@ type fieldCoverageRow struct {
 	coverageClass, text string
 }
 
-// TestEveryFieldIsClassified verifies that testdata/fields.txt has a row for
-// every field of the Istio and Gateway APIs. It also fails for a row that names
-// no existing field, and for a row that cites a test which does not set the
-// field.
+// TestCoverageTableListsEveryAPIField verifies that testdata/fields.txt has a
+// row for every field of the Istio and Gateway APIs. It also fails for a row
+// that names no existing field, and for a row that cites a test which does not
+// set the field.
 func TestCoverageTableListsEveryAPIField(t *testing.T) {
 	a, kinds := loadAPI()
 	table := readFieldCoverageTable(t)
@@ -93,7 +93,8 @@ var (
 	placeholderRegexp = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
 )
 
-// fieldsOfFixture returns the fields that the manifests of a fixture set.
+// fieldsOfFixture returns the Istio and Gateway API fields that are used in the
+// manifests of the named test fixture.
 func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessageByKind, name string) map[string]bool {
 	found := map[string]bool{}
 	for _, section := range sectionLineRegexp.Split(mustReadFile(t, "../fake/testdata/"+name+".txt"), -1)[1:] {

@@ -61,8 +61,8 @@ func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bo
 	return t.computeValue(r, proxyName)
 }
 
-// saturationInvalidates reports whether t is a latency target whose value for the
-// named proxy would depend on a saturated proxy.
+// saturationInvalidates reports whether t is a latency target whose value for
+// the named proxy would depend on a saturated proxy.
 func (r *Report) saturationInvalidates(t PerformanceTarget, proxyName string) bool {
 	return t.NeedsSustainedRate && slices.ContainsFunc(t.ScenarioNames, func(scenarioName string) bool {
 		return r.saturated(scenarioName, proxyName) || t.RelativeToEnvoy && r.saturated(scenarioName, ProxyEnvoy)

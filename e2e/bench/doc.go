@@ -5,9 +5,9 @@
 // alternate within one run, so a machine that is temporarily slow affects both
 // equally. The ratios between the proxies matter, not the absolute values.
 //
-// Some scenarios also run with HAProxy as a TLS-to-TLS relay that does not parse
-// the traffic. Its cost is called the floor, because it approximates what the
-// kernel and the cryptography cost any waypoint.
+// Some scenarios also run with HAProxy as a TLS-to-TLS relay that does not
+// parse the traffic. Its cost is called the floor, because it approximates what
+// the kernel and the cryptography cost any waypoint.
 //
 // The benchmark is built from these packages:
 //

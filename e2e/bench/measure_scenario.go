@@ -116,8 +116,8 @@ type Sample struct {
 	// TimeToReadySeconds is the time from process start to the first response.
 	TimeToReadySeconds float64 `json:"ready_s,omitempty"`
 	StartupCPUSeconds  float64 `json:"ready_cpu_s,omitempty"` // proxy CPU time until ready
-	// EndpointUpdateLatencyMillis is the time from the push of an endpoint change
-	// to the first response from the new endpoint.
+	// EndpointUpdateLatencyMillis is the time from the push of an endpoint
+	// change to the first response from the new endpoint.
 	EndpointUpdateLatencyMillis float64 `json:"endpoint_change_ms,omitempty"`
 	// NewServiceLatencyMillis is the time from the push of a new service to its
 	// first response.
@@ -130,8 +130,8 @@ type Sample struct {
 	// backend, in percent of one CPU.
 	LoadGeneratorCPUPercent float64 `json:"load_percent,omitempty"`
 	// UnrelatedProcessCPUPercent is the usage of the proxy's CPUs by unrelated
-	// processes. It indicates how noisy the machine is. The kernel samples it once
-	// per tick, so it is unreliable unless the proxy is busy.
+	// processes. It indicates how noisy the machine is. The kernel samples it
+	// once per tick, so it is unreliable unless the proxy is busy.
 	UnrelatedProcessCPUPercent float64 `json:"other_percent,omitempty"`
 
 	Memory proxyproc.MemoryUsage `json:"memory"`
@@ -159,17 +159,17 @@ type scenarioRun struct {
 	pendingProfileDownloads sync.WaitGroup
 }
 
-// A resourceUsage is a snapshot of cumulative counters. busyCPU is the time that
-// the proxy's CPUs have spent on any process.
+// A resourceUsage is a snapshot of cumulative counters. busyCPU is the time
+// that the proxy's CPUs have spent on any process.
 type resourceUsage struct {
 	proxyCPU, loadGeneratorCPU, busyCPU time.Duration
 	switches                            proxyproc.ContextSwitches
 	allocs                              uint64
 }
 
-// Measure starts a proxy of the given kind, checks that it responds correctly, and runs
-// the benchmark scenario against it. It returns a [*SkipError] if the scenario
-// cannot be measured on this machine or with that proxy.
+// Measure starts a proxy of the given kind, checks that it responds correctly,
+// and runs the benchmark scenario against it. It returns a [*SkipError] if the
+// scenario cannot be measured on this machine or with that proxy.
 func (l *Lab) Measure(ctx context.Context, kind proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
 	if !scenario.AppliesTo(kind) {
 		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: "the scenario needs a waypoint"}
@@ -340,8 +340,8 @@ func (s *scenarioRun) readResourceUsage() (u resourceUsage) {
 }
 
 // readAllocations returns the proxy's allocation count, or 0 if the proxy does
-// not report one. It also returns 0 in an open loop, where the query would delay
-// requests and could allocate more than all of them together.
+// not report one. It also returns 0 in an open loop, where the query would
+// delay requests and could allocate more than all of them together.
 func (s *scenarioRun) readAllocations() uint64 {
 	counter, ok := s.proxy.(proxyproc.AllocationCounter)
 	if !ok || s.sample.OfferedRate > 0 {

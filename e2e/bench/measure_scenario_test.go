@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// TestScenariosWithEnvoy verifies that every kind of load runs against a real Envoy
-// and fills in the expected sample fields. It does not check the values.
+// TestScenariosWithEnvoy verifies that every kind of load runs against a real
+// Envoy and fills in the expected sample fields. It does not check the values.
 func TestScenariosWithEnvoy(t *testing.T) {
 	lab, err := NewLab()
 	if err != nil {

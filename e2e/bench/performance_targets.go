@@ -18,8 +18,8 @@ type PerformanceTarget struct {
 	// RelativeToEnvoy reports whether the value is a ratio to Envoy's result in
 	// the same run. Results that depend on the machine use such ratios.
 	RelativeToEnvoy bool
-	// NeedsSustainedRate marks a latency target. It has no value if a proxy that
-	// it depends on is saturated; see [Sample.Saturated].
+	// NeedsSustainedRate marks a latency target. It has no value if a proxy
+	// that it depends on is saturated; see [Sample.Saturated].
 	NeedsSustainedRate bool
 	// NotEnforcedWithSlack marks a value that varies too much between rounds to
 	// be checked in a short run.
@@ -62,14 +62,15 @@ func PerformanceTargets() []PerformanceTarget {
 			computeValue: extraCPUPerRequest("policies-10000", "policies-1"),
 		},
 		{
-			// Envoy has no Istio metrics, so its value covers only access logs and
-			// tracing.
+			// Envoy has no Istio metrics, so its value covers only access logs
+			// and tracing.
 			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
 			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio, Limit: 1.25,
 			computeValue: scenarioRatio(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
 		},
 		{
-			// This is the highest rate of the series that Envoy sustains on one core.
+			// This is the highest rate of the series that Envoy sustains on one
+			// core.
 			Description: "P99 latency at 2,000 requests/s", ScenarioNames: []string{"open-2000"},
 			Unit: UnitRatio, Limit: 1.0 / 5, RelativeToEnvoy: true, NeedsSustainedRate: true,
 			NotEnforcedWithSlack: true, computeValue: ratioToEnvoy("open-2000", p99Millis),
@@ -85,8 +86,8 @@ func PerformanceTargets() []PerformanceTarget {
 			ScenarioNames: []string{ScenarioTwoCoreScaling}, Unit: UnitRatio, Limit: 1.7, HigherIsBetter: true,
 			computeValue: medianValue(ScenarioTwoCoreScaling, twoCoreSpeedup),
 		},
-		// The limit allows for flow-control windows that must grow twice, once on
-		// each side of the proxy.
+		// The limit allows for flow-control windows that must grow twice, once
+		// on each side of the proxy.
 		maximumTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
 			ScenarioHighLatencyUpload, transferSlowdown, 1.5, UnitRatio),
 		maximumTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
@@ -106,7 +107,8 @@ func PerformanceTargets() []PerformanceTarget {
 	}
 }
 
-// envoyRatioTarget returns a target that limits m to a fraction of Envoy's value.
+// envoyRatioTarget returns a target that limits m to a fraction of Envoy's
+// value.
 func envoyRatioTarget(description, scenarioName string, m metric, limit float64) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
@@ -148,7 +150,8 @@ func scenarioRatio(scenarioName, baselineName string, m metric) targetValueFunc 
 }
 
 // extraCPUPerRequest computes how many more microseconds of CPU time a request
-// costs in one scenario than in a baseline scenario. The result can be negative.
+// costs in one scenario than in a baseline scenario. The result can be
+// negative.
 func extraCPUPerRequest(scenarioName, baselineName string) targetValueFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
 		samples, baseline := r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName)
@@ -159,8 +162,8 @@ func extraCPUPerRequest(scenarioName, baselineName string) targetValueFunc {
 	}
 }
 
-// FormatLimit returns the limit with its comparison operator, such as
-// "≤ 30.0 MB".
+// FormatLimit returns the limit with its comparison operator, such as "≤ 30.0
+// MB".
 func (t PerformanceTarget) FormatLimit() string {
 	if t.HigherIsBetter {
 		return "≥ " + t.FormatValue(t.Limit)

@@ -19,8 +19,8 @@ const (
 )
 
 // chartStyle gives the chart its own background, so that it stays readable if
-// the page's theme differs from the browser's color scheme. The series differ in
-// their dash patterns as well as in their colors.
+// the page's theme differs from the browser's color scheme. The series differ
+// in their dash patterns as well as in their colors.
 const chartStyle = `<style>
 svg { --background: #fff; --text: #1f2328; --grid: #d8dee4; font: 13px system-ui, sans-serif }
 .waypoint { color: #0969da } .envoy { color: #bc4c00 } .haproxy { color: #59636e }
@@ -150,8 +150,8 @@ func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q q
 	b.WriteString("</g>\n")
 }
 
-// axisStep returns a round distance between grid lines that divides an axis from
-// 0 to highest into at most five steps.
+// axisStep returns a round distance between grid lines that divides an axis
+// from 0 to highest into at most five steps.
 func axisStep(highest float64) float64 {
 	if highest <= 0 {
 		return 1

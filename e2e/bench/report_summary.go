@@ -29,8 +29,8 @@ type Report struct {
 	Samples        []*Sample     `json:"samples"`
 	Summary        []Summary     `json:"summary"`
 	CostScaling    []CostScaling `json:"growth,omitempty"`
-	// SkippedScenarios lists the requested scenarios that could not be measured,
-	// each with its reason.
+	// SkippedScenarios lists the requested scenarios that could not be
+	// measured, each with its reason.
 	SkippedScenarios []*SkipError `json:"left_out,omitempty"`
 }
 
@@ -127,20 +127,21 @@ func (r *Report) Summarize() {
 	}
 }
 
-// median returns the median of m over the rounds of one scenario and proxy, or 0
-// if there are none.
+// median returns the median of m over the rounds of one scenario and proxy, or
+// 0 if there are none.
 func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
 	samples := r.samplesOf(scenarioName, proxyName)
 	return medianOfPairedRounds(samples, samples, func(s, _ *Sample) float64 { return m(s) })
 }
 
-// proxyRatio returns the named proxy's value of m divided by that of otherProxy,
-// or 0 if either was not measured.
+// proxyRatio returns the named proxy's value of m divided by that of
+// otherProxy, or 0 if either was not measured.
 func (r *Report) proxyRatio(scenarioName, proxyName, otherProxy string, m metric) float64 {
 	return medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(scenarioName, otherProxy), m)
 }
 
-// saturated applies [Sample.Saturated] to the medians of one scenario and proxy.
+// saturated applies [Sample.Saturated] to the medians of one scenario and
+// proxy.
 func (r *Report) saturated(scenarioName, proxyName string) bool {
 	samples := r.samplesOf(scenarioName, proxyName)
 	if len(samples) == 0 {
@@ -156,8 +157,8 @@ func medianRatio(a, b []*Sample, m metric) float64 {
 }
 
 // medianOfPairedRounds applies f to the samples of a and b from each round and
-// returns the median of the results. If b was measured only once, every round of
-// a is paired with that sample. It returns 0 if a or b is empty.
+// returns the median of the results. If b was measured only once, every round
+// of a is paired with that sample. It returns 0 if a or b is empty.
 func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
 	if len(b) == 1 {
 		b = slices.Repeat(b, len(a))
@@ -181,8 +182,8 @@ func ratio(a, b float64) float64 {
 }
 
 // medianSample returns a sample in which each numeric field is the median of
-// that field in samples. It uses reflection, so a field added to Sample is included
-// automatically.
+// that field in samples. It uses reflection, so a field added to Sample is
+// included automatically.
 func medianSample(samples []*Sample) Sample {
 	m := Sample{Scenario: samples[0].Scenario, ProxyName: samples[0].ProxyName, StartTime: samples[0].StartTime}
 	values := make([]reflect.Value, len(samples))

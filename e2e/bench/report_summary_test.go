@@ -99,8 +99,8 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}
 }
 
-// TestTargetsHaveScenarios verifies that every benchmark scenario that a performance
-// target refers to exists and runs by default.
+// TestTargetsHaveScenarios verifies that every benchmark scenario that a
+// performance target refers to exists and runs by default.
 func TestTargetsHaveScenarios(t *testing.T) {
 	usual, err := SelectScenarios("", ScenarioSetDefault)
 	if err != nil {

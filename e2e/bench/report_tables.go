@@ -24,8 +24,8 @@ type quantity struct {
 // latency returns the quantity for a latency metric in milliseconds.
 func latency(m metric) quantity { return quantity{metric: m, decimals: 2, isLatency: true} }
 
-// A resultTable is one table of the report's full results. It has a row for each
-// scenario whose samples match its filter.
+// A resultTable is one table of the report's full results. It has a row for
+// each scenario whose samples match its filter.
 type resultTable struct {
 	heading, intro string
 	filter         func(*Sample) bool
@@ -186,8 +186,8 @@ func (r *Report) formatRatio(scenarioName, otherProxy string, q quantity) string
 	return formatNumber(v, 2)
 }
 
-// reportedProxies returns the names of the measured proxies in the order in which
-// the Markdown report lists them.
+// reportedProxies returns the names of the measured proxies in the order in
+// which the Markdown report lists them.
 func (r *Report) reportedProxies() []string {
 	return slices.DeleteFunc([]string{ProxyWaypoint, ProxyEnvoy, ProxyHAProxy, ProxyNetHTTP}, func(name string) bool {
 		return !slices.ContainsFunc(r.Samples, func(s *Sample) bool { return s.ProxyName == name })

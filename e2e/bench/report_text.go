@@ -7,8 +7,8 @@ import (
 	"text/tabwriter"
 )
 
-// WriteTextTable writes the results to w as a plain-text table. Each column named
-// "ratio" compares the column before it with the reference proxy.
+// WriteTextTable writes the results to w as a plain-text table. Each column
+// named "ratio" compares the column before it with the reference proxy.
 func (r *Report) WriteTextTable(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	for i, s := range r.Summary {
@@ -32,7 +32,8 @@ func (r *Report) WriteTextTable(w io.Writer) error {
 	return nil
 }
 
-// A textCell is one cell of the plain-text table, with the header of its column.
+// A textCell is one cell of the plain-text table, with the header of its
+// column.
 type textCell struct{ header, text string }
 
 func textTableCells(s Summary) []textCell {

@@ -47,8 +47,8 @@ const (
 	// minSustainedRatePercent allows for requests that are in flight when the
 	// measurement ends.
 	minSustainedRatePercent = 98
-	// saturatedCPUPercent catches a proxy that keeps up only by queuing requests
-	// and handling them in batches.
+	// saturatedCPUPercent catches a proxy that keeps up only by queuing
+	// requests and handling them in batches.
 	saturatedCPUPercent = 90
 )
 

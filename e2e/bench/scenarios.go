@@ -139,9 +139,9 @@ func Scenarios() []Scenario {
 	// The policy scenarios use the concurrency of 2x50. With fewer concurrent
 	// requests, more of the CPU time goes to wake-ups, whose number is random,
 	// and these scenarios must resolve a difference of one microsecond. With
-	// 10,000 policies, Envoy takes milliseconds per request, so its request count
-	// for a window varies by about a hundred. That limits the precision of
-	// Envoy's result.
+	// 10,000 policies, Envoy takes milliseconds per request, so its request
+	// count for a window varies by about a hundred. That limits the precision
+	// of Envoy's result.
 	for _, n := range []int{1, 100, 1000, 10_000} {
 		scenarios = append(scenarios, Scenario{
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
@@ -197,10 +197,10 @@ func SelectScenarios(names, set string) ([]Scenario, error) {
 }
 
 // GroupComparedScenarios groups the benchmark scenarios that a performance
-// target compares with each other. Each group takes the position of its
-// first scenario. The caller should measure a whole group with one proxy before
-// it switches to the next proxy, because the speed of a shared machine can
-// change within half a minute.
+// target compares with each other. Each group takes the position of its first
+// scenario. The caller should measure a whole group with one proxy before it
+// switches to the next proxy, because the speed of a shared machine can change
+// within half a minute.
 func GroupComparedScenarios(scenarios []Scenario) [][]Scenario {
 	var out [][]Scenario
 	groupIndex := map[string]int{} // scenario name to index in out

@@ -31,7 +31,8 @@ func rateScenarios() []Scenario {
 	return scenarios
 }
 
-// openLoopLoad returns a load that sends requests at the scenario's OfferedRate.
+// openLoopLoad returns a load that sends requests at the scenario's
+// OfferedRate.
 func openLoopLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
@@ -40,8 +41,9 @@ func openLoopLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun)
 		}
 		w := s.measurementWindow()
 		if s.sample.OfferedRate <= 100 {
-			// Requests cost so little here that cleaning up after the setup would
-			// distort the result, and a P99 needs several hundred samples.
+			// Requests cost so little here that cleaning up after the setup
+			// would distort the result, and a P99 needs several hundred
+			// samples.
 			w.Warmup, w.Duration = 4*w.Warmup, 2*w.Duration
 		}
 		return s.recordResult(load.RunOpenLoop(ctx, ts, s.request, s.sample.OfferedRate, w))
@@ -65,8 +67,8 @@ func idleCPUScenarios() []Scenario {
 	}}
 }
 
-// measureIdleCPU opens tunnels, lets the proxy settle, and records its CPU usage
-// and wake-ups while there are no requests.
+// measureIdleCPU opens tunnels, lets the proxy settle, and records its CPU
+// usage and wake-ups while there are no requests.
 func measureIdleCPU(ctx context.Context, s *scenarioRun) error {
 	ts, err := s.openTunnels(ctx, rateSeriesConns, rateSeriesTunnelsPerConn)
 	if err != nil {

@@ -31,8 +31,8 @@ func click(ctx context.Context, t *testing.T, selector string) {
 	waitUntil(ctx, t, fmt.Sprintf(`document.querySelector(%q)?.dispatchEvent(new MouseEvent("click"))`, selector))
 }
 
-// hasSVGPathExpr returns an expression that is true if the SVG path at selector
-// is not empty.
+// svgPathIsDrawnScript returns an expression that is true if the SVG path at
+// selector is not empty.
 func svgPathIsDrawnScript(selector string) string {
 	return fmt.Sprintf(`document.querySelector(%q)?.getAttribute("d")`, selector)
 }
@@ -76,9 +76,9 @@ func sendRequestsUntilTestEnds(t *testing.T, d demoURLs, services ...string) {
 	}()
 }
 
-// TestChartsAndMap verifies the traffic charts and the service map of the admin
-// UI. It uses a real waypoint with three Services: one works, one denies every
-// request, and one starts to fail after a configuration push.
+// TestUIShowsChartsAndServiceMap verifies the traffic charts and the service
+// map of the admin UI. It uses a real waypoint with three Services: one works,
+// one denies every request, and one starts to fail after a configuration push.
 func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	manifests, err := os.ReadFile("testdata/shop.yaml")
 	if err != nil {
@@ -213,9 +213,10 @@ func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
 	}
 }
 
-// TestRatesAfterRestart verifies that the admin UI computes correct request
-// rates after the proxy restarts. It must not take the difference between the
-// counters of the new process and those of the previous one.
+// TestRequestRatesAreCorrectAfterRestart verifies that the admin UI computes
+// correct request rates after the proxy restarts. It must not take the
+// difference between the counters of the new process and those of the previous
+// one.
 func TestRequestRatesAreCorrectAfterRestart(t *testing.T) {
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(startDemo(t).adminURL))

@@ -215,8 +215,9 @@ func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 	}
 }
 
-// TestReplicaCoverage verifies that the admin UI shows how many waypoint
-// replicas are included in the data that "waypoint dashboard" displays.
+// TestUIShowsIncludedReplicaCount verifies that the admin UI shows how many
+// waypoint replicas are included in the data that "waypoint dashboard"
+// displays.
 func TestUIShowsIncludedReplicaCount(t *testing.T) {
 	address := stubAdminResponses(t, startDemo(t), map[string]string{
 		"/top": `{"state": "LIVE", "replicas": {"covered": 2, "total": 3, "missing": [{"pod": "a", "reason": "starting"}]}}`,

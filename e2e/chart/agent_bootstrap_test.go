@@ -162,8 +162,8 @@ func checkProxyConfig(t *testing.T, d *appsv1.Deployment) {
 	t.Error("there is no PROXY_CONFIG")
 }
 
-// TestValuesReachAgent verifies that the chart's mesh, drain and logging values
-// appear in the agent's configuration.
+// TestHelmValuesAppearInAgentConfig verifies that the chart's mesh, drain and
+// logging values appear in the agent's configuration.
 func TestHelmValuesAppearInAgentConfig(t *testing.T) {
 	_, objects := mustRender(t, `
 istio: {revision: canary, namespace: mesh, trustDomain: example.org, meshID: m, clusterName: east, network: n1, caAddress: "ca.example:443"}

@@ -29,10 +29,11 @@ func istioSourceDir(t *testing.T) string {
 	return module.Dir
 }
 
-// istioTemplateObjects returns the objects that Istio's tests expect from its
-// waypoint template, for the Gateway default/namespace in network-1. Istio's
-// test passes no values to the template, so istioTemplateObjects fills in those
-// of a default installation.
+// istioTemplateObjects returns the Kubernetes objects that Istio's own waypoint
+// template generates, read from the expected output of Istio's tests. They are
+// for a Gateway named "namespace" in the namespace "default", on network-1.
+// Istio's test passes no Helm values to the template, so the function fills in
+// those of a default installation.
 func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istio,
@@ -145,10 +146,10 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	}
 }
 
-// TestIstiodIsManagedRuleUnchanged fails if the Istio source code changes that
-// decides whether istiod creates a Deployment for a Gateway. The chart's
-// Gateways rely on that logic to stop istiod from doing so, and may need to
-// change with it.
+// TestIstiodGatewayDeploymentLogicUnchanged fails if the Istio source code
+// changes that decides whether istiod creates a Deployment for a Gateway. The
+// chart's Gateways rely on that logic to stop istiod from doing so, and may
+// need to change with it.
 func TestIstiodGatewayDeploymentLogicUnchanged(t *testing.T) {
 	raw, err := os.ReadFile(filepath.Join(istioSourceDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
 	if err != nil {

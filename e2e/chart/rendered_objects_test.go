@@ -199,8 +199,8 @@ func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 	}
 }
 
-// TestAuxiliaryObjects verifies that the PodMonitor and the NetworkPolicy
-// select the waypoint's pods, and that extraObjects are rendered.
+// TestPodMonitorAndNetworkPolicySelectPods verifies that the PodMonitor and the
+// NetworkPolicy select the waypoint's pods, and that extraObjects are rendered.
 func TestPodMonitorAndNetworkPolicySelectPods(t *testing.T) {
 	_, o := mustRender(t, `
 defaults: {podMonitor: {enabled: true, labels: {release: prometheus}, interval: 15s}, networkPolicy: {enabled: true}}
@@ -232,8 +232,8 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 	}
 }
 
-// TestWaypointOverridesDefaults verifies that the values of a waypoint entry
-// override the defaults, even if they are false, 0 or empty.
+// TestPerWaypointValuesOverrideDefaults verifies that the values of a waypoint
+// entry override the defaults, even if they are false, 0 or empty.
 func TestPerWaypointValuesOverrideDefaults(t *testing.T) {
 	_, o := mustRender(t, `
 defaults: {hpa: {enabled: true}, pdb: {enabled: true}, logging: {json: true, component: x}, podLabels: {a: b}, tolerations: [{operator: Exists}], replicas: 4}
@@ -276,9 +276,9 @@ waypoints:
 	}
 }
 
-// TestDashboards verifies that the dashboards, if enabled, are rendered as
-// ConfigMaps that Grafana's sidecar discovers, and that they contain the
-// chart's JSON unchanged.
+// TestDashboardsRenderAsConfigMaps verifies that the dashboards, if enabled,
+// are rendered as ConfigMaps that Grafana's sidecar discovers, and that they
+// contain the chart's JSON unchanged.
 func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.ConfigMaps) != 0 {
 		t.Errorf("not asked for: %v", o.ConfigMaps)
@@ -300,9 +300,9 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	}
 }
 
-// TestAlerts verifies that the alerts, if enabled, are rendered as a
-// PrometheusRule with the groups from alerts.yaml. e2e/metrics loads that file
-// into Prometheus.
+// TestAlertsRenderAsPrometheusRule verifies that the alerts, if enabled, are
+// rendered as a PrometheusRule with the groups from alerts.yaml. e2e/metrics
+// loads that file into Prometheus.
 func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.PrometheusRules) != 0 {
 		t.Errorf("not asked for: %v", o.PrometheusRules)

@@ -53,8 +53,9 @@ func (f spanCounts) sub(earlier spanCounts) spanCounts {
 	return spanCounts{f.sent - earlier.sent, f.dropped - earlier.dropped, f.failed - earlier.failed}
 }
 
-// TestCollectorFaults verifies that requests are served however a collector
-// misbehaves, and that the waypoint's metrics account for every span.
+// TestRequestsSurviveCollectorFaults verifies that requests are served however
+// a collector misbehaves, and that the waypoint's metrics account for every
+// span.
 func TestRequestsSurviveCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}

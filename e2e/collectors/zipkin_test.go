@@ -27,10 +27,10 @@ type zipkinAPISpan struct {
 	Tags                              map[string]string
 }
 
-// TestZipkinServer verifies that a real Zipkin server, which the waypoint
-// reaches over HBONE, shows the spans of an instrumented client, the waypoint
-// and an instrumented backend as one trace. It queries by trace ID, by service
-// and by tag, and checks the dependency links between the three.
+// TestRealZipkinShowsCompleteTrace verifies that a real Zipkin server, which
+// the waypoint reaches over HBONE, shows the spans of an instrumented client,
+// the waypoint and an instrumented backend as one trace. It queries by trace
+// ID, by service and by tag, and checks the dependency links between the three.
 func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 	t.Parallel()
 	server, err := zipkin.Start(t.Context())

@@ -31,8 +31,9 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// declaredManifests holds the manifests that the cluster declares. The service
-// address is the one that package e2e/internal/testmesh uses.
+// declaredManifests holds the manifests that the test passes to "waypoint
+// conformance" as the cluster's intended configuration. The service address is
+// the one that package e2e/internal/testmesh uses.
 const declaredManifests = baseManifests + readOnlyPolicy + denyInternalPolicy
 
 const baseManifests = `

@@ -33,10 +33,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// TestFailureReportsAgree provokes each request failure that is described in
-// testdata. It verifies that the client's status, the log, the /top admin
-// endpoint and the metrics report the same cause and the same troubleshooting
-// hint.
+// TestFailureCauseIsReportedConsistently provokes each request failure that is
+// described in testdata. It verifies that the client's status, the log, the
+// /top admin endpoint and the metrics report the same cause and the same
+// troubleshooting hint.
 func TestFailureCauseIsReportedConsistently(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)

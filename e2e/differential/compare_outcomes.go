@@ -30,12 +30,14 @@ func compareOutcomes(
 	return exceptions, ""
 }
 
-// explainDifference returns the documented deviations from Envoy that account
-// for the difference between authzOutcome and Envoy's outcome. It uses the
+// explainDifference determines which of the documented, deliberate deviations
+// from Envoy cause authzOutcome to differ from Envoy's outcome. It uses the
 // reference evaluator in package oracle, in which each deviation can be enabled
-// separately. It returns false unless that evaluator matches Envoy with no
-// deviations and matches package authz with all of them. Each returned
-// deviation changes the evaluator's outcome.
+// separately, and returns the deviations that change the outcome.
+//
+// It returns false if the difference is unexplained. The reference evaluator
+// must agree with Envoy when no deviation is enabled, and with package authz
+// when all are.
 func explainDifference(
 	s *pair.PolicySet, request *authz.Request, authzOutcome, envoy pair.ChainOutcome,
 ) (oracle.EnvoyDeviation, bool) {

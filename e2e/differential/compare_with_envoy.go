@@ -23,7 +23,8 @@ const (
 )
 
 // A Failure is a policy set and a request for which package authz and Envoy
-// differ in a way that no deliberate exception explains.
+// have different outcomes, and for which the difference is not one of the
+// documented, deliberate ones.
 type Failure struct {
 	PolicySet   *pair.PolicySet
 	Request     *pair.Request
@@ -60,9 +61,10 @@ func newReport() *Report {
 // maxReportedFailures is the number of failures that a report keeps.
 const maxReportedFailures = 8
 
-// CompareHTTP compares the decisions of package authz with those of the Envoy e
-// on at least the given number of policy set and HTTP request pairs, generated
-// from seed. It stops early after maxReportedFailures failures.
+// CompareHTTP generates random policy sets and HTTP requests from seed, and
+// compares the decisions of package authz with those of the Envoy e. The
+// argument pairs is the minimum number of comparisons. CompareHTTP stops early
+// after maxReportedFailures failures.
 func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxReportedFailures; load++ {

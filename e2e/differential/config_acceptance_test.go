@@ -24,8 +24,9 @@ const (
 	rejectedByAuthzOnly // documented in package authz
 )
 
-// TestConfigAcceptance compares which configurations Envoy and authz accept. It
-// verifies that authz rejects everything that Envoy rejects.
+// TestRejectsEveryConfigThatEnvoyRejects compares which configurations Envoy
+// and authz accept. It verifies that authz rejects everything that Envoy
+// rejects.
 func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 	header := func(match string) string { return `{"header": {"name": "x-a", ` + match + `}}` }
 	regex := func(expr string) string { return header(`"string_match": {"safe_regex": {"regex": "` + expr + `"}}`) }

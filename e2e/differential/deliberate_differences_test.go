@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// TestDeliberateDifferences verifies, for every deliberate difference, both
-// Envoy's decision and the different decision of authz.
+// TestDeliberateDifferencesFromEnvoy verifies, for every deliberate difference,
+// both Envoy's decision and the different decision of authz.
 func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 	twice := func(name, first, second string) []pair.HeaderLine {
 		return []pair.HeaderLine{{Name: name, Value: first}, {Name: name, Value: second}}

@@ -21,8 +21,8 @@ var normalizationModes = map[string]string{
 	"none": "NONE", "base": "BASE", "merge": "MERGE_SLASHES", "decode": "DECODE_AND_MERGE_SLASHES",
 }
 
-// TestPathNormalization verifies that authz/pathnorm produces the same path
-// that Envoy's filters see, in each of Istio's normalization modes.
+// TestPathNormalizationMatchesEnvoy verifies that authz/pathnorm produces the
+// same path that Envoy's filters see, in each of Istio's normalization modes.
 func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 	ctx := context.Background()
 	e := sharedEnvoy(t)

@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// TestRegexInLatin1 verifies that authz agrees with Envoy where Go's regexp and
-// Envoy's RE2 would differ: on non-ASCII characters and their case folding with
-// (?i).
+// TestNonASCIIRegexMatchesEnvoy verifies that authz agrees with Envoy where
+// Go's regexp and Envoy's RE2 would differ: on non-ASCII characters and their
+// case folding with (?i).
 func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 	exprs := []string{
 		`(?i)\xe9`, `(?i)é`, `(?i)日`, `(?i)[\xe9]`, `(?i)[^\xe9]`, `(?i)[\xe0-\xfe]`, `(?i)[\xc0-\xd6]`,

@@ -193,9 +193,9 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	}
 }
 
-// TestIstiodRestart verifies that the waypoint stays ready and keeps its
-// configuration while istiod is down, and that it receives the missed changes
-// when istiod returns.
+// TestWaypointSurvivesIstiodRestart verifies that the waypoint stays ready and
+// keeps its configuration while istiod is down, and that it receives the missed
+// changes when istiod returns.
 func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: allowPathPolicy("/a")})

@@ -20,11 +20,11 @@ import (
 
 var update = flag.Bool("update", false, "rewrite ../faults/testdata/mesh.json")
 
-// TestMeshOfFaults verifies that the saved xDS configuration for the fault
-// injection tests, ../faults/testdata/mesh.json, is up to date. It must match
-// the configuration that a real istiod generates from mesh.yaml in that
-// directory. Those tests read the saved file so that their test binary does not
-// need istiod, which takes minutes to link.
+// TestFaultTestXDSConfigIsUpToDate verifies that the saved xDS configuration
+// for the fault injection tests, ../faults/testdata/mesh.json, is up to date.
+// It must match the configuration that a real istiod generates from mesh.yaml
+// in that directory. Those tests read the saved file so that their test binary
+// does not need istiod, which takes minutes to link.
 func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 	// Run in a separate process, because istiod permanently caches the first
 	// file logger of its process, which may belong to another test.

@@ -20,9 +20,9 @@ type policyAttribute struct {
 	matchingValue, nonMatchingValue string // YAML lists; VIP is the service address
 	httpOnly                        bool   // applies only to HTTP requests
 	tlsOnly                         bool   // applies only to TLS connections
-	// forwardedRemoteAddrKind specifies which address matchingValue covers when
-	// a gateway forwards a client's request: "peer" for the pod's address, or
-	// "client" for the address in x-forwarded-for.
+	// addrMatchedBehindGateway specifies which address matchingValue covers
+	// when a gateway forwards a client's request: "peer" for the pod's address,
+	// or "client" for the address in x-forwarded-for.
 	addrMatchedBehindGateway string
 }
 
@@ -144,8 +144,9 @@ func (g *serviceWithPolicy) wantAllowed(kind string) bool {
 	return (matches != g.usesNegatedField) != g.isDenyPolicy
 }
 
-// TestAuthorizationAttributes verifies the decision for every policy attribute
-// with every kind of traffic. Each service has one policy on one attribute.
+// TestDecisionsForEveryPolicyAttribute verifies the decision for every policy
+// attribute with every kind of traffic. Each service has one policy on one
+// attribute.
 func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
 	var services []*serviceWithPolicy
 	var manifests []string

@@ -24,10 +24,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// A realEnvoy is a stock Envoy that takes the place of the waypoint. It
-// receives the configuration that istiod sends to gowaypoint, without Istio's
-// own extensions. It also receives all updates, so it keeps its connections
-// across changes, as it would in a cluster.
+// A realEnvoy is a plain Envoy, built without Istio's extensions, that takes
+// the place of the waypoint in a test. It receives the configuration that
+// istiod sends to gowaypoint, with those extensions removed. It also receives
+// all updates, so it keeps its connections across changes, as it would in a
+// cluster.
 //
 // Envoy dials pod addresses without translation. The test therefore runs in a
 // network namespace in which all of 10.0.0.0/8 is local, and the pods listen on
@@ -129,8 +130,8 @@ func (e *realEnvoy) waitForACKs() {
 	})
 }
 
-// stockEnvoyResources returns gowaypoint's xDS resources in a form that a stock
-// Envoy accepts.
+// resourcesForPlainEnvoy returns gowaypoint's xDS resources in a form that an
+// Envoy without Istio's extensions accepts.
 func (e *realEnvoy) resourcesForPlainEnvoy() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
 	var err error
@@ -271,8 +272,9 @@ func isTestingRealEnvoy() bool { return os.Getenv(envoyRunEnvVar) != "" }
 // that has a dedicated network namespace; see TestFixturesOnEnvoy.
 const envoyRunEnvVar = "GOWAYPOINT_FIXTURES_ON_ENVOY"
 
-// addLocalRoutes makes all of 10.0.0.0/8 local in the network namespace of this
-// process.
+// routeMeshIPsToLocalhost routes all of 10.0.0.0/8 to the loopback interface in
+// this process's network namespace, so that simulated pods can listen on their
+// own IP addresses.
 func routeMeshIPsToLocalhost() error {
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"route", "add", "local", "10.0.0.0/8", "dev", "lo"}} {
 		if out, err := exec.Command("ip",

@@ -133,9 +133,9 @@ spec:
 status: {podIP: 10.244.0.51}
 `
 
-// TestLargeBodies verifies that 20 MB, five times the largest flow-control
-// window, arrives intact in both directions over HTTP/1.1, HTTP/2 and plain
-// TCP.
+// TestLargeBodiesArriveIntact verifies that 20 MB, five times the largest
+// flow-control window, arrives intact in both directions over HTTP/1.1, HTTP/2
+// and plain TCP.
 func TestLargeBodiesArriveIntact(t *testing.T) {
 	t.Parallel()
 	const size = 20 << 20
@@ -196,8 +196,8 @@ func (p *patternReader) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestConsistentHash verifies that requests with the same value of a
-// DestinationRule's hash header always reach the same pod, and that both pods
+// TestConsistentHashPicksSamePod verifies that requests with the same value of
+// a DestinationRule's hash header always reach the same pod, and that both pods
 // are used.
 func TestConsistentHashPicksSamePod(t *testing.T) {
 	t.Parallel()
@@ -235,8 +235,9 @@ spec:
 	}
 }
 
-// TestWebSockets verifies that one HBONE connection carries many concurrent
-// WebSockets, and that each receives the echo of its own messages.
+// TestConcurrentWebSocketsShareConnection verifies that one HBONE connection
+// carries many concurrent WebSockets, and that each receives the echo of its
+// own messages.
 func TestConcurrentWebSocketsShareConnection(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})

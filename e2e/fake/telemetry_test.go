@@ -58,8 +58,8 @@ func sendWithRequestID(t *testing.T, c *http.Client, method, url, id string) {
 	testutil.NoError(t, resp.Body.Close())
 }
 
-// TestAccessLog verifies the fields of the default access log format for an
-// allowed request, a denied request and a denied TCP connection.
+// TestDefaultAccessLogFields verifies the fields of the default access log
+// format for an allowed request, a denied request and a denied TCP connection.
 func TestDefaultAccessLogFields(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
@@ -150,9 +150,9 @@ func (m *Mesh) metricSamples(name string) []map[string]string {
 	return out
 }
 
-// TestMetrics verifies the labels of istio_requests_total for an allowed and a
-// denied request, and the labels of the TCP metrics. Dashboards and Kiali
-// depend on them.
+// TestStandardMetricLabels verifies the labels of istio_requests_total for an
+// allowed and a denied request, and the labels of the TCP metrics. Dashboards
+// and Kiali depend on them.
 func TestStandardMetricLabels(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
@@ -239,9 +239,9 @@ func TestStandardMetricLabels(t *testing.T) {
 	})
 }
 
-// TestMetricsOverrides verifies that a Telemetry resource can add constant and
-// computed labels, remove a label and disable a metric, and that it affects
-// only its target service.
+// TestTelemetryResourceOverridesMetrics verifies that a Telemetry resource can
+// add constant and computed labels, remove a label and disable a metric, and
+// that it affects only its target service.
 func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: `

@@ -55,8 +55,8 @@ var shortLivedCertOptions = meshOptions{useCA: true, env: []string{
 // services must not be affected, and the change must become active soon after
 // the fault ends.
 //
-// The silence fault simulates a host that has disappeared, which only
-// keepalives can detect.
+// With faultUnresponsive, the scenario simulates a host that has disappeared,
+// which only keepalives can detect.
 func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
 	s := startFaultTestMesh(t, meshOptions{pods: []string{"pod", "neighbour"}})

@@ -12,9 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A faultCase is one row of the table in cells.md. It names a peer of the
-// waypoint, the stage at which a fault occurs and the kind of fault, together
-// with the result that a client must see and how soon.
+// A faultCase is one row of the fault injection table in cells.md. It specifies
+// which peer of the waypoint fails, when it fails (such as on connect or during
+// the response) and how. It also holds the result that a client must see, and
+// how soon.
 type faultCase struct {
 	faultyPeerName, phaseAtFault, faultKind string
 	wantClientResult                        string // the result that the client must see
@@ -29,9 +30,10 @@ func (c faultCase) String() string {
 // is shorter than any of the waypoint's timeouts.
 const maxDelayCountedAsImmediate = 1500 * time.Millisecond
 
-// readFaultMatrix parses cells.md and returns the rows to test. It fails the
-// test unless every combination of party, stage and fault appears exactly once,
-// either as a row to test or in the table of omitted cases.
+// readFaultMatrix parses the fault injection table in cells.md and returns the
+// rows to test. Every combination of a peer, a time of failure and a kind of
+// fault must appear exactly once, either as a row to test or in the table of
+// omitted cases. Otherwise the test fails.
 func readFaultMatrix(t *testing.T) (cells []faultCase) {
 	t.Helper()
 	text, err := os.ReadFile("cells.md")

@@ -10,13 +10,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A faultScenario injects the named fault at one stage of the waypoint's work,
-// runs a client and returns the client's outcome. When it returns, the fault
-// has ended and the waypoint has recovered.
+// A faultScenario is a test that injects the named fault at a particular
+// moment, such as while the waypoint connects to an endpoint. It runs a client
+// and returns the result that the client saw. When it returns, the fault has
+// ended and the waypoint has recovered.
 type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutcome
 
-// A faultyPeer is a peer or resource that the waypoint waits for, with one
-// scenario for each stage at which a fault can occur.
+// A faultyPeer is something that the waypoint waits for and that the tests make
+// fail, such as an endpoint or istiod. It has one test scenario for each moment
+// at which the fault can occur, such as on connect or during the response.
 type faultyPeer struct {
 	meshOptions
 	scenariosByFaultPhase map[string]faultScenario
@@ -96,8 +98,9 @@ func collectorScenario(pod, service string) faultScenario {
 	}
 }
 
-// runResponseScenario injects a fault in place of an endpoint's response. For
-// the silence fault, it uses a service with a route timeout of two seconds.
+// runResponseScenario injects a fault in place of an endpoint's response. If
+// the fault is that the endpoint never responds, it uses a service with a route
+// timeout of two seconds.
 func runResponseScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
 	service := "asked"

@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 )
 
-// suiteImagePattern matches a manifest line that names one of the suite's
-// images.
+// suiteImagePattern matches a line of a Gateway API conformance manifest that
+// names one of the conformance suite's container images.
 var suiteImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/(echo-advanced|echo-basic):\S+)`)
 
 // substituteImages returns a local replacement for each container image in the

@@ -19,9 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 )
 
-// supportedFeatures returns the features that Istio claims for ambient mode,
-// without gateway support. These are all features except SupportGateway and
-// consumer routes.
+// supportedFeatures returns the Gateway API conformance features to test. These
+// are the features that Istio claims to support in ambient mode, which are all
+// except SupportGateway and consumer routes.
 func supportedFeatures() []features.FeatureName {
 	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway,
 		features.SupportMeshConsumerRoute).UnsortedList()
@@ -48,9 +48,10 @@ func backendManifests(t *testing.T) string {
 	return strings.Join(chosen, "\n---\n")
 }
 
-// installWaypoint creates the waypoint of the suite's namespace with the
-// commands that a user would run, and waits until it is in use. An annotation
-// selects image as the proxy image.
+// installWaypoint creates a waypoint in the namespace of the Gateway API
+// conformance suite, with the commands that a user would run. It waits until
+// the waypoint is in use. The argument image is the proxy's container image,
+// which is set through an annotation.
 func installWaypoint(ctx context.Context, t *testing.T, l *lab.Lab, image string) {
 	for _, line := range []string{
 		"istioctl waypoint apply --namespace %[1]s --name %[2]s --for all",

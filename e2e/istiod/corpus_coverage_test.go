@@ -10,8 +10,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// TestCorpusCoversFields verifies that the sample policies in testdata/corpus
-// use every field and enum value of AuthorizationPolicy and
+// TestSamplePoliciesUseEveryField verifies that the sample policies in
+// testdata/corpus use every field and enum value of AuthorizationPolicy and
 // RequestAuthentication. Only objects that istiod accepts are considered. A
 // field added by a later API version fails this test until a sample uses it.
 func TestSamplePoliciesUseEveryField(t *testing.T) {
@@ -108,8 +108,9 @@ func wildcardKind(v string) string {
 	return "exact"
 }
 
-// restrictedWildcardKinds maps the fields and condition keys that do not
-// support every kind of wildcard to the kinds that istiod accepts for them.
+// allowedWildcardKindsByField maps an AuthorizationPolicy field or condition
+// key to the kinds of wildcard that istiod accepts in its values. Fields that
+// accept every kind are not listed.
 var allowedWildcardKindsByField = map[string][]string{
 	"ports": {"exact"}, "ip_blocks": {"exact"}, "remote_ip_blocks": {"exact"}, "service_accounts": {"exact"},
 	"trust_domains": {"exact", "prefix", "suffix", "any"}, "source.trustDomain": {"exact", "prefix", "suffix", "any"},
@@ -117,8 +118,9 @@ var allowedWildcardKindsByField = map[string][]string{
 	"source.serviceAccount": {"exact"},
 }
 
-// conditionKeys lists the attributes that conditions can match. A key that
-// takes a name in brackets represents all such names.
+// conditionKeys lists the keys that an AuthorizationPolicy "when" condition can
+// have. A key that is followed by a name in brackets, such as
+// request.headers[NAME], is listed once without the brackets.
 var conditionKeys = []string{
 	"request.headers", "source.ip", "remote.ip", "source.namespace", "source.serviceAccount", "source.trustDomain",
 	"source.principal",
@@ -126,9 +128,9 @@ var conditionKeys = []string{
 	"destination.ip", "destination.port", "connection.sni", "experimental.envoy.filters",
 }
 
-// TestCorpusCoversWildcards verifies that the corpus uses every field and
-// condition key with each kind of wildcard that it supports and with multiple
-// values, in both the positive and the negated form.
+// TestSamplePoliciesUseEveryWildcardKind verifies that the corpus uses every
+// field and condition key with each kind of wildcard that it supports and with
+// multiple values, in both the positive and the negated form.
 func TestSamplePoliciesUseEveryWildcardKind(t *testing.T) {
 	seen := map[string]bool{}
 	values := func(name string, list []string) {

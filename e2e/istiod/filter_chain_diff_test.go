@@ -11,8 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// rbacFilter returns an RBAC filter with a single policy, named key, that
-// allows port.
+// rbacFilter returns an RBAC filter that allows any client to reach the given
+// port. The arguments name and key are the names of the filter and of its only
+// RBAC policy.
 func rbacFilter(t *testing.T, name, key string, port uint32) builder.Filter {
 	t.Helper()
 	packed, err := anypb.New(&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{key: {
@@ -29,7 +30,7 @@ func rbacFilter(t *testing.T, name, key string, port uint32) builder.Filter {
 	return builder.Filter{Name: name, Config: raw}
 }
 
-// TestDiffChains verifies that diffFilterChains reports nothing for equal
+// TestDiffFilterChains verifies that diffFilterChains reports nothing for equal
 // chains and detects every kind of difference.
 func TestDiffFilterChains(t *testing.T) {
 	a, b := rbacFilter(t, "one", "key", 80), rbacFilter(t, "two", "key", 81)

@@ -12,15 +12,16 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated part of the corpus and the expected refusals")
 
-// A fieldValueVariant is one way to write the values of a field. Its name
-// becomes part of the generated policy's name.
+// A namedFieldValues is a list of test values for one AuthorizationPolicy
+// field. Its name becomes part of the name of the policy that is generated from
+// it.
 type namedFieldValues struct {
 	name   string
 	values []string
 }
 
-// singleValueVariants returns one field value variant for each name and value
-// in pairs, which holds alternating names and values.
+// namedSingleValues converts a list of alternating names and values to a list
+// of namedFieldValues that each hold one value.
 func namedSingleValues(pairs ...string) []namedFieldValues {
 	var out []namedFieldValues
 	for i := 0; i < len(pairs); i += 2 {
@@ -29,9 +30,9 @@ func namedSingleValues(pairs ...string) []namedFieldValues {
 	return out
 }
 
-// stringValueVariants returns test values for a policy field that istiod treats
-// as a string with an optional wildcard at either end. The values are derived
-// from the two sample strings that are passed in.
+// stringFieldTestValues returns test values for a policy field that istiod
+// treats as a string with an optional wildcard at either end. The values are
+// derived from the two sample strings that are passed in.
 func stringFieldTestValues(word, other string) []namedFieldValues {
 	mid := len(word) / 2
 	return append(namedSingleValues(
@@ -223,8 +224,9 @@ var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
 
-// policyRuleFields lists the fields of from.source and to.operation. Each has a
-// separate corpus file.
+// policyRuleFields lists the AuthorizationPolicy fields under from.source and
+// to.operation for which test policies are generated. The policies for each
+// field are written to a separate YAML file.
 var policyRuleFields = []struct {
 	file, about, side, field string
 	forms                    []namedFieldValues

@@ -49,8 +49,8 @@ func newService(namespace, name string) *builder.Service {
 
 var defaultWaypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
-// waypointFilterChains lists the waypoint filter chains under test. Most of the
-// corpus is attached to the first.
+// waypointFilterChains lists the waypoint filter chains for which the sample
+// policies are translated. Most sample policies apply to the first chain.
 var waypointFilterChains = []*WaypointChain{
 	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},
 	{"Service default/ratings", defaultWaypoint, newService("default", "ratings")},
@@ -71,10 +71,10 @@ var waypointFilterChains = []*WaypointChain{
 	},
 }
 
-// startJWKSProxy starts an HTTP proxy that serves http://keys.test:8080, where
-// the corpus's JWT rules find their keys. Both istiod and authz/istio fetch
-// through this proxy, so that the URLs in the recordings are the same in every
-// run.
+// startJWKSProxy starts an HTTP proxy that serves http://keys.test:8080, from
+// which the JWT rules of the sample policies fetch their keys. Both istiod and
+// authz/istio use this proxy, so that istiod's recorded responses contain the
+// same URLs in every run.
 func startJWKSProxy() *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != "keys.test:8080" {
@@ -114,8 +114,9 @@ func loadPolicyCorpus(t testing.TB) []*CorpusEntry {
 	return entries
 }
 
-// validationDifferences collects the objects that only one of istiod and
-// authz/istio accepts, with the reason, grouped under titles.
+// validationDifferences collects the policy objects on whose validity istiod
+// and package authz/istio disagree. It stores the reason for each rejection,
+// grouped by the section of the golden file in which it is listed.
 type validationDifferences struct {
 	goldenFile             string
 	reasonsByReportSection map[string]map[string]string

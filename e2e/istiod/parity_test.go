@@ -43,9 +43,10 @@ func TestParity(t *testing.T) {
 
 var recordFlag = flag.Bool("record", false, "ask the older lines of Istio anew")
 
-// istiodResponses returns the responses of release to requests. It runs the
-// release that is linked into this binary, and uses the recordings of the
-// others unless -record is set.
+// istiodResponses returns the filter chains that the given Istio release
+// generates for the requests. If that release is linked into the test binary,
+// its code is run directly. For other releases, the recorded responses are used
+// unless -record is set.
 func istiodResponses(t *testing.T, release Release, requests ...*builder.Request) []*builder.Response {
 	t.Helper()
 	if release.modfile == "" || *recordFlag {
@@ -73,9 +74,10 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 	return out
 }
 
-// singlePolicyCases returns test cases with one policy object each. An object
-// that depends on mesh settings is tested with every mesh configuration. An
-// object for which attachment matters is tested on every waypoint filter chain.
+// singlePolicyCases returns test cases with one policy object each. A policy
+// that depends on mesh settings is tested with every mesh configuration. A
+// policy for which the choice of target matters is tested on every waypoint
+// filter chain.
 func singlePolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	t.Helper()
 	all := testMeshes(t)
@@ -118,8 +120,9 @@ func invalidPolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	return out
 }
 
-// multiPolicyCases returns n test cases, each with a few random objects that
-// authz/istio accepts for release.
+// multiPolicyCases returns n test cases that each combine a few randomly chosen
+// sample policies. It uses only policies that package authz/istio considers
+// valid for the given Istio release.
 func multiPolicyCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
 	all := testMeshes(t)
 	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
@@ -211,9 +214,9 @@ func checkIstiodRejections(
 	}
 }
 
-// recentIstioFeatureSubstrings lists substrings that identify objects that
-// older releases reject: newer fields and conditions, a GatewayClass target, or
-// a JWT rule without an issuer.
+// recentIstioFeatureSubstrings lists YAML fragments that indicate a feature
+// that older Istio releases reject. These features are newer fields and
+// conditions, a GatewayClass target, and a JWT rule without an issuer.
 var recentIstioFeatureSubstrings = []string{
 	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
 }

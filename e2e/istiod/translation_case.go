@@ -101,8 +101,8 @@ func (q *testCaseBatch) istiodRequest() *builder.Request {
 	return out
 }
 
-// istioTarget returns the case's chain and mesh settings as an istio.Target for
-// version v.
+// istioTarget converts the filter chain and the mesh settings of the test case
+// to an istio.Target for Istio version v.
 func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
 		Version: v, RootNamespace: q.Mesh.RootNamespace,

@@ -300,10 +300,10 @@ func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Cont
 	})
 }
 
-// cacheResolvedAddress returns a function that caches the result of resolve for
-// 50 ms. Tests open hundreds of tunnels per second, which would otherwise
-// overload the API server. A real ztunnel's view of the endpoints is about as
-// stale.
+// cacheResolvedAddress returns a function that calls resolve and caches the
+// address for 50 ms. Tests open hundreds of tunnels per second, and a lookup
+// for each would overload the API server. A real ztunnel learns of endpoint
+// changes with a similar delay.
 func cacheResolvedAddress(resolve func(context.Context) (string, error)) func(context.Context) (string, error) {
 	var mu sync.Mutex
 	var address string

@@ -61,7 +61,7 @@ spec:
   rules: [{to: [{operation: {methods: [POST]}}]}]
 `
 
-// testNoCommandOrderBypassesPolicy runs the CLI commands that move a Service's
+// testCommandsKeepPolicyEnforced runs the CLI commands that move a Service's
 // traffic between waypoints, in orders that make no sense. Meanwhile, a client
 // continuously sends requests that an authorization policy denies. A command
 // may fail, but none of these requests may be allowed.
@@ -147,8 +147,8 @@ func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testin
 	t.Logf("what was forbidden got %v", prober.resultCounts)
 }
 
-// A denialProber continuously sends requests that must be denied, each on a new
-// connection.
+// A deniedRequestSender continuously sends requests that must be denied, each
+// on a new connection.
 type deniedRequestSender struct {
 	client MeshClient
 	vip    string

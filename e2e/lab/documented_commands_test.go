@@ -95,10 +95,11 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	}
 }
 
-// runRemainingDocsCommands runs the cluster commands of all other documents
-// against the waypoint from docs/getting-started/kubernetes.md. It skips the
-// commands in guideCommands, which that guide already runs, and returns the
-// number of commands run.
+// runCommandsFromOtherDocs runs the documented commands that need a cluster,
+// from every page other than docs/getting-started/kubernetes.md. They run
+// against the waypoint that the getting-started guide has created. It skips
+// guideCommands, which that guide has already run, and returns the number of
+// commands run.
 func (s *meshTest) runCommandsFromOtherDocs(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {

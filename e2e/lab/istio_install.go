@@ -20,9 +20,9 @@ const (
 	istiodPodName        = "istiod-lab"
 )
 
-// skippedManifestKinds lists the kinds of objects from istioctl that the lab
-// does not install. Workloads run as plain processes or not at all, and the API
-// server cannot reach webhooks.
+// skippedManifestKinds lists the kinds of Kubernetes objects in istioctl's
+// output that are not installed in the test cluster. Istio's workloads run as
+// plain processes or not at all, and the API server cannot reach webhooks.
 var skippedManifestKinds = map[string]bool{
 	"Deployment": true, "DaemonSet": true, "HorizontalPodAutoscaler": true, "PodDisruptionBudget": true,
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,

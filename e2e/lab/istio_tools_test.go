@@ -311,9 +311,9 @@ spec:
   rules: [{to: [{operation: {methods: [DELETE]}}]}]
 `
 
-// testServiceAccountWaypoint follows a team that moves its service account to a
-// dedicated waypoint: first a percentage of the traffic, then all of it, and
-// finally back.
+// testServiceAccountWaypoint tests a rollout to a dedicated waypoint for one
+// service account. It moves a percentage of the traffic to that waypoint, then
+// all of the traffic, and finally rolls back.
 func (s *meshTest) testServiceAccountWaypoint(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
 	run := func(line string) string {

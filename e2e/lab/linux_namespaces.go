@@ -33,8 +33,9 @@ const envWaypointBinary = "GOWAYPOINT_LAB_WAYPOINT"
 // which all logs are copied.
 const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
 
-// stateDir holds all state of the test process that runs inside the lab's Linux
-// namespaces. That process has a private, in-memory /run.
+// stateDir is the directory for all files of the test cluster. It is under
+// /run, which is private and in memory for the test process that runs in new
+// Linux namespaces.
 const stateDir = "/run/lab"
 
 // A Program is a Go executable that a test puts in its custom container images.

@@ -22,8 +22,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// The gateway to the remote network consists of a pod in that network and a
-// Gateway object that announces the pod to the local network.
+// These constants describe the second network of the multi-network test. Its
+// east-west gateway consists of a pod in that network and a Gateway object that
+// makes the pod known to the local network.
 const (
 	remoteNetwork     = "far"
 	remoteGatewayYAML = `
@@ -108,8 +109,8 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 }
 
 // startEastWestGateway turns gatewayPod into the gateway to the remote network.
-// The gateway relays a CONNECT for a service to the HBONE port of pod, the IP
-// of the only remote backend.
+// The gateway relays each CONNECT request for a service to the HBONE port of
+// the only remote backend. The argument pod is that backend's IP address.
 func (s *meshTest) startEastWestGateway(
 	ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string,
 ) *ztun.Server {

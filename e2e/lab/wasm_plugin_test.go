@@ -26,8 +26,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// bookinfoServicesYAML defines the Services of Istio's Bookinfo sample that the
-// Wasm task calls. The helloworld pods back them.
+// bookinfoServicesYAML defines the Bookinfo Services that Istio's tutorial on
+// Wasm plugins sends requests to. In this test, their endpoints are the
+// helloworld pods.
 const bookinfoServicesYAML = `
 apiVersion: v1
 kind: Service
@@ -40,8 +41,9 @@ metadata: {name: reviews, namespace: default}
 spec: {selector: {app: helloworld, serves: hello}, ports: [{name: http, port: 9080, targetPort: 5000}]}
 `
 
-// basicAuthPluginYAML returns the WasmPlugin of Istio's task for the given
-// waypoint.
+// basicAuthPluginYAML returns the manifest of a WasmPlugin that requires HTTP
+// basic authentication at the given waypoint, as in Istio's tutorial on Wasm
+// plugins.
 func basicAuthPluginYAML(name, waypoint, image, prefix, credentials string) string {
 	return fmt.Sprintf(`
 apiVersion: extensions.istio.io/v1alpha1
@@ -55,9 +57,10 @@ spec:
 `, name, waypoint, image, prefix, credentials)
 }
 
-// testWasmPlugins follows Istio's task "Extend waypoints with WebAssembly
-// plugins", except for its ingress gateway. The image is served by a registry
-// in the lab and contains a test plugin from this repository.
+// testWasmPlugins runs the steps of Istio's tutorial "Extend waypoints with
+// WebAssembly plugins", except for those about the ingress gateway. A local
+// registry serves the plugin image, which contains a test plugin from this
+// repository.
 func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	image := s.publishWasmPlugin(t)
 	s.applyManifestsWithCleanup(ctx, t, bookinfoServicesYAML)

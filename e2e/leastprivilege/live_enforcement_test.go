@@ -58,9 +58,9 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 	return resp.StatusCode
 }
 
-// TestFromNoPolicyToEnforcement takes a namespace from no policy to enforcement
-// while Prometheus scrapes its waypoint. It uses periods of seconds instead of
-// days.
+// TestPolicyRolloutFromLiveMetrics takes a namespace from no policy to
+// enforcement while Prometheus scrapes its waypoint. It uses periods of seconds
+// instead of days.
 func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	t.Parallel()
 	w := newWorkspace(t)

@@ -35,8 +35,9 @@ func requestSeriesName(client, service, pod string, status int) string {
 		service, status, pod)
 }
 
-// connectionSeriesName returns a series name with the labels that ztunnel uses
-// for an inbound connection.
+// connectionSeriesName returns the name and labels of the Prometheus series
+// istio_tcp_connections_EVENT_total, as ztunnel reports it for an inbound
+// connection.
 func connectionSeriesName(event, principal, service, workload, flags string) string {
 	return fmt.Sprintf(
 		`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+
@@ -74,8 +75,9 @@ spec: {schedule: %[2]q, jobTemplate: {spec: {template: {spec: {serviceAccountNam
 `, name, schedule)
 }
 
-// TestTwoWeeksOfHistory verifies that the commands in the least-privilege guide
-// work as written against two weeks of generated Prometheus metrics.
+// TestGuideCommandsWorkOnMetricHistory verifies that the commands in the
+// least-privilege guide work as written against two weeks of generated
+// Prometheus metrics.
 func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 	t.Parallel()
 	const web, svc, start = "spiffe://cluster.local/ns/web/sa/", ".shop.svc.cluster.local", 15 * day

@@ -23,8 +23,9 @@ var metricsAbsentWhenHealthy = map[string]string{
 	"waypoint_memory_limit_bytes":    "the test's process has no memory limit",
 }
 
-// expectedFiringAlerts lists the alerts that this test's traffic triggers. One
-// pod gives "connection refused".
+// expectedFiringAlerts lists the Prometheus alerts that the test's traffic
+// triggers. WaypointEndpointsFail fires because requests to one pod fail with
+// "connection refused".
 var expectedFiringAlerts = map[string]bool{"WaypointEndpointsFail": true}
 
 // TestAlertRulesMatchMetrics verifies that Prometheus accepts the rules in

@@ -52,11 +52,12 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	}
 }
 
-// TestBaggageBehindTLS verifies that the proxy does not fail closed on the
-// filter that istiod adds for AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. That
-// setting applies when the connection inside a tunnel uses TLS. It makes the
-// proxy trust the baggage header from the endpoint's ztunnel, so that metrics
-// can name an endpoint that is missing from workload discovery.
+// TestTLSBaggageFilterDoesNotFailClosed verifies that the proxy does not fail
+// closed on the filter that istiod adds for
+// AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. That setting applies when the
+// connection inside a tunnel uses TLS. It makes the proxy trust the baggage
+// header from the endpoint's ztunnel, so that metrics can name an endpoint that
+// is missing from workload discovery.
 func TestTLSBaggageFilterDoesNotFailClosed(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	test.SetForTest(t, &features.EnableAmbientMultiNetwork, true)

@@ -35,8 +35,9 @@ var requiredDashboardMetrics = []string{
 	"waypoint_telemetry_series_overflow_total",
 }
 
-// TestChartDashboard verifies that every query and variable of the chart's
-// dashboard uses only metrics and labels that exist, and returns data.
+// TestChartDashboardQueriesReturnData verifies that every query and variable of
+// the chart's dashboard uses only metrics and labels that exist, and returns
+// data.
 func TestChartDashboardQueriesReturnData(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)

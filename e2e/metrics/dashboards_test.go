@@ -85,9 +85,10 @@ func fillDashboardVariables(expr string) string {
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
 }
 
-// queryNoDataReason returns the reason why expr cannot return data for a
-// waypoint, or "" if it should return data. A single inapplicable selector is
-// enough, except in `a or b`, where both operands must be inapplicable.
+// queryNoDataReason returns the reason why the PromQL expression expr cannot
+// return data for a waypoint, or "" if it should return data. An expression has
+// no data if any of its selectors does not apply to waypoints. The exception is
+// `a or b`, which has no data only if both operands have none.
 func queryNoDataReason(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
@@ -152,10 +153,10 @@ func selectorNoDataReason(v *parser.VectorSelector) string {
 	return ""
 }
 
-// TestIstioDashboards verifies that every query in Istio's dashboards that
-// applies to waypoints returns data, and that Kiali's queries do too.
-// Prometheus scrapes the waypoint by its pod annotations, as Istio's addon
-// configures it.
+// TestIstioDashboardQueriesReturnData verifies that every query in Istio's
+// dashboards that applies to waypoints returns data, and that Kiali's queries
+// do too. Prometheus scrapes the waypoint by its pod annotations, as Istio's
+// addon configures it.
 func TestIstioDashboardQueriesReturnData(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)

@@ -75,10 +75,10 @@ spec:
         old_syntax: {value: "request.host | 'unknown'"}
 `
 
-// TestMergedTelemetry verifies the labels of a request to which several
-// Telemetry resources apply. It covers each form of expression shown in Istio's
-// documentation and in users' articles, and verifies that invalid Prometheus
-// label names are sanitized.
+// TestMergedTelemetryResourcesSetLabels verifies the labels of a request to
+// which several Telemetry resources apply. It covers each form of expression
+// shown in Istio's documentation and in users' articles, and verifies that
+// invalid Prometheus label names are sanitized.
 func TestMergedTelemetryResourcesSetLabels(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: layeredTelemetryYAML})
 	resp, err := m.ClientPod("sleep").HTTPClient("10.96.0.12:80", false).Get("http://echo-v2/")

@@ -104,11 +104,11 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 	}
 }
 
-// TestCounterMetadataIsFound verifies that Prometheus's scraper records every
-// counter as a counter, even if its name lacks the _total suffix. The
-// OpenTelemetry collector uses that scraper and looks up a metric's type by its
-// name, and then by the name without _total. It turns a metric with a missing
-// or unknown type into a gauge.
+// TestPrometheusRecognizesCounterTypes verifies that Prometheus's scraper
+// records every counter as a counter, even if its name lacks the _total suffix.
+// The OpenTelemetry collector uses that scraper and looks up a metric's type by
+// its name, and then by the name without _total. It turns a metric with a
+// missing or unknown type into a gauge.
 func TestPrometheusRecognizesCounterTypes(t *testing.T) {
 	m := startMeshAndSendTraffic(t)
 	a := startAdmin(t, m)
@@ -154,8 +154,8 @@ spec:
   tracing: [{providers: [{name: zipkin}], randomSamplingPercentage: 100}]
 `
 
-// TestExemplars verifies that a bucket of the latency histogram has an exemplar
-// with the trace ID of a request in that bucket.
+// TestLatencyBucketHasTraceExemplar verifies that a bucket of the latency
+// histogram has an exemplar with the trace ID of a request in that bucket.
 func TestLatencyBucketHasTraceExemplar(t *testing.T) {
 	m := fake.Start(t, fake.Options{
 		Manifests: tracedServiceYAML,

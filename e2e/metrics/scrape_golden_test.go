@@ -69,8 +69,8 @@ func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 	return b.String()
 }
 
-// TestScrape checks the metrics on ports 15020 and 15090 after the test
-// traffic.
+// TestScrapeMatchesGoldenFile checks the metrics on ports 15020 and 15090 after
+// the test traffic.
 func TestScrapeMatchesGoldenFile(t *testing.T) {
 	a := startAdmin(t, startMeshAndSendTraffic(t))
 	all := scrapeMergedMetrics(t, a)
@@ -175,10 +175,11 @@ func formatLabels(m *dto.Metric) string {
 	return out
 }
 
-// writeNonStandardMetricNames lists the remaining metric families that Istio's
-// proxy also has. It omits the Go runtime and process metrics, which depend on
-// the Go version, and the waypoint_* metrics, which are checked against the
-// chart's dashboard instead.
+// writeNonStandardMetricNames writes to b the names of the metric families that
+// Istio's proxy also exports, other than Istio's standard metrics. It omits the
+// Go runtime and process metrics, which depend on the Go version. It also omits
+// the waypoint_* metrics, which are checked against the chart's dashboard
+// instead.
 func writeNonStandardMetricNames(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]

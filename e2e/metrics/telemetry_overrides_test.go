@@ -141,10 +141,10 @@ func checkLabels(t *testing.T, description string, labels, want map[string]strin
 	}
 }
 
-// TestTelemetryOverrides verifies that a Telemetry resource can add labels from
-// CEL expressions, replace and remove labels, and disable metrics. Client-side
-// overrides must not affect a waypoint, other services must be unaffected, and
-// deleting the resource must undo its effects.
+// TestTelemetryResourceOverridesMetrics verifies that a Telemetry resource can
+// add labels from CEL expressions, replace and remove labels, and disable
+// metrics. Client-side overrides must not affect a waypoint, other services
+// must be unaffected, and deleting the resource must undo its effects.
 func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: metricsDisabledServiceYAML + telemetryOverridesYAML})
 	c := m.ClientPod("sleep")

@@ -65,8 +65,8 @@ var helperNameByOperator = map[token.Token]string{
 	token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB",
 }
 
-// A nodeWrapper is source code to insert around a syntax node. It contains no
-// line breaks, so that line numbers are preserved.
+// A codeInsertion is source code to insert before and after a syntax node. It
+// contains no line breaks, so that line numbers are preserved.
 type codeInsertion struct {
 	node                  ast.Node
 	codeBefore, codeAfter string
@@ -75,9 +75,9 @@ type codeInsertion struct {
 	replacementOperator string
 }
 
-// runtimeToggleWrapper returns the code to insert around the mutated syntax
-// node so that the mutation takes effect only when mutation number n is enabled
-// at run time.
+// runtimeSwitchInsertion returns the code to insert around the mutated syntax
+// node. With that code, the mutation takes effect only when mutation number n
+// is enabled at run time.
 func (f mutation) runtimeSwitchInsertion(n int) codeInsertion {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
@@ -164,9 +164,9 @@ func (f *sourceFile) typeString(t types.Type) string {
 	})
 }
 
-// sourceWithNodeWrappers returns the source of f with the code of each given
-// wrapper inserted around its syntax node. Outer wrappers must precede inner
-// ones in the slice.
+// sourceWithInsertions returns the source of f with the code of each given
+// insertion added around its syntax node. Insertions for outer nodes must
+// precede those for inner nodes in the slice.
 func (f *sourceFile) sourceWithInsertions(wraps []codeInsertion) []byte {
 	type edit struct {
 		at, length int

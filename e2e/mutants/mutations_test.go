@@ -34,7 +34,7 @@ func writeModule(t *testing.T, dir string, files map[string][]byte) {
 	}
 }
 
-// TestMutationsBehindSwitches verifies the program's output with each
+// TestEachMutationCanBeEnabledAtRunTime verifies the program's output with each
 // mutation's switch turned on. testdata/faults.txt holds the program, followed
 // by every possible mutation with its kind, the mutated line and the expected
 // output.

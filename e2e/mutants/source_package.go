@@ -60,8 +60,8 @@ func (s *sourcePackage) parse(path string, text []byte) (*ast.File, error) {
 	return parser.ParseFile(s.fileSet, path, text, parser.SkipObjectResolution)
 }
 
-// typeErrors returns the errors from type-checking the package with trees as
-// its files.
+// typeErrors type-checks the package with the given syntax trees in place of
+// its own files, and returns the errors.
 func (s *sourcePackage) typeErrors(trees []*ast.File) (all []types.Error) {
 	c := types.Config{
 		//nolint:errorlint // go/types documents this type

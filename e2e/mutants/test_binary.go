@@ -15,10 +15,10 @@ import (
 	"time"
 )
 
-// A mutantTestBinary is a package's test binary that contains mutations, each
-// of which can be enabled at run time. It omits a mutation whose run-time
-// switch would not compile, as in the length of an array. It runs only the
-// short tests.
+// A mutantTestBinary is a package's test binary into which many mutations are
+// compiled, each of which can be enabled at run time. Mutations that cannot be
+// switched at run time, such as a change to the length of an array, are left
+// out. Only the short tests are run.
 type mutantTestBinary struct {
 	*sourcePackage
 	binaryPath   string
@@ -106,9 +106,10 @@ func (u *mutantTestBinary) runTests(
 	return c.CombinedOutput()
 }
 
-// killsMutation runs the tests that reach the mutation f and reports whether
-// any of them fails. It starts with the test that detected the previous
-// mutation in the same file, and continues with increasingly slow batches.
+// killsMutation runs the tests that execute the code of the mutation f, and
+// reports whether any of them fails. It starts with the test that detected the
+// previous mutation in the same file. It then runs the remaining tests in
+// batches, fastest first.
 func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
 	n := u.idByMutation[f]
 	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *baselineTest) bool {

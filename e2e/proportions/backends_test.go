@@ -37,7 +37,8 @@ const (
 	unsampledTraceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"
 )
 
-// fractionByOutcome maps each outcome of a request to its expected fraction.
+// expectedOutcomeFractions maps an outcome, such as the name of the backend
+// that responded, to the fraction of requests that are expected to have it.
 type expectedOutcomeFractions map[string]float64
 
 // checkOutcomeFractions fails the test if the observed counts do not fit the

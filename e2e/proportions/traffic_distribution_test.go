@@ -29,8 +29,9 @@ const (
 	slowStartWindow = 10 * time.Second
 )
 
-// slowStartCases each add backend b to a cluster whose other endpoint is warm.
-// The new endpoint gets 20% of its weight.
+// slowStartCases holds the test cases for slow start load balancing. Each adds
+// a new endpoint to a cluster whose existing endpoint has already warmed up.
+// The new endpoint gets 20% of its configured weight.
 var slowStartCases = []struct {
 	name, policy  string
 	before, after string
@@ -159,7 +160,8 @@ func configureCases(s *sidebyside.ProxySide, r *testmesh.Resources, b *backendSe
 
 // run sends the requests of the test case through the proxy s and checks the
 // distribution of the outcomes. It sends one request at a time, so that only
-// the requests in c.activeRequests are active when the proxy picks an endpoint.
+// the requests in c.activeRequestsByBackend are active when the proxy picks an
+// endpoint.
 func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxySide) {
 	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	client.Timeout = 0 // held requests stay open until the test ends
@@ -210,8 +212,8 @@ func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
 	}
 }
 
-// checkRequestPercentage verifies that n is the given percentage of one case's
-// requests, within the tolerance.
+// checkRequestPercentage verifies that the count n is the given percentage of
+// requestsPerCase, within the statistical tolerance.
 func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage float64, n int) {
 	t.Helper()
 	checkOutcomeFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
@@ -229,8 +231,8 @@ func checkPercentageEventually(t *testing.T, s *sidebyside.ProxySide, percentage
 	checkRequestPercentage(t, s, percentage, count())
 }
 
-// TestTCPProportions verifies the weights of a TCPRoute and of the endpoints
-// behind it.
+// TestTCPConnectionsFollowWeights verifies the weights of a TCPRoute and of the
+// endpoints behind it.
 func TestTCPConnectionsFollowWeights(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{

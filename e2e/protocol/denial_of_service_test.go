@@ -42,9 +42,9 @@ type floodAttack struct {
 	maxRequests           int64
 }
 
-// A floodConn is the client connection of one flood. Its requests carry floodID
-// as their query, because they may reach the pod after the next flood has
-// started.
+// A floodConn is the client connection of one HTTP/2 flood attack. Its requests
+// carry floodID in their query string. That identifies the attack even if a
+// request reaches the pod after the next attack has started.
 type floodConn struct {
 	*http2.Framer
 	floodID string
@@ -54,10 +54,11 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 	return writeRequestHeaders(f.Framer, id, path+"?"+f.floodID)
 }
 
-// maxFloodIterations is the number of repetitions by which the proxy must have
-// closed a flooding connection. The proxy's limits are 1,000 control frames and
-// 500 resets. The remainder allows for the frames, of at least nine bytes each,
-// that fill the socket buffers before the client notices the close.
+// maxFloodIterations is the maximum number of times that a flood attack is
+// repeated. The proxy must have closed the connection by then. Its limits are
+// only 1,000 control frames and 500 resets, but many more frames, of at least
+// nine bytes each, fit into the socket buffers before the client notices the
+// close.
 const maxFloodIterations = 5_000_000
 
 var floodAttacks = []floodAttack{
@@ -264,8 +265,8 @@ func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, rece
 	return sent, received, goAway
 }
 
-// requestCountingBackend returns a [backendWithRequestCallback] that increments
-// the counter onRequest for each request that it observes.
+// requestCountingBackend returns a pod application that behaves as described at
+// [backendWithRequestCallback] and counts the requests in onRequest.
 func requestCountingBackend(onRequest *atomic.Int64) func(net.Conn) {
 	return backendWithRequestCallback(func(*http.Request) { onRequest.Add(1) })
 }

@@ -225,14 +225,14 @@ func slowDownloader(path string) func(message.Conn) {
 	}
 }
 
-// sendUnreadUpload sends a large request body that the pod does not read.
+// uploadToStalledPod sends a large request body that the pod does not read.
 func uploadToStalledPod(c message.Conn) {
 	if beginLargeTransfer(c, "/deaf") == nil {
 		_ = writeLargePatternBody(c) // blocks until the test ends
 	}
 }
 
-// sendUnansweredRequest sends a request to which the pod never responds and
+// sendRequestThatHangs sends a request to which the pod never responds and
 // whose body the pod does not read.
 func sendRequestThatHangs(c message.Conn) {
 	// The proxy may reject the request.

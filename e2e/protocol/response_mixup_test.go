@@ -69,7 +69,7 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 	}
 }
 
-// sendErraticRequest sends a random request and may cancel it at any time. It
+// sendRandomRequest sends a random request and may cancel it at any time. It
 // reports whether the response was complete, and returns an error if the
 // response belongs to another request.
 func sendRandomRequest(ctx context.Context, rt http.RoundTripper, id string) (ok bool, err error) {
@@ -118,7 +118,7 @@ func sendRandomRequest(ctx context.Context, rt http.RoundTripper, id string) (ok
 	return true, nil
 }
 
-// serveErratically responds in a randomly chosen manner, for example early,
+// serveRandomResponse responds in a randomly chosen manner, for example early,
 // late, without a body or by aborting.
 func serveRandomResponse(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/bystander" {

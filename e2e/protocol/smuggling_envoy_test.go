@@ -55,9 +55,9 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	}
 }
 
-// optionalResponseSuffix marks an expected Envoy response that does not always
-// arrive. When Envoy closes the connection after a response, the close of the
-// tunnel can overtake the response.
+// optionalResponseSuffix marks a response in a test case file that Envoy sends
+// but that the client does not always receive. When Envoy closes the connection
+// after a response, the tunnel may close before the response is delivered.
 const optionalResponseSuffix = " (may be lost)"
 
 // matchesExpectedLines reports whether got, the lines that describe the outcome
@@ -75,9 +75,10 @@ func matchesExpectedLines(got, want []string) bool {
 	return len(got) == 0
 }
 
-// envoyWithIstioRuntimeFlag returns stock Envoy with the one relevant runtime
-// flag from Istio's bootstrap (pkg/bootstrap/config.go). With that flag, Envoy
-// strips a fragment from the path instead of rejecting the request.
+// envoyWithIstioRuntimeFlag returns a ProxyKind that runs upstream Envoy with
+// one runtime flag from Istio's bootstrap (pkg/bootstrap/config.go), the only
+// one that matters to these tests. With that flag, Envoy strips a fragment from
+// the path instead of rejecting the request.
 func envoyWithIstioRuntimeFlag() proxyproc.ProxyKind {
 	return proxyproc.ProxyKind{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {

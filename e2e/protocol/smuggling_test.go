@@ -115,8 +115,8 @@ func (x *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) 
 	testutil.NoError(t, os.WriteFile(x.path, []byte(b.String()), 0o600))
 }
 
-// TestSmuggling verifies that each request smuggling attempt is either rejected
-// or forwarded to the pod in an unambiguous form.
+// TestRequestSmugglingIsPrevented verifies that each request smuggling attempt
+// is either rejected or forwarded to the pod in an unambiguous form.
 func TestRequestSmugglingIsPrevented(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
 
 func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {

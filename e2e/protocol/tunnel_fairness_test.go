@@ -19,8 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// hugeStreamCount is the number of large streams per test. Four are enough to
-// fill ztunnel's connection window.
+// largeTransferCount is the number of concurrent large downloads or uploads in
+// each test. Four would be enough to fill ztunnel's connection-level
+// flow-control window.
 const largeTransferCount = 10
 
 // TestDownloadsDoNotBlockOtherTunnels verifies that large downloads do not

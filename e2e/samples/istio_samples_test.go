@@ -69,9 +69,9 @@ func TestEverySampleStartsTheDemo(t *testing.T) {
 	}
 }
 
-// TestGettingStartedPolicies applies policies like those of Istio's ambient
-// getting-started guide to Bookinfo: an L4 policy with a selector, and an L7
-// policy for the waypoint.
+// TestBookinfoPoliciesAreEnforced applies policies like those of Istio's
+// ambient getting-started guide to Bookinfo: an L4 policy with a selector, and
+// an L7 policy for the waypoint.
 func TestBookinfoPoliciesAreEnforced(t *testing.T) {
 	const (
 		header = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"

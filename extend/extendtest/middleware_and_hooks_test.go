@@ -43,8 +43,9 @@ func (u uppercaseWriter) Write(p []byte) (int, error) {
 	return u.ResponseWriter.Write([]byte(strings.ToUpper(string(p))))
 }
 
-// TestMiddlewareBehaviors sends POST /a?b with the body "hello" through common
-// kinds of middleware and checks the response that the client receives.
+// TestCommonMiddlewareWorksInWaypoint sends POST /a?b with the body "hello"
+// through common kinds of middleware and checks the response that the client
+// receives.
 func TestCommonMiddlewareWorksInWaypoint(t *testing.T) {
 	for name, c := range map[string]struct {
 		e      extend.Extension
@@ -161,8 +162,8 @@ func (p compressingWriter) WriteHeader(status int) {
 }
 func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Write(b) }
 
-// An errorRespondingBody is a request body that writes an error response when
-// it is read.
+// A bodyThatWritesErrorResponse is a request body that writes an error response
+// when it is read.
 type bodyThatWritesErrorResponse struct {
 	io.ReadCloser
 	w http.ResponseWriter

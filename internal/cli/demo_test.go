@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestDemoOnce runs the complete demo scenario in this process, over real
-// sockets.
+// TestDemoScenarioSucceeds runs the complete demo scenario in this process,
+// over real sockets.
 func TestDemoScenarioSucceeds(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -106,8 +106,9 @@ func (o *syncBuffer) waitFor(t *testing.T, text string) {
 	})
 }
 
-// TestDemoReload verifies that the demo loads manifests from a directory,
-// reloads them when they change, and keeps running if they are invalid.
+// TestDemoReloadsChangedManifests verifies that the demo loads manifests from a
+// directory, reloads them when they change, and keeps running if they are
+// invalid.
 func TestDemoReloadsChangedManifests(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	dir := t.TempDir()

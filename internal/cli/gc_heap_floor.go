@@ -17,10 +17,11 @@ import (
 // while it is busy. For larger heaps, Go's default is appropriate.
 const minHeapBytesBeforeGC = 32 << 20
 
-// enableMinHeapBeforeGC keeps the garbage collector from running while the heap
-// is smaller than minHeapBytesBeforeGC. The Go runtime has no such setting, so
-// the GC percentage (GOGC) is recomputed after each garbage collection instead.
-// If GOGC is set in the environment, enableMinHeapBeforeGC does nothing.
+// delayGCUntilMinHeapSize keeps the garbage collector from running while the
+// heap is smaller than minHeapBytesBeforeGC. The Go runtime has no such
+// setting, so the GC percentage (GOGC) is recomputed after each garbage
+// collection instead. If GOGC is set in the environment,
+// delayGCUntilMinHeapSize does nothing.
 //
 // The runtime's memory limit still applies. Near that limit, the runtime
 // collects garbage earlier than the percentage requires.

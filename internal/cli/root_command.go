@@ -22,8 +22,9 @@ import (
 )
 
 // Main runs the command named by the process's arguments, with the given
-// extensions compiled in, and exits the process. It panics if two extensions
-// have the same name.
+// extensions compiled in, and exits the process. If linkedVersion is not empty,
+// it replaces the version that the binary reports. Main panics if two
+// extensions have the same name.
 func Main(linkedVersion string, extensions ...extend.Extension) {
 	if linkedVersion != "" {
 		version = linkedVersion

@@ -61,8 +61,8 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 }
 
 // withConnectedReplicas connects to the replicas of the selected waypoint,
-// passes them to the callback use, and then disconnects. An interrupt or a
-// closed output pipe is not an error.
+// calls action with them, and then disconnects. An interrupt or a closed output
+// pipe is not an error.
 func (f *waypointSelectionFlags) withConnectedReplicas(
 	c *cobra.Command, args []string, action func(context.Context, *replicas.Set) error,
 ) error {

@@ -88,8 +88,8 @@ func (s *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	}
 }
 
-// podsWithClientsFirst returns all pods of m, starting with those that back no
-// Service.
+// podsWithClientsFirst returns all pods of the mesh m. Pods that are not an
+// endpoint of any Service, and are thus pure clients, are listed first.
 func podsWithClientsFirst(m *manifests.Mesh) []*manifests.Pod {
 	serves := map[*manifests.Pod]bool{}
 	for _, s := range m.Services {

@@ -65,9 +65,9 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 	}
 }
 
-// TestMetricsPageIsComplete verifies that docs/reference/metrics.md lists every
-// metric defined in the source, including those that are exported only after a
-// failure.
+// TestMetricsReferenceListsEveryMetric verifies that docs/reference/metrics.md
+// lists every metric defined in the source, including those that are exported
+// only after a failure.
 func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 	source, err := os.ReadFile(repoRoot + "waypoint/proxy_metrics.go")
 	if err != nil {

@@ -51,8 +51,8 @@ spec:
 	}
 }
 
-// TestRateLimitGuide verifies that the example in the rate limiting guide works
-// as written.
+// TestRateLimitGuideExampleWorks verifies that the example in the rate limiting
+// guide works as written.
 func TestRateLimitGuideExampleWorks(t *testing.T) {
 	page, err := os.ReadFile(repoRoot + "docs/guides/rate-limiting.md")
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// readManifests reads the user's manifests from o.Paths and adds the built-in
-// defaults that they need. It also returns notes to print for the user.
+// readManifests reads the user's manifests from o.ManifestPaths and adds the
+// built-in default manifests that they need. It also returns notes to print for
+// the user.
 func readManifests(o Options) (files []manifests.File, notes []string, err error) {
 	paths, dir := o.ManifestPaths, "default"
 	if o.GenerateTraffic {

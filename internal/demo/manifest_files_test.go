@@ -176,8 +176,8 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	}
 }
 
-// TestVirtualService verifies that a VirtualService can route to the built-in
-// Services, and that its subsets select the right pods.
+// TestVirtualServiceRoutesToSubsets verifies that a VirtualService can route to
+// the built-in Services, and that its subsets select the right pods.
 func TestVirtualServiceRoutesToSubsets(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"routes.yaml": `
 apiVersion: networking.istio.io/v1

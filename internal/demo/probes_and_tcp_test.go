@@ -29,7 +29,7 @@ func testOptions(out *bytes.Buffer) Options {
 	}
 }
 
-// TestOnceReportsUnexpectedResponses verifies that a scenario fails if the
+// TestScenarioReportsUnexpectedResponses verifies that a scenario fails if the
 // status, the body or the response code details differ from the expectation.
 func TestScenarioReportsUnexpectedResponses(t *testing.T) {
 	wrong := []scriptedRequest{

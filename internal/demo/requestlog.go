@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// A requestRecord describes one request, both as the client saw it and as the
-// waypoint logged it.
+// A loggedRequest describes one demo request, both as the client saw it and as
+// the waypoint's access log reports it.
 type loggedRequest struct {
 	start         time.Time
 	clientPod     *manifests.Pod
@@ -109,8 +109,9 @@ func (l *requestLog) tailAccessLog() {
 	}
 }
 
-// requestIDKey returns id without the digit in which the proxy stores the
-// tracing decision, so that the sent and the logged ID compare equal.
+// requestIDKey returns the x-request-id value id without the one digit that the
+// proxy overwrites with its tracing decision. The ID that was sent and the ID
+// in the access log thus have the same key.
 func requestIDKey(id string) string {
 	if len(id) == 36 {
 		return id[:14] + id[15:]

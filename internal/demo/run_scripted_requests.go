@@ -94,7 +94,8 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 }
 
 // manifestFiles returns the manifests that are active during the step. These
-// are the files in base, without st.omittedFile and with st.extraFiles.
+// are the files in base, minus st.omittedManifestFile, plus
+// st.extraManifestFiles.
 func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File
 	for _, f := range base {
@@ -120,13 +121,13 @@ func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, 
 	return out, nil
 }
 
-// scriptedRequestTimeout is the time limit for one probe. It is generous,
-// because all traffic is local.
+// scriptedRequestTimeout is the time limit for one request of "waypoint demo
+// --once". It is generous, because all traffic is local.
 const scriptedRequestTimeout = 10 * time.Second
 
-// sendScriptedRequest sends the probe's request to the demo's listener, as curl
-// would, and stores the response in r. If the probe expects a particular
-// backend, it repeats the request until that backend responds.
+// sendScriptedRequest sends the request of r to the demo's listener, as curl
+// would, and stores the response in r. If the response is expected from a
+// particular backend, it repeats the request until that backend responds.
 func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, scriptedRequestTimeout)
 	defer cancel()
@@ -187,8 +188,8 @@ func collectResponseCodeDetails(ctx context.Context, seen chan *loggedRequest, b
 	}
 }
 
-// compareWithExpected compares r with the probe's expectations and describes
-// any difference in r.mismatch.
+// compareWithExpected compares the response in r with the expected response,
+// and describes any difference in r.mismatch.
 func (r *scriptedRequestResult) compareWithExpected() {
 	switch {
 	case r.mismatch != "":

@@ -2,7 +2,7 @@ package demo
 
 // A scenarioStep is one step of "waypoint demo --once": a set of manifests, and
 // the requests to send while they are active. The manifests are the default
-// ones, without omittedManifestFile and with extraManifestFiles.
+// ones, minus omittedManifestFile, plus extraManifestFiles.
 type scenarioStep struct {
 	title               string
 	omittedManifestFile string

@@ -68,7 +68,7 @@ type Options struct {
 	) admin.DataSources
 }
 
-// An environment holds the running components of the demo: the control plane,
+// A runningDemo holds the running components of the demo: the control plane,
 // the CA, the waypoint, and the simulated client and destination nodes.
 type runningDemo struct {
 	opts       Options

@@ -82,8 +82,8 @@ func (s *runningDemo) startTraffic(ctx context.Context) (stop func()) {
 	}
 }
 
-// pickWeightedRequest returns a random call according to the weights. It
-// returns false if plan is empty.
+// pickWeightedRequest picks one of the given requests at random, in proportion
+// to their weights. It returns false if the list is empty.
 func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok bool) {
 	total := 0
 	for _, call := range plan {

@@ -57,9 +57,9 @@ func directResponseYAML(id, host string, status int) string {
 		fmt.Sprintf("hosts: [%q], http: [{directResponse: {status: %d}}]", host, status))
 }
 
-// TestSkippingAllowsNoRequest verifies that the demo does not allow a request
-// merely because it skips a manifest that it cannot simulate. Status 400 means
-// that the Service cannot be called.
+// TestUnsupportedManifestsFailClosed verifies that the demo does not allow a
+// request merely because it skips a manifest that it cannot simulate. Status
+// 400 means that the Service cannot be called.
 func TestUnsupportedManifestsFailClosed(t *testing.T) {
 	const (
 		hello     = "helloworld.default.svc.cluster.local"

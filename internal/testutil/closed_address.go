@@ -10,7 +10,8 @@ import (
 func ClosedAddress(t testing.TB) string {
 	t.Helper()
 	// The port is the local end of an open connection. A socket that is only
-	// bound would do on Linux, but BSD systems ignore attempts to connect to it.
+	// bound would do on Linux, but BSD systems ignore attempts to connect to
+	// it.
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })

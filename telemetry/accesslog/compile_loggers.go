@@ -226,8 +226,9 @@ func (l *Logs) Log(r *telemetry.Record) {
 	}
 }
 
-// Wanted returns the optional telemetry record data that the loggers' formats
-// require.
+// Wanted returns the set of optional request details, such as the explanation
+// of an authorization decision, that must be collected because an access log
+// format prints them.
 func (l *Logs) Wanted() telemetry.Details {
 	if l == nil {
 		return 0

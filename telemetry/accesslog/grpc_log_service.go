@@ -95,8 +95,8 @@ func (s *Services) compileALSSink(
 }
 
 // An alsStream manages the gRPC stream to one access log service. The protocol
-// has no acknowledgments, so entries that the service had not read when it died
-// are lost but counted as sent, as in Envoy.
+// has no acknowledgments. If the service crashes, the entries that it had not
+// yet read are therefore lost but counted as sent, as in Envoy.
 type alsStream struct {
 	remoteService *httpservice.Remote
 	node          *corev3.Node
@@ -106,7 +106,8 @@ type alsStream struct {
 	conn   *httpservice.GRPC
 	stream alsv3.AccessLogService_StreamAccessLogsClient
 	cancel context.CancelFunc
-	// closeStatus receives the gRPC status when the service closes the stream.
+	// serverCloseStatus receives the gRPC status when the service closes the
+	// stream.
 	serverCloseStatus <-chan *status.Status
 }
 

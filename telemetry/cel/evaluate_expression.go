@@ -42,9 +42,9 @@ func (p *Program) Append(dst []byte, r *telemetry.Record) (out []byte, ok bool) 
 
 // AppendJSON evaluates the expression for r and appends the result to dst for
 // use in JSON. Numbers, bools, maps and lists are appended as JSON. Any other
-// value is appended as a raw string that the caller must escape and quote, and
-// the result named text is then true. If evaluation fails, AppendJSON appends
-// nothing and ok is false.
+// value is appended as a raw string; the second result is then true, and the
+// caller must escape and quote the string. If evaluation fails, AppendJSON
+// appends nothing and ok is false.
 func (p *Program) AppendJSON(dst []byte, r *telemetry.Record) (out []byte, text, ok bool) {
 	v := p.eval(r)
 	if v == nil {

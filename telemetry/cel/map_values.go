@@ -269,8 +269,8 @@ func (l labelValue) Get(key ref.Val) ref.Val {
 	return types.NewErr("no such key: %v", key)
 }
 
-// A staticMap is a [mapSource] with precomputed values. It represents a
-// protobuf message of which expressions only read fields.
+// A staticMap is a [mapSource] with precomputed values. It takes the place of a
+// protobuf message, such as the Envoy node, whose fields CEL expressions read.
 type staticMap map[string]ref.Val
 
 func (o staticMap) find(key string) ref.Val { return o[key] }

@@ -194,8 +194,9 @@ func (q *Queue[T]) stopIfEmpty() bool {
 
 var errCollectorTooSlow = errors.New("the queue is full because the collector is not keeping up")
 
-// sendAll sends list to the collector in batches no larger than
-// QueueOptions.Message, and counts and logs the outcome of each batch.
+// sendAll sends the given items to the collector. It splits them into batches
+// that stay within the size limit QueueOptions.Message, and counts and logs the
+// outcome of each batch.
 func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 	all := list
 	var batch []T

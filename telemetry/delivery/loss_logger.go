@@ -59,9 +59,9 @@ func (l *LossLogger) Add(n uint64, err error) {
 }
 
 // Tell logs how many spans or log entries have been lost, at most once per
-// [Quiet] interval. The argument accepted is true if the collector has just
-// accepted a batch. If it has, and no losses remain to be logged, Tell logs
-// that the collector has recovered from a previously logged problem.
+// [Quiet] interval. Pass true for accepted if the collector has just accepted a
+// batch. In that case Tell also logs that the collector has recovered, provided
+// that a problem was logged earlier and all losses have been logged.
 func (l *LossLogger) Tell(accepted bool) {
 	switch {
 	case l.lostItemCount > 0 && time.Since(l.lastLossLogTime) >= Quiet:

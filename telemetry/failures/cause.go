@@ -4,7 +4,8 @@ package failures
 // same in logs, metrics, JSON and docs/guides/troubleshooting.md.
 type Cause uint8
 
-// The causes, in the order of the stages that a request passes through.
+// These are the causes of a failed request or TCP session, in the order in
+// which they can occur while it is processed.
 const (
 	// Unknown is used for a failure that fits no other cause. Failure.Said then
 	// holds Envoy's response code details.
@@ -149,8 +150,8 @@ var causeTitles = [NumCauses]string{
 	FilterFailed:         "a filter failed",
 }
 
-// A failureStage is the phase of request processing in which a failure
-// occurred.
+// A causeCategory groups failure causes by the phase of request processing in
+// which they occur, such as routing or connecting to the endpoint.
 type causeCategory uint8
 
 const (

@@ -74,9 +74,9 @@ type Failure struct {
 	Has []string `json:"has,omitempty"`
 }
 
-// A Phase is the part of request processing in which a request that timed out
-// spent most of its time. It is used only for delays that the upstream endpoint
-// did not cause, such as an injected fault delay.
+// A Phase identifies where a request that timed out spent most of its time. It
+// is used only for delays that the upstream endpoint did not cause, such as an
+// injected fault delay.
 type Phase string
 
 // The values of [Failure.Phase].

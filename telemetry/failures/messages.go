@@ -367,7 +367,7 @@ func (f *Failure) explainWrongProtocol() (reason, hint string) {
 	return fmt.Sprintf("%s serves %s, but %s is declared as %s", f.Endpoint, f.Speaks, f.Service, f.Protocol), hint
 }
 
-// applicationStatus returns the status of the application's error response,
+// formatUpstreamStatus returns the status of the application's error response,
 // formatted for a message.
 func (f *Failure) formatUpstreamStatus() string {
 	if f.Said != "" { // a gRPC status

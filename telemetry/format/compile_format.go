@@ -72,7 +72,7 @@ func (o *Options) requireRecordDetails(d telemetry.Details) {
 // use.
 type Format struct {
 	operators []operator
-	// optimizedSteps is an optimized form of ops in which each operator is
+	// prefixedOperators is an optimized form of ops in which each operator is
 	// paired with the literal text before it. tail is the literal text after
 	// the last operator.
 	prefixedOperators []prefixedOperator
@@ -83,7 +83,8 @@ type Format struct {
 	omitEmpty         bool
 }
 
-// A formatStep is an operator together with the literal text that precedes it.
+// A prefixedOperator is an access log format operator, such as %RESPONSE_CODE%,
+// together with the literal text that precedes it in the format string.
 type prefixedOperator struct {
 	literalPrefix string
 	// getString, if non-nil, is used instead of op, which saves one call per

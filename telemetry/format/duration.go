@@ -67,7 +67,8 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
 
-// appendAbsent is an operator whose value is always absent.
+// appendAbsent implements an access log operator that never has a value. It
+// returns dst unchanged.
 func appendAbsent(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
 // appendZero is an operator that always prints 0. It is used for counters of

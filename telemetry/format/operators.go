@@ -185,7 +185,7 @@ func stringOperator(getValue func(*record) string) operator {
 	}
 }
 
-// spaceToUnderscoreOperator returns an access log operator that prints the
+// whitespaceReplacingOperator returns an access log operator that prints the
 // string returned by getValue, with whitespace replaced by underscores. The
 // value thus remains a single field in a text log.
 func whitespaceReplacingOperator(getValue func(*record) string) operator {
@@ -224,8 +224,9 @@ func appendUint(dst []byte, v uint64) []byte {
 	return strconv.AppendUint(dst, v, 10)
 }
 
-// stringFieldGetterByCommand holds the commands that have no argument and print
-// a string field of the record. An empty string is treated as absent.
+// stringFieldGetterByCommand maps each access log operator that has no argument
+// and prints a string field of the telemetry record, such as %PROTOCOL%, to the
+// getter for that field. An empty string is treated as absent.
 var stringFieldGetterByCommand = map[string]stringGetter{
 	"PROTOCOL":          func(r *record) (string, bool) { return presentIfNonEmpty(string(r.Protocol)) },
 	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return presentIfNonEmpty(string(r.UpstreamProtocol)) },

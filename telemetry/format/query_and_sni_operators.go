@@ -62,10 +62,10 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 	}, nil
 }
 
-// appendSafelyDecoded appends s to dst and percent-decodes only unambiguous
-// characters: letters, digits and most punctuation. A percent sign followed by
-// two characters that are not a valid hexadecimal number is dropped. This
-// matches Envoy.
+// appendPartlyPercentDecoded appends s to dst and percent-decodes only
+// unambiguous characters: letters, digits and most punctuation. A percent sign
+// followed by two characters that are not a valid hexadecimal number is
+// dropped. This matches Envoy.
 func appendPartlyPercentDecoded(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {

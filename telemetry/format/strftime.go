@@ -9,22 +9,24 @@ import (
 	"time"
 )
 
-// A timeFormatStep appends one part of a formatted time to a byte slice.
+// A timePartFormatter appends one part of a formatted time to a byte slice.
 type timePartFormatter func([]byte, time.Time) []byte
 
-// goTimeLayoutStep returns a step that formats the time with the Go layout l.
+// goLayoutFormatter returns a function that appends a time formatted with the
+// Go layout l.
 func goLayoutFormatter(l string) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
-// zeroPaddedStep returns a function that appends one numeric field of a time,
-// padded with zeros to at least n digits. getNumber extracts the field.
+// zeroPaddedFormatter returns a function that appends one numeric field of a
+// time, padded with zeros to at least n digits. getNumber extracts the field.
 func zeroPaddedFormatter(n int, getNumber func(time.Time) int) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, getNumber(t), n) }
 }
 
-// spacePaddedStep returns a function that appends one numeric field of a time,
-// padded with a leading space to two characters. getNumber extracts the field.
+// spacePaddedFormatter returns a function that appends one numeric field of a
+// time, padded with a leading space to two characters. getNumber extracts the
+// field.
 func spacePaddedFormatter(getNumber func(time.Time) int) timePartFormatter {
 	return func(dst []byte, t time.Time) []byte {
 		v := getNumber(t)
@@ -104,8 +106,8 @@ func compileTimeFormat(format string) ([]timePartFormatter, error) {
 }
 
 // parseStrftimeConversion parses the strftime conversion at the start of s,
-// which begins just after the percent sign. It returns the step and the number
-// of bytes consumed. The step is nil if those bytes are not a valid conversion.
+// which begins just after the percent sign. It returns the formatting function,
+// or nil if the conversion is invalid, and the number of bytes consumed.
 func parseStrftimeConversion(s string) (timePartFormatter, int) {
 	if s == "" {
 		return nil, 0
@@ -224,7 +226,7 @@ func parseExtendedConversion(s string) (timePartFormatter, int) {
 	return strftimeConversions[s[1]], 2
 }
 
-// applyStrftimeFlag wraps step to apply a GNU C library strftime flag. '-'
+// applyStrftimeFlag wraps formatter to apply a GNU C library strftime flag. '-'
 // removes the padding, '_' pads with spaces, '0' pads with zeros, and '^'
 // converts to uppercase. '#' swaps the case, which means lowercase for %p and
 // %Z and uppercase for other conversions.
@@ -257,8 +259,8 @@ func applyStrftimeFlag(flag, conversion byte, formatter timePartFormatter) timeP
 	}
 }
 
-// fractionalSecondStep returns a step that prints the first n digits of the
-// fractional second.
+// fractionalSecondFormatter returns a function that appends the first n digits
+// of a time's fractional second.
 func fractionalSecondFormatter(n int) timePartFormatter {
 	if n == 0 {
 		return literalTextFormatter("")

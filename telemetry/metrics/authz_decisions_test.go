@@ -54,8 +54,8 @@ waypoint_authz_policies_overflow_total 0
 	}
 }
 
-// TestDecisionsAreBounded verifies that policies beyond MaxDecisions are
-// counted together in one extra series.
+// TestDecisionSeriesCountIsLimited verifies that policies beyond MaxDecisions
+// are counted together in one extra series.
 func TestDecisionSeriesCountIsLimited(t *testing.T) {
 	d := NewDecisions(time.Now)
 	for i := range MaxDecisions + 100 {

@@ -99,9 +99,9 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 }
 
-// TestManyPairsInFewLabelSets verifies that removing labels, as a Telemetry
-// resource can, merges many client-service pairs into a few label sets, so that
-// none overflows.
+// TestRemovingLabelsAvoidsSeriesOverflow verifies that removing labels, as a
+// Telemetry resource can, merges many client-service pairs into a few label
+// sets, so that none overflows.
 func TestRemovingLabelsAvoidsSeriesOverflow(t *testing.T) {
 	m := NewMesh(MeshOptions{MaxSeries: 200, Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{

@@ -80,8 +80,8 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	}
 }
 
-// singleValueHeaders is a header block that contains one value with an empty
-// name.
+// singleValueHeaders is a fake set of HTTP headers that has exactly one header.
+// The header's name is empty, and the string is its value.
 type singleValueHeaders string
 
 func (h singleValueHeaders) Get(string) (string, bool)             { return "", false }

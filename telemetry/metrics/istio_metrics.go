@@ -81,8 +81,8 @@ type Mesh struct {
 }
 
 type seriesCacheShard struct {
-	// lastHit is the most recently found entry, which usually serves the next
-	// lookup too.
+	// lastFoundEntry is the most recently found entry, which usually serves the
+	// next lookup too.
 	lastFoundEntry atomic.Pointer[seriesCacheEntry]
 	mu             sync.RWMutex
 	entries        map[seriesKey]*seriesCacheEntry
@@ -176,9 +176,9 @@ func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string)
 	return &Chain{meshMetrics: m, config: p, reportingInterval: interval}, unsupported
 }
 
-// ReportingInterval returns how often the caller should report the bytes of
-// open TCP connections and the messages of open gRPC streams. Zero means that
-// they are reported only when they end.
+// ReportingInterval returns how often the caller should update the metrics for
+// the bytes of open TCP connections and the messages of open gRPC streams. Zero
+// means that the metrics are updated only when the connection or stream ends.
 func (c *Chain) ReportingInterval() time.Duration { return c.reportingInterval }
 
 // ObserveHTTP records one completed HTTP or gRPC request.
@@ -507,8 +507,8 @@ const maxCacheKeysPerSeries = 10
 const sweepIntervalAtSeriesLimit = idleSeriesSweepInterval / 6
 
 // idleSeriesSweepInterval is the minimum interval between the scans for idle
-// time series that Prometheus scrapes trigger. It is short enough to enforce
-// the idle timeout to within a tenth.
+// time series that Prometheus scrapes trigger. It is short enough that a series
+// outlives its idle timeout by at most a tenth of that timeout.
 const idleSeriesSweepInterval = time.Minute
 
 // highCardinalityIdleTimeout is how long an unused series is kept while there
@@ -517,8 +517,8 @@ const idleSeriesSweepInterval = time.Minute
 // last samples.
 const highCardinalityIdleTimeout = 10 * time.Minute
 
-// noIdleLimit is passed to removeIdleSeriesLocked as maxIdle to remove only the
-// time series that have exceeded their configured idle timeout.
+// unlimitedIdleTime is passed to removeIdleSeriesLocked as maxIdle to remove
+// only the time series that have exceeded their configured idle timeout.
 const unlimitedIdleTime time.Duration = math.MaxInt64
 
 func (m *Mesh) sweepIdleSeries(now time.Time) {
@@ -533,23 +533,24 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 	}
 }
 
-// removeIdleSeriesLocked removes the series that have been unused for longer
-// than maxIdle or their configured idle timeout, whichever is shorter. The
-// caller must hold m.mu for writing.
+// removeIdleSeriesLocked removes the time series that have been unused for
+// longer than maxIdle or their configured idle timeout, whichever is shorter.
+// The caller must hold m.mu for writing.
 //
-// No count is lost to a concurrent sweep. A request that finds a series in a
-// shard's map marks the series as used while it holds the shard's lock. Either
-// that happens before the sweep visits the shard, and the series is kept, or
-// the key has been removed, and the request waits for the sweep in
-// findOrCreateSeries.
+// Concurrent requests lose no counts. A request that finds a series in a cache
+// shard's map marks the series as used while it holds the shard's lock. If it
+// does so before this function visits the shard, the series is kept. Otherwise
+// the cache entry has been removed, and the request waits in findOrCreateSeries
+// until this function returns.
 //
-// A request that finds a series through a shard's lastHit holds no lock. It
-// marks the series as used and then checks the deleted flag, while the sweep
-// sets the deleted flag and then checks for use again. At least one side sees
-// the other's write.
+// A request that finds a series through a shard's lastFoundEntry holds no lock.
+// It marks the series as used and then checks the deleted flag. This function
+// sets the deleted flag and then checks for use again. At least one of the two
+// sees the other's write.
 //
-// Keys are removed sooner than series, as soon as they go unused for one sweep,
-// because they keep the configuration that they were built from in memory.
+// Cache entries are removed sooner than series, as soon as they go unused
+// between two calls, because they keep the configuration that they were built
+// from in memory.
 func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)

@@ -386,15 +386,15 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 	}
 }
 
-// TestStaleLastHitIsIgnored simulates a delayed request that puts an already
-// removed time series back into the cache's lastHit field. The next request
-// must be counted in a series that is exported.
+// TestRemovedSeriesInCacheIsIgnored simulates a delayed request that puts an
+// already removed time series back into the cache's lastFoundEntry field. The
+// next request must be counted in a series that is exported.
 func TestRemovedSeriesInCacheIsIgnored(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r) // creates the series
-	c.ObserveHTTP(&r) // finds it and sets lastHit
+	c.ObserveHTTP(&r) // finds it and sets lastFoundEntry
 	i := 0
 	for m.seriesCacheShards[i].lastFoundEntry.Load() == nil {
 		i++

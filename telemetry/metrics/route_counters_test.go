@@ -9,8 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// TestDurationBuckets verifies that bucket bounds increase, and that each
-// duration falls into a bucket whose bound is at most one eighth above it.
+// TestDurationBucketBoundsAreAccurate verifies that bucket bounds increase, and
+// that each duration falls into a bucket whose bound is at most one eighth
+// above it.
 func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 	last := -1
 	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {

@@ -149,8 +149,8 @@ var defaultStatsConfig = func() *statsConfig {
 	return p
 }()
 
-// groupEquivalentMetrics fills in p.sameLabelsAs, so that labels are rendered
-// only once for metrics that have identical rules.
+// groupEquivalentMetrics fills in p.firstMetricWithSameLabels, so that labels
+// are rendered only once for all metrics that have identical override rules.
 func (p *statsConfig) groupEquivalentMetrics() {
 	for _, metrics := range metricsByKind {
 		for _, metric := range metrics {

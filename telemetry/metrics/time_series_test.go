@@ -71,7 +71,7 @@ func TestCountersNeverDecrease(t *testing.T) {
 	}
 }
 
-// TestSeriesOfDailyClientIsKept verifies that the series of a client that sends
+// TestRarelyUsedSeriesIsKept verifies that the series of a client that sends
 // one request per day persists, so that increase() shows its requests. The
 // series expires after ten minutes only if there are many series.
 func TestRarelyUsedSeriesIsKept(t *testing.T) {

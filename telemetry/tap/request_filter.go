@@ -24,7 +24,8 @@ type Filter struct {
 	Cause string
 }
 
-// Check returns an error if f.Status is not one of the supported forms.
+// Check returns an error unless f.Status is empty, a status code such as "503",
+// a status class such as "5xx", "denied" or "failed".
 func (f Filter) Check() error {
 	if f.Status == "" || f.Status == statusFilterDenied || f.Status == statusFilterFailed {
 		return nil

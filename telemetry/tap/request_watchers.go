@@ -99,8 +99,9 @@ func (w *Watcher) Close() {
 	t.watchers.Store(&all)
 }
 
-// Missed returns the number of matching requests that were dropped since the
-// previous call, because they exceeded [PerSecond] or the watcher was too slow.
+// Missed returns the number of matching requests that were not delivered to the
+// watcher since the previous call. A request is dropped if the watcher's rate
+// limit ([PerSecond]) is exceeded, or if the watcher reads too slowly.
 func (w *Watcher) Missed() uint64 { return w.droppedRequestCount.Swap(0) }
 
 // On reports whether t has any watchers.

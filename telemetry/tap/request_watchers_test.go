@@ -98,9 +98,9 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	all.Observe(newTelemetryRecord(nil)) // there are no watchers left
 }
 
-// TestWatcherLimits verifies that a watcher never blocks Observe, that missed
-// requests are counted, that client strings are truncated, and that the number
-// of watchers is limited.
+// TestWatcherResourceUseIsBounded verifies that a watcher never blocks Observe,
+// that missed requests are counted, that client strings are truncated, and that
+// the number of watchers is limited.
 func TestWatcherResourceUseIsBounded(t *testing.T) {
 	var all tap.Tap
 	w, err := all.Watch(tap.Filter{})

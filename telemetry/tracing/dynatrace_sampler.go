@@ -30,11 +30,11 @@ func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
 // concurrent use.
 type rootSpanLimiter struct{ currentMinute, requestCount atomic.Int64 }
 
-// shouldSample reports whether a request should start a sampled trace. In each
-// minute, the first perMinute/2 requests are all sampled. Half of the next
-// perMinute/2 requests are sampled, then a quarter, and so on. The argument
-// random is taken from the trace ID, and its low bits decide which requests are
-// sampled.
+// shouldSample reports whether a request should start a sampled trace. The
+// sampling rate halves after every perMinute/2 requests, and returns to 100%
+// each minute. That keeps the number of new traces per minute near or below
+// perMinute. The argument random holds random bits from the trace ID, and its
+// low bits decide which requests are sampled.
 func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
 	if last := r.currentMinute.Load(); last != minute && r.currentMinute.CompareAndSwap(last, minute) {

@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// A randomIDPool provides random ID strings of a fixed length. It generates
-// them in batches, as substrings of one string, because a separate allocation
-// per ID would be a third of a request's allocations. Retaining one ID retains
-// its whole batch.
+// A randomIDPool provides random ID strings of a fixed length. It generates a
+// batch of IDs as one string and hands out substrings of it. Allocating each ID
+// separately would account for a third of a request's allocations. Retaining
+// one ID keeps its whole batch in memory.
 type randomIDPool struct {
 	idLength        int
 	generateIDBatch func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
@@ -35,14 +35,17 @@ func (s *randomIDPool) nextID() string {
 	return text
 }
 
-// idsPerBatch is the number of IDs that an randomIDPool generates at a time.
+// idsPerBatch is the number of IDs that a [randomIDPool] generates at a time.
 const idsPerBatch = 16
 
-// The layout of a traceparent value. Most traces that start at the proxy are
-// not sampled, so their IDs appear only in propagation headers. The IDs of a
-// root span are therefore generated directly as an unsampled traceparent value.
-// The other header formats use substrings of that value, and the numeric IDs
-// are parsed from it only for a span that is exported.
+// These constants give the length of a W3C traceparent header value and the
+// offsets of the IDs in it.
+//
+// The IDs of a root span are generated directly as the text of an unsampled
+// traceparent value. That is cheaper because most traces that start at the
+// proxy are not sampled, so their IDs appear only in headers. B3 headers use
+// substrings of that text. The numeric IDs are parsed from it only for a span
+// that is exported.
 const (
 	traceparentLength           = 55 // 00-<32 digits>-<16 digits>-00
 	traceparentTraceIDOffset    = 3
@@ -81,8 +84,8 @@ func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
 	return string(text[:])
 }
 
-// randomNonZero returns a random number from g that is not zero, because zero
-// means "no ID" in every trace context format.
+// randomNonZeroUint64 returns a random number from g that is not zero, because
+// zero means "no ID" in every trace context format.
 func randomNonZeroUint64(g *rand.ChaCha8) uint64 {
 	for {
 		if v := g.Uint64(); v != 0 {
@@ -97,9 +100,9 @@ func randomNonZeroID() uint64 {
 	return randomNonZeroUint64(g)
 }
 
-// parseIDsFromRootTraceparent sets the numeric trace ID and span ID of a root
-// span. It parses them from c.rootTraceparent, the traceparent header value
-// that was generated for the span.
+// parseIDsFromTraceparent sets the numeric trace ID and span ID of a root span.
+// It parses them from c.rootTraceparent, the traceparent header value that was
+// generated for the span.
 func (c *spanContext) parseIDsFromTraceparent() {
 	c.traceIDHigh, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDOffset:traceparentTraceIDLowOffset])
 	c.traceIDLow, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDLowOffset : traceparentSpanIDOffset-1])
@@ -112,9 +115,9 @@ func putHex64(dst []byte, v uint64) {
 	binary.BigEndian.PutUint64(dst[8:16], encodeHexAsUint64(uint32(v))) // the lower 32 bits
 }
 
-// packHexDigits returns the eight ASCII hexadecimal digits of v packed into a
-// uint64, with the most significant digit in the highest byte. It computes all
-// digits in parallel, because each request needs dozens of digits for its
+// encodeHexAsUint64 returns the eight ASCII hexadecimal digits of v packed into
+// a uint64, with the most significant digit in the highest byte. It computes
+// all digits in parallel, because each request needs dozens of digits for its
 // request ID and trace ID.
 func encodeHexAsUint64(v uint32) uint64 {
 	x := uint64(v)

@@ -82,9 +82,9 @@ func detectEnvAttributes(_ *corev3.TypedExtensionConfig, o *Options) ([][2]strin
 	return parseKeyValuePairs(list, ","), nil
 }
 
-// dynatraceMetadataFiles lists the metadata files that the Dynatrace agent or
-// operator provides. The first file contains the name of another file, which
-// holds the metadata.
+// dynatraceMetadataFiles lists the files in which the Dynatrace agent or
+// operator provides resource attributes. The first file is indirect: it
+// contains only the name of the file that holds the attributes.
 var dynatraceMetadataFiles = [...]string{
 	"dt_metadata_e617c525669e072eebe3d0f08212e8f2.properties",
 	"/var/lib/dynatrace/enrichment/dt_metadata.properties",

@@ -64,7 +64,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 		}}, nil
 }
 
-// boolDefaultTrue returns the value of v, or true if v is nil.
+// isTrueOrUnset returns the value of v, or true if v is nil.
 func isTrueOrUnset(v *wrapperspb.BoolValue) bool { return v == nil || v.GetValue() }
 
 func toOTLPSpan(f *finishedSpan) *tracepb.Span {

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A Carrier is a block of request headers into which [Span.Inject] writes the
-// trace context.
+// A Carrier is a writable set of request headers. [Span.Inject] writes the
+// trace context to it.
 type Carrier interface {
 	// Set replaces all values of the header h with value.
 	Set(h Header, value string)
@@ -52,10 +52,10 @@ type spanContext struct {
 	usesB3SingleHeader         bool // B3 was received, and is sent, as one header
 	traceState                 string
 	hasTracestateWithoutParent bool // tracestate without a valid traceparent
-	// rootTraceparent holds the IDs of a new root span as a pregenerated
-	// traceparent value; see id_generation.go. It is empty if the IDs are
-	// stored only as numbers. If it is set, the numeric IDs are filled in only
-	// when the span is sampled.
+	// pregeneratedTraceparent holds the IDs of a new root span as a
+	// pregenerated traceparent value; see id_generation.go. It is empty if the
+	// IDs are stored only as numbers. If it is set, the numeric IDs are filled
+	// in only when the span is sampled.
 	pregeneratedTraceparent string
 }
 
@@ -195,13 +195,13 @@ func extractB3(h telemetry.Headers) (in incomingTraceContext) {
 	return in
 }
 
-// injectB3 writes the span context s to the request headers c as B3 headers. It
-// uses the single b3 header if the incoming request did, and the x-b3-* headers
-// otherwise.
+// injectB3 writes the span context s to the request headers c. B3 has two
+// encodings: the single b3 header and the x-b3-* headers. injectB3 uses the
+// single header if the incoming request did, and the x-b3-* headers otherwise.
 //
-// Unlike Envoy, it removes the headers of the other form. They name the
-// caller's span, so a backend that prefers that form would not see the proxy's
-// span.
+// Unlike Envoy, it removes the headers of the encoding that it does not use.
+// Those still identify the caller's span, so a backend that reads them would
+// miss the proxy's span.
 func injectB3(c Carrier, s *spanContext) {
 	sampled := "0"
 	if s.sampled {

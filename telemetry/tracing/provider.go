@@ -99,14 +99,14 @@ type spanExporter struct {
 	exportTimeout time.Duration
 }
 
-// newSpanQueue returns a queue that buffers at most size spans and sends them
-// in batches through the exporter out.
+// newSpanQueue returns a queue that sends spans in batches through the given
+// exporter. The argument size is the maximum number of queued spans.
 //
-// A batch is limited to 500 spans or 2 MiB. That is half the default message
-// limit of a gRPC server, so one client's long headers cannot cause other
-// clients' spans to be rejected. Batches grow to that size while spans are
-// waiting, because a round trip to the collector takes tens of milliseconds on
-// a busy proxy.
+// A batch holds at most 500 spans or 2 MiB, which is half the default message
+// limit of a gRPC server. One client's long headers therefore cannot make the
+// collector reject other clients' spans. Batches are filled up to these limits
+// while spans are waiting, because a round trip to the collector takes tens of
+// milliseconds on a busy proxy.
 func newSpanQueue(
 	out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger,
 ) *delivery.Queue[finishedSpan] {

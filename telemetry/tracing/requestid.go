@@ -14,7 +14,8 @@ import (
 // traced, or [NotTraced].
 type Reason uint8
 
-// The reasons, each with the digit that encodes it in a request ID.
+// These are the values of [Reason]. Each is encoded in a request ID as one
+// hexadecimal digit.
 const (
 	NotTraced     Reason = iota // '4'
 	Sampled                     // '9'
@@ -29,11 +30,13 @@ const (
 
 var traceReasonDigits = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
 
-// rngPool holds ChaCha8 generators seeded from crypto/rand, about one per CPU.
-// A request ID must not be predictable from other IDs. ChaCha8 guarantees that:
-// according to C2SP chacha8rand, its state cannot be derived from its output,
-// nor past output from its state. Reading crypto/rand directly would cost ten
-// times as much, a tenth of a request's CPU budget.
+// rngPool holds the random number generators for request IDs, about one per
+// CPU. They are ChaCha8 generators seeded from crypto/rand.
+//
+// A request ID must not be predictable from other IDs. ChaCha8 guarantees that,
+// because its state cannot be derived from its output, nor past output from its
+// state (see C2SP chacha8rand). Reading crypto/rand directly would cost ten
+// times as much, which is a tenth of a request's CPU budget.
 var rngPool = sync.Pool{New: func() any {
 	var seed [32]byte
 	_, _ = crand.Read(seed[:]) // crypto/rand never fails
@@ -145,8 +148,8 @@ var hexDigitValues = func() (t [256]int8) {
 	return t
 }()
 
-// samplingValueFromID derives a number from 0 to 9999 from a request ID, for
-// comparison with the sampling rates. ok is false if id does not start with
+// samplingBucketForRequestID derives a number from 0 to 9999 from a request ID,
+// for comparison with the sampling rates. ok is false if id does not start with
 // eight hexadecimal digits.
 func samplingBucketForRequestID(id string) (n uint64, ok bool) {
 	if len(id) < 8 {

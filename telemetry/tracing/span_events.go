@@ -6,8 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A spanEvent marks the end of one phase of a request, or a point in time that
-// has no duration.
+// A spanEvent is a timestamped event on a tracing span. It marks either the end
+// of a request phase, together with that phase's duration, or a single point in
+// time.
 type spanEvent struct {
 	name      string
 	timestamp time.Time

@@ -88,9 +88,10 @@ func TestZipkinExport(t *testing.T) {
 	}
 }
 
-// TestZipkinCollectorService covers collector_service, which istiod has sent
-// since 1.29, with a full URI, headers and a custom path. It also checks that
-// the default Host header is a host name instead of the cluster's name.
+// TestZipkinExportUsesCollectorServiceConfig covers collector_service, which
+// istiod has sent since 1.29, with a full URI, headers and a custom path. It
+// also checks that the default Host header is a host name instead of the
+// cluster's name.
 func TestZipkinExportUsesCollectorServiceConfig(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// TestQueuedSpansDoNotRetainHeaderBlock verifies that a queued span does not
+// TestQueuedSpansDoNotRetainHeaderMemory verifies that a queued span does not
 // keep a large request or response header block in memory for the few values
 // that it uses. All headers of a message are substrings of one string.
 func TestQueuedSpansDoNotRetainHeaderMemory(t *testing.T) {

@@ -116,13 +116,13 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	return tags, failed
 }
 
-// spanFailedAfterTag reports whether an OpenTelemetry span has the error status
-// once the tag t has been added to it. The argument wasFailed is true if the
-// span had the error status before.
+// updateSpanErrorStatus returns the error status of an OpenTelemetry span after
+// the tag t is added to it. The argument wasFailed is the status before that.
 //
-// Envoy derives the status from the HTTP and gRPC status code tags, even custom
-// ones, and not from the "error" tag. That tag is also set if the client
-// disconnected before the response, which is not a server failure.
+// Envoy derives the error status from the HTTP and gRPC status code tags,
+// including custom ones. It ignores the "error" tag, which is also set when a
+// client disconnects before the response. Such a disconnect is not a server
+// failure.
 func (t *spanTag) updateSpanErrorStatus(wasFailed bool) bool {
 	switch t.name {
 	case "http.status_code":

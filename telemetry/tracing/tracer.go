@@ -51,15 +51,17 @@ type Tracer struct {
 	rootSpansPerMinute uint32 // 0 means no limit
 }
 
-// Tracer compiles HttpConnectionManager.tracing. id is the request ID
-// configuration of the same connection manager. If c is nil, Tracer returns a
-// nil *Tracer.
+// Tracer creates the tracer for an HTTP connection manager from its tracing
+// configuration c and its request ID configuration id. If c is nil, it returns
+// a nil *Tracer.
 //
-// unsupported describes each setting that has no effect. err names an invalid
-// field or an unsupported provider. If only the provider is at fault, t is
-// still returned: it creates no spans but makes the sampling decision for
-// upstream services. Problems with a provider, and unsupported settings that
-// accompany one, are also logged.
+// The result unsupported describes each setting that has no effect. The error
+// names an invalid field or an unsupported tracing provider, such as a
+// collector type that is not implemented. If only the provider configuration
+// has an error, a tracer is still returned. That tracer creates no spans, but
+// makes the sampling decision for upstream services. Provider errors are also
+// logged, as are the unsupported settings of a configuration that has a
+// provider.
 //
 // Tracers with the same provider configuration share an exporter, which stops
 // after the last of them has been garbage collected. A request that outlives
@@ -232,10 +234,11 @@ type Span struct {
 	spanContext spanContext
 }
 
-// Start starts the span for a request. If h contains trace context, the span
-// joins that trace; otherwise it starts a new one. h may be nil. A sampling
-// decision in h takes precedence over reason. Start returns the zero Span if no
-// provider is configured.
+// Start starts the span for a request with the headers h, which may be nil. If
+// h contains trace context, the span joins that trace; otherwise it starts a
+// new one. The argument reason is the sampling decision from [Tracer.Decide],
+// but a sampling decision in the headers takes precedence. Start returns the
+// zero Span if no tracing provider is configured.
 func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	if t == nil || t.exporter == nil {
 		return Span{}
@@ -374,11 +377,12 @@ func (s *Span) SpanID() string {
 // will export it.
 func (s *Span) Sampled() bool { return s.tracer != nil && s.spanContext.sampled }
 
-// Finish ends the span and queues it for export, unless it is not sampled or r
-// is a health check. operation is the route's decorator operation, which names
-// the span unless tracing.operation overrides it. If the name is empty, Envoy's
-// default is used: the request's host for Zipkin, and "ingress" for
-// OpenTelemetry.
+// Finish ends the span and queues it for export. It does nothing if the span is
+// not sampled or the request r is a health check.
+//
+// The argument operation is the span name from the route's decorator. The
+// tracing.operation setting overrides it. If the name is empty, Envoy's default
+// is used: the request's host for Zipkin, and "ingress" for OpenTelemetry.
 func (s *Span) Finish(r *telemetry.Record, operation string) {
 	if !s.Sampled() || r.HealthCheck {
 		return
@@ -403,10 +407,11 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	t.exporter.Put(f)
 }
 
-// maxRetainedHeaderBytes is the size of a request or response header block
-// above which a span copies its strings instead of retaining the whole block.
-// Smaller blocks are retained, which costs about 12 MiB at most for all queued
-// spans.
+// maxRetainedHeaderBytes limits the header memory that a queued span keeps
+// alive. A span's tags are substrings of the request and response headers. If
+// either set of headers is larger than this, the span copies its strings so
+// that the headers can be garbage collected. Keeping smaller headers alive
+// costs at most about 12 MiB for all queued spans.
 const maxRetainedHeaderBytes = 4 << 10
 
 // cloneStrings replaces the strings in f that may point into HTTP headers with

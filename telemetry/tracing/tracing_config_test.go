@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestNoProviderOnlyMarksRequestID verifies that istiod's default configuration
+// TestNoSpanWithoutTracingProvider verifies that istiod's default configuration
 // makes a sampling decision but creates no span and adds no header.
 func TestNoSpanWithoutTracingProvider(t *testing.T) {
 	p := NewProvider(Options{})

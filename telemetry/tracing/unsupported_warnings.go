@@ -10,8 +10,8 @@ import (
 )
 
 // warnUnsupported logs a warning that the tracing provider c is disabled or
-// only partly supported. Many services share one configuration, so the same
-// warning is logged at most once per [delivery.Quiet].
+// only partly supported. Many Services share one tracing configuration, so
+// repeats of the same warning are suppressed for the duration [delivery.Quiet].
 func (p *Provider) warnUnsupported(c *tracev3.Tracing_Http, message, reason string) {
 	cluster := collectorCluster(c.GetTypedConfig())
 	key := c.GetName() + "\n" + cluster + "\n" + reason

@@ -39,8 +39,8 @@ func (l *logBuffer) takeOutput() string {
 	return text
 }
 
-// TestLogNamesProviderAndCluster verifies that each tracing warning names the
-// provider, the collector's cluster and the error.
+// TestWarningsIncludeProviderAndCluster verifies that each tracing warning
+// names the provider, the collector's cluster and the error.
 func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 	log := &logBuffer{}
 	z := startZipkin(t)

@@ -7,15 +7,14 @@ import (
 	"strings"
 )
 
-// requireLocalClient returns a handler that rejects requests from other
-// machines or on behalf of other web sites, and passes all other requests to
-// the handler next. It identifies the machine only by the socket address,
-// because the client controls headers such as X-Forwarded-For.
+// requireLocalClient wraps a handler so that it serves only clients on this
+// machine. It identifies the client by its socket address, because a client can
+// forge headers such as X-Forwarded-For.
 //
-// A browser on this machine, or behind a port-forward, is also local, and it
-// may display any site. Such a site can send requests under its own host name,
-// resolved to this address (DNS rebinding), which the Host check detects. It
-// can also send cross-origin requests, which the Origin check detects.
+// It also rejects requests that a local browser, or one behind a port-forward,
+// sends on behalf of another web site. Checking the Host header detects DNS
+// rebinding, where the site's own host name resolves to this address. Checking
+// the Origin header detects cross-origin requests.
 func requireLocalClient(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -315,8 +315,8 @@ func TestStatsEndpoint(t *testing.T) {
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?format=html")
 }
 
-// TestSeriesEndpoint verifies that /series reports the number of label sets and
-// the high-cardinality labels.
+// TestSeriesEndpointReportsCardinality verifies that /series reports the number
+// of label sets and the high-cardinality labels.
 func TestSeriesEndpointReportsCardinality(t *testing.T) {
 	w := newTestEnv(t)
 	chain, _ := w.adminServer.dataSources.Registry().Mesh.Chain(&statsv1.PluginConfig{

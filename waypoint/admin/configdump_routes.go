@@ -15,7 +15,8 @@ import (
 // buildRoutesDump builds the routes section of the config dump. Routes that are
 // inline in listeners are listed under static_route_configs, as in Envoy;
 // nearly all of a waypoint's routes are inline. There is one entry per HTTP
-// connection manager, so names can repeat.
+// connection manager, so the same route configuration name can appear more than
+// once.
 func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
 	for _, e := range s.dataSources.XDS().Snapshot(xdsclient.TypeListener).Entries {
@@ -40,8 +41,8 @@ func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 }
 
 // inlineRoutes returns the route configurations that are inline in the listener
-// l, in filter chain order. It includes a route configuration only if the
-// function names returns true for its name.
+// l, in filter chain order. It omits those for whose name includeName returns
+// false.
 func inlineRoutes(l *listenerv3.Listener, includeName resourceNameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {

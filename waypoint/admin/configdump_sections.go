@@ -197,8 +197,8 @@ func lastAcceptedXDSVersion(e xdsclient.Entry) (version string, resource *anypb.
 	return e.Accepted.Version, redactResource(e.Accepted.Any())
 }
 
-// updateFailureState describes the rejected update f for the config dump. It
-// returns nil if f is nil.
+// toUpdateFailureStateProto describes the rejected update f for the config
+// dump. It returns nil if f is nil.
 func toUpdateFailureStateProto(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	if f == nil {
 		return nil

@@ -23,7 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// istioctlResolver resolves types as istioctl does when it reads a dump,
+// istioctlTypeResolver resolves types as istioctl does when it reads a dump,
 // dropping the content of unknown types.
 type istioctlTypeResolver struct{ *protoregistry.Types }
 
@@ -179,8 +179,9 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 	}
 }
 
-// TestInlineRoutesAreStatic verifies that routes inside listeners appear as
-// static routes. Otherwise istioctl prints "no routes found" for a waypoint.
+// TestInlineRoutesAreDumpedAsStatic verifies that routes inside listeners
+// appear as static routes. Otherwise istioctl prints "no routes found" for a
+// waypoint.
 func TestInlineRoutesAreDumpedAsStatic(t *testing.T) {
 	w := newTestEnv(t)
 	routes := decodeDumpSection(t,
@@ -234,8 +235,8 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	}
 }
 
-// TestDumpParameters verifies the queries that istioctl sends, and that invalid
-// queries receive the same status as from Envoy.
+// TestConfigDumpQueryParameters verifies the queries that istioctl sends, and
+// that invalid queries receive the same status as from Envoy.
 func TestConfigDumpQueryParameters(t *testing.T) {
 	w := newTestEnv(t)
 	for query, want := range map[string]string{

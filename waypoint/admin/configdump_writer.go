@@ -117,9 +117,9 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 }
 
 // writeJSONObject writes the message m as a JSON object, with its fields in
-// declaration order. The argument lists supplies the still encoded elements of
-// repeated fields that were split off from m. If typeURL is not empty, the
-// object is written as a google.protobuf.Any of that type.
+// declaration order. If large repeated fields were removed from m to save
+// memory, the argument lists holds their serialized elements. If typeURL is not
+// empty, the object is written as a google.protobuf.Any of that type.
 func (d *configDumpWriter) writeJSONObject(
 	typeURL string, m protoreflect.Message, lists encodedRepeatedFields, prefix string,
 ) {

@@ -59,9 +59,9 @@ type Proxy interface {
 	ReopenLogs() error
 }
 
-// Sources provides the data and actions of the admin endpoints: the proxy, plus
-// information that only the surrounding process has. Proxy and LogLevel must be
-// set.
+// DataSources provides the data and actions of the admin endpoints: the proxy,
+// plus information that only the surrounding process has. Proxy and LogLevel
+// must be set.
 type DataSources struct {
 	Proxy
 	// IgnoredSettings lists the startup settings that are not supported.

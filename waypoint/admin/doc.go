@@ -7,7 +7,7 @@
 //
 // Paths, parameters, status codes and response formats match those of Envoy and
 // Istio's agent wherever a tool depends on them. The handlers cache nothing;
-// they query their [Sources] for each request.
+// they query their [DataSources] for each request.
 //
 // # Guarantees
 //

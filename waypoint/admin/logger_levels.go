@@ -16,8 +16,9 @@ type logLevel struct {
 	slogLevel slog.Level
 }
 
-// logLevels lists Envoy's log levels, most verbose first. Levels that slog
-// lacks are mapped outside its four standard values.
+// logLevels lists Envoy's log levels and their slog equivalents, most verbose
+// first. Levels that slog lacks, such as trace, get numeric values beyond
+// slog's four standard levels.
 var logLevels = []logLevel{
 	{"trace", slog.LevelDebug - 4}, {"debug", slog.LevelDebug}, {"info", slog.LevelInfo}, {"warning", slog.LevelWarn},
 	{"error", slog.LevelError}, {"critical", slog.LevelError + 4}, {"off", math.MaxInt32},

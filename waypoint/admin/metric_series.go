@@ -6,10 +6,11 @@ import (
 	"text/tabwriter"
 )
 
-// serveMetricSeries serves /series, which reports the cardinality of Istio's
-// metrics, as text or with ?format=json as JSON. The response has the number of
-// distinct label sets, how many exceeded the cardinality limit, and the labels
-// that have many values. Envoy has neither this endpoint nor such a limit.
+// serveMetricCardinality serves /series, which reports the cardinality of
+// Istio's metrics, as text or with ?format=json as JSON. The response has the
+// number of distinct label sets, how many exceeded the cardinality limit, and
+// the labels that have many values. Envoy has neither this endpoint nor such a
+// limit.
 func (s *Server) serveMetricCardinality(w http.ResponseWriter, r *http.Request) {
 	c := s.dataSources.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {

@@ -19,14 +19,14 @@ func (s *Server) prometheusHandler() http.Handler {
 	})
 }
 
-// withSeriesFilter wraps the Prometheus metrics handler next to support the
-// "filter" query parameter. The parameter is a regular expression, and a time
-// series is returned only if it matches somewhere in the series'
-// "name{labels}".
+// withSeriesFilter wraps a Prometheus metrics handler to support the "filter"
+// query parameter. The parameter is a regular expression. A time series is
+// returned only if the expression matches part of its "name{labels}" text.
+// Envoy matches against dotted stat names instead, but Istio's metrics have no
+// such names in gowaypoint.
 //
-// Envoy matches its dotted stat names instead, which Istio's metrics do not
-// have in gowaypoint. Envoy's other query parameters have no effect, because
-// every series has been used and there are no text readouts.
+// Envoy's other query parameters are ignored. They would change nothing,
+// because gowaypoint has no unused series and no text readouts.
 func withSeriesFilter(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch keep, ok := parseFilterParam(w, r); {
@@ -46,9 +46,9 @@ func withSeriesFilter(next http.Handler) http.HandlerFunc {
 	}
 }
 
-// parseFilterParam compiles the request's filter parameter, and returns nil,
-// true if there is none. If the filter is invalid, it writes a 400 response and
-// returns false.
+// parseFilterParam compiles the regular expression in the request's "filter"
+// query parameter. It returns nil, true if the parameter is absent. If the
+// expression is invalid, it writes a 400 response and returns false.
 func parseFilterParam(w http.ResponseWriter, r *http.Request) (keep *regexp.Regexp, ok bool) {
 	text := r.URL.Query().Get("filter")
 	if text == "" {

@@ -7,10 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 )
 
-// maxSingleStepDecodeBytes is the size of the largest message that the config
-// dump decodes in one step. Decoding needs ten times the serialized size. The
-// listener for 10,000 Services is 45 MB, and a waypoint's memory limit is 1
-// GiB.
+// largeMessageThresholdBytes is the serialized size above which the config dump
+// decodes a message one field at a time, to save memory. A decoded message
+// needs ten times its serialized size. For example, the listener for 10,000
+// Services is 45 MB serialized, and a waypoint's memory limit is 1 GiB.
 const largeMessageThresholdBytes = 1 << 20
 
 // hasMultipleProtoFields reports whether the serialized message raw has more

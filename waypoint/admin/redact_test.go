@@ -82,8 +82,8 @@ func TestRedactNestedSecrets(t *testing.T) {
 	}
 }
 
-// TestRedactKeepsBytes verifies that a resource without secrets is returned as
-// the same Any.
+// TestRedactKeepsResourceWithoutSecrets verifies that a resource without
+// secrets is returned as the same Any.
 func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
 	a := mustAny(t, clusterWithTransportSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
 	if redactResource(a) != a {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// fakeReplicaPair is a fake waypoint with the two pods "a" and "b". It maps
+// fakeTwoPodWaypoint is a fake waypoint with the two pods "a" and "b". It maps
 // each admin path to the response bodies of the two pods.
 type fakeTwoPodWaypoint map[string][2]string
 

@@ -46,8 +46,9 @@ func (list statsMatcher) matches(name string) bool {
 }
 
 // reportUnmatchedPatterns returns a report for each stats inclusion pattern
-// that matches no statistic. It tries each pattern against the registered
-// statistics in stats and the optional statistics in candidates.
+// that matches no statistic. It checks each pattern against both the statistics
+// that are already registered (stats) and the optional ones that a pattern
+// could enable (candidates).
 func (list statsMatcher) reportUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
@@ -91,9 +92,11 @@ func (s *Server) registerOptionalStats() {
 	})
 }
 
-// envoyStatName returns the Envoy name of a statistic, which inclusion patterns
-// are matched against. istiod gives clusters a stat name that ends with a
-// semicolon.
+// envoyStatName returns Envoy's dotted name for a cluster or listener
+// statistic, by filling the cluster name or listener address in values into the
+// name template. Stats inclusion patterns are matched against this name. A
+// cluster name is followed by a semicolon, as in the stat names that istiod
+// sets.
 func envoyStatName(template string, values []string) string {
 	if rest, ok := strings.CutPrefix(template, "cluster.{cluster_name}"); ok {
 		return "cluster." + values[0] + ";" + rest

@@ -43,9 +43,9 @@ func (s *Server) serveAgentDrain(w http.ResponseWriter, _ *http.Request) {
 	s.dataSources.StartDrain(true)
 }
 
-// writeOK responds with "OK" before an action that may terminate the process.
-// It sets Content-Length and flushes, because an exit leaves no time to send a
-// final chunk.
+// writeOK sends a complete "OK" response before an action that may terminate
+// the process. It sets Content-Length and flushes, because the process may exit
+// before it could finish a response in chunked encoding.
 func writeOK(w http.ResponseWriter) {
 	w.Header().Set("Content-Length", "3")
 	writeResponse(w, http.StatusOK, contentTypeText, "OK\n")

@@ -26,7 +26,7 @@ func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Req
 	c.writeText(w)
 }
 
-// A unsupportedConfigReport lists the configuration that the proxy does not
+// An unsupportedConfigReport lists the configuration that the proxy does not
 // support. It is the response of the /census admin endpoint, and its JSON names
 // are part of the public interface.
 type unsupportedConfigReport struct {

@@ -14,7 +14,7 @@ import (
 // so that a disconnected client is noticed.
 const tapHeartbeatInterval = 5 * time.Second
 
-// A TapLine is one JSON line of the /tap admin endpoint, which streams
+// A TapStreamMessage is one JSON line of the /tap admin endpoint, which streams
 // completed requests. Request is nil for a heartbeat. DroppedRequestCount is
 // the number of requests that were dropped since the previous line because
 // there were too many.

@@ -27,14 +27,15 @@ import (
 // reader that knows the type skips them.
 type fallbackTypeResolver struct {
 	*protoregistry.Types
-	// decodableTypeNamePrefixes lists the prefixes of the message names to
-	// decode. If it is nil, all linked types are decoded.
+	// allowedTypePrefixes lists the prefixes of the message names to decode. If
+	// it is nil, all linked types are decoded.
 	allowedTypePrefixes []string
 }
 
-// typeNamePrefixFallbacks lists the sets of protobuf type name prefixes that
-// JSON encoding tries, in order, when a nested Any fails to decode. The first
-// set allows all types, the second allows xDS resources without their
+// fallbackTypeAllowlists lets the config dump succeed even if a nested Any
+// cannot be decoded. Each element lists the protobuf type name prefixes to
+// decode, and JSON encoding tries the elements in order until one works. The
+// first allows all types, the second allows xDS resources without their
 // extensions, and the last allows only the admin API's own messages.
 var fallbackTypeAllowlists = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 

@@ -74,9 +74,9 @@ func (e envReader) varsWithPrefix(prefix string) map[string]string {
 }
 
 // unsupportedEnvVars lists the environment variables that Istio's agent reads
-// and gowaypoint does not. If such a variable is set, it is reported as
-// unsupported, unless its value makes no difference. Each entry lists that
-// value.
+// and gowaypoint does not. Each entry gives a harmless value, with which
+// gowaypoint behaves like the agent. A variable that is set to any other value
+// is reported as unsupported.
 var unsupportedEnvVars = map[string]struct {
 	harmless string
 	warn     bool

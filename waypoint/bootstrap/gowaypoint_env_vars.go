@@ -77,9 +77,10 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 
-// readDynamicDNSAddressRules reads the settings that control which addresses a
-// client-chosen host name may resolve to. HOST_IP is the node's address, which
-// istiod adds to the pod's environment.
+// readDynamicDNSAddressRules reads the settings that restrict the IP addresses
+// that a dynamic DNS cluster may dial for a host name that a client chose.
+// These are the allowed ranges in GOWAYPOINT_DYNAMIC_DNS_ALLOW, and the node's
+// address in HOST_IP, which istiod adds to the pod's environment.
 func (b *Bootstrap) readDynamicDNSAddressRules(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()

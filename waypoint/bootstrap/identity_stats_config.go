@@ -19,8 +19,9 @@ const projectedTokenPath = "var/run/secrets/tokens/istio-token"
 // mountedRootCertPath is where users mount the root certificate of a custom CA.
 const mountedRootCertPath = "etc/certs/root-cert.pem"
 
-// buildIdentityAndDiscovery sets b.Discovery and b.Identity, which share the
-// token, cluster ID and server name.
+// buildCAAndXDSConfig sets the options for connecting to the xDS server
+// (b.Discovery) and for obtaining certificates (b.Identity). It builds them
+// together because they share the token, cluster ID and server name.
 func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 	pc := b.ProxyConfig
 	// Use an absolute path, so that a relative root directory cannot be applied

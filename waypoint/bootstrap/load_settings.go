@@ -249,8 +249,8 @@ func (b *Bootstrap) readPodInfo(env envReader) error {
 	return nil
 }
 
-// buildProxyConfig sets b.ProxyConfig by merging its sources in the order given
-// in the package comment.
+// buildProxyConfig sets b.ProxyConfig by merging all sources of Istio's
+// ProxyConfig. The package comment lists these sources in order of precedence.
 func (b *Bootstrap) buildProxyConfig(env envReader) error {
 	pc := defaultProxyConfig()
 	b.ProxyConfig = pc

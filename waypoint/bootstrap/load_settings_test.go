@@ -210,8 +210,9 @@ func TestParseFlags(t *testing.T) {
 	}
 }
 
-// TestGowaypointSettings verifies that GOWAYPOINT_ settings are read from the
-// environment and from ProxyConfig, and that invalid values are reported.
+// TestLoadReadsGowaypointEnvVars verifies that GOWAYPOINT_ settings are read
+// from the environment and from ProxyConfig, and that invalid values are
+// reported.
 func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 	life := func(age time.Duration, streams uint32, jitter float64) compiled.ConnectionLifetime {
 		return compiled.ConnectionLifetime{Duration: age, MaxRequests: streams, Jitter: jitter}
@@ -260,9 +261,9 @@ func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 	}
 }
 
-// TestMaxConnections verifies that the downstream connection limit is read from
-// each of the three settings that can specify it, and that the newest setting
-// takes precedence.
+// TestMaxConnectionsSettingPrecedence verifies that the downstream connection
+// limit is read from each of the three settings that can specify it, and that
+// the newest setting takes precedence.
 func TestMaxConnectionsSettingPrecedence(t *testing.T) {
 	const (
 		setting = `"connectionSettings":{"globalDownstreamConnectionLimit":7}`

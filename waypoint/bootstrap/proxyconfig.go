@@ -207,8 +207,9 @@ var proxyConfigFieldSupport = map[string]struct {
 	"connection_settings":    {}, // applied by istiod and readMaxConnections
 }
 
-// The names of the downstream connection limit that predate connectionSettings.
-// Istio passes the limit to Envoy's overload manager at startup.
+// These are the two older ways to set the downstream connection limit, from
+// before ProxyConfig had connectionSettings. Istio passes the limit to Envoy's
+// overload manager at startup.
 const (
 	// In proxyMetadata or the environment.
 	maxConnectionsMetadataKey = "ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS"

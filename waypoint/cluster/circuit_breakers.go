@@ -45,9 +45,9 @@ func (h *Host) TryBeginRequest() bool {
 	return true
 }
 
-// TryBeginSession counts a proxied TCP connection to the host as active. It
+// TryBeginTCPSession counts a proxied TCP connection to the host as active. It
 // returns false if the cluster has reached max_connections. If it returns true,
-// the caller must call [Host.EndSession].
+// the caller must call [Host.EndTCPSession].
 func (h *Host) TryBeginTCPSession() bool {
 	c := h.cluster
 	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
@@ -61,7 +61,8 @@ func (h *Host) TryBeginTCPSession() bool {
 	return true
 }
 
-// EndSession ends a session counted by [Host.TryBeginSession].
+// EndTCPSession marks the end of a proxied TCP connection that
+// [Host.TryBeginTCPSession] counted as active.
 func (h *Host) EndTCPSession() {
 	h.EndRequest()
 	h.releaseConnection()
@@ -129,11 +130,11 @@ type pendingRequest struct {
 // stream may end shortly after its request has released it.
 const pendingRequestPollInterval = 100 * time.Millisecond
 
-// waitForConnection queues a request for the host h after its first attempt hit
-// max_connections. It calls the function try whenever capacity may have become
-// free, until that function returns something other than
-// errMaxConnectionsReached. It returns [ErrCircuitBreakerOverflow] if
-// max_pending_requests are already waiting.
+// waitForConnection queues a request for the host h because the cluster has
+// reached max_connections. Whenever a connection may have become free, it calls
+// the given function to try to acquire a stream. It returns the first result
+// other than errMaxConnectionsReached. If max_pending_requests are already
+// waiting, it returns [ErrCircuitBreakerOverflow].
 func (c *Cluster) waitForConnection(
 	ctx context.Context, h *Host, try func() (StreamLease, error),
 ) (StreamLease, error) {
@@ -180,9 +181,11 @@ func (c *Cluster) waitForConnection(
 	}
 }
 
-// wakePendingRequest wakes one pending request because capacity has become free
-// at h. If no request is pending, it costs only an atomic load. No wakeup is
-// lost, because a waiter increments PendingRequestsActive before it retries.
+// wakePendingRequest wakes one request that is waiting for a connection,
+// because the host h has free capacity again. If no request is waiting, it
+// costs only an atomic load of PendingRequestsActive. It cannot miss a request,
+// because a request increments that counter before it checks for capacity
+// again.
 func (c *Cluster) wakePendingRequest(h *Host) {
 	if c.Stats.PendingRequestsActive.Load() > 0 {
 		c.pendingRequests.wakeOldestForHost(h)

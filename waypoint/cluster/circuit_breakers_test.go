@@ -218,8 +218,8 @@ func TestMaxPendingRequests(t *testing.T) {
 	}
 }
 
-// TestEveryHostMayHaveAConnection verifies that connections to one host do not
-// prevent another host from getting its first connection.
+// TestConnectionLimitAllowsOnePerHost verifies that connections to one host do
+// not prevent another host from getting its first connection.
 func TestConnectionLimitAllowsOnePerHost(t *testing.T) {
 	a, _ := startHTTP1Backend(t)
 	b, _ := startHTTP1Backend(t)

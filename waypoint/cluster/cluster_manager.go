@@ -189,10 +189,13 @@ func (m *Manager) Close() {
 	m.hboneConnPool.close()
 }
 
-// Idle connections are checked every idleConnSweepInterval, or every
-// fastIdleConnSweepInterval in clusters whose idle timeout is at most
-// maxIdleTimeoutForFastSweep. They may be closed up to two intervals early, but
-// not late, because a short timeout usually means that the endpoints close idle
+// These constants control how often the proxy looks for expired idle upstream
+// connections. It normally does so every idleConnSweepInterval. It uses
+// fastIdleConnSweepInterval for clusters whose idle timeout is at most
+// maxIdleTimeoutForFastSweep.
+//
+// A connection may be closed up to two intervals before its timeout, but never
+// after it, because a short timeout usually means that the endpoint closes idle
 // connections soon.
 const (
 	idleConnSweepInterval      = 10 * time.Second

@@ -17,7 +17,7 @@ type Cluster struct {
 	manager                 *Manager
 	snapshot                atomic.Pointer[clusterSnapshot]
 	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
-	// hostAwaitingTrialRequest is an unresponsive host that receives the next
+	// hostToTestForRecovery is an unresponsive host that receives the next
 	// request, to test whether it has recovered. See recoveryProbe.
 	hostToTestForRecovery atomic.Pointer[Host]
 
@@ -39,7 +39,7 @@ type Cluster struct {
 	pendingRequests     pendingRequestQueue
 
 	activeDials atomic.Int64 // connection attempts in progress
-	// dialTimeAllowanceTicks is the number of liveness ticks that a dial may
+	// slowDialThresholdTicks is the number of liveness ticks that a dial may
 	// take before its host is considered unreachable. Zero means the default of
 	// one second.
 	slowDialThresholdTicks atomic.Int32

@@ -18,9 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestConnectFailureAtEachHop makes each layer of an upstream connection (TCP,
-// TLS, CONNECT) fail in turn. It verifies that the error names the layer, that
-// the failure is counted, and that no connection stays open.
+// TestConnectFailureAtEachProtocolLayer makes each layer of an upstream
+// connection (TCP, TLS, CONNECT) fail in turn. It verifies that the error names
+// the layer, that the failure is counted, and that no connection stays open.
 func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 	secure := func(key string) compiled.Hop { return compiled.Hop{TLS: &compiled.ClientTLS{Key: key}} }
 	closedPort := compiled.Hop{Dial: "nobody"}
@@ -116,7 +116,7 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	}
 }
 
-// TestEachOptionSetsOwnBindingFields covers the cluster options that tie
+// TestClusterOptionsSetReuseConstraint covers the cluster options that tie
 // upstream connections to a server name or client address. It verifies that
 // each option by itself yields a [ConnReuseConstraint] with only the fields
 // that the option needs.
@@ -151,9 +151,9 @@ func TestClusterOptionsSetReuseConstraint(t *testing.T) {
 	}
 }
 
-// TestHopsKeyDistinguishesHops verifies that different lists of connection
-// layers (TCP, TLS, CONNECT) get different pool keys. Otherwise a request could
-// use a connection with the wrong identity or destination.
+// TestPoolKeysDifferByConnectionLayers verifies that different lists of
+// connection layers (TCP, TLS, CONNECT) get different pool keys. Otherwise a
+// request could use a connection with the wrong identity or destination.
 func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 	a, b := compiled.Hop{Dial: "a"}, compiled.Hop{Dial: "b"}
 	one, two := compiled.Hop{TLS: &compiled.ClientTLS{Key: "1"}}, compiled.Hop{TLS: &compiled.ClientTLS{Key: "2"}}
@@ -176,9 +176,9 @@ func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 	}
 }
 
-// TestClusterLeaseAccounting verifies that a request that the proxy itself
-// originates updates the cluster's request counters, on success and on every
-// error path.
+// TestProxyOriginatedRequestsUpdateCounters verifies that a request that the
+// proxy itself originates updates the cluster's request counters, on success
+// and on every error path.
 func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	ejects := testOutlierConfig()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
@@ -248,9 +248,9 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	})
 }
 
-// TestProxyRequestsSkipUnreachableHost verifies that requests and connections
-// that the proxy originates pick another host when one is unreachable, without
-// reporting a failure to outlier detection.
+// TestProxyOriginatedRequestsSkipUnreachableHost verifies that requests and
+// connections that the proxy originates pick another host when one is
+// unreachable, without reporting a failure to outlier detection.
 func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {

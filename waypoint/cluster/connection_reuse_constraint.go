@@ -93,8 +93,9 @@ func splitAuthority(authority string) (host, port string) {
 	return strings.ToLower(host), port
 }
 
-// clone returns a deep copy of b for a connection to keep. The connection
-// outlives the request whose memory b refers to.
+// clone returns a deep copy of b. An upstream connection must store a copy,
+// because b points into the memory of a request and the connection outlives
+// that request.
 func (b *ConnReuseConstraint) clone() *ConnReuseConstraint {
 	if b == nil {
 		return nil
@@ -104,15 +105,16 @@ func (b *ConnReuseConstraint) clone() *ConnReuseConstraint {
 	return &own
 }
 
-// sameReuseConstraint reports whether two bindings have the same server name
-// settings and client addresses. If so, requests with these bindings may share
-// an upstream connection.
+// sameReuseConstraint reports whether a and b have the same TLS server name
+// settings and client addresses. If so, requests with these constraints may
+// share an upstream connection.
 func sameReuseConstraint(a, b *ConnReuseConstraint) bool {
 	return a == b || a != nil && b != nil && *a == *b
 }
 
-// poolKey returns the connection pool key for b, which is equal for equal
-// bindings. It is empty if b is nil.
+// poolKey encodes the server name settings and client addresses in b as a
+// connection pool key. Equal constraints have equal keys. The key is empty if b
+// is nil.
 func (b *ConnReuseConstraint) poolKey() string {
 	if b == nil {
 		return ""

@@ -150,7 +150,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 	}
 }
 
-// TestIdleBoundConnectionsAreLimited verifies the limit on idle upstream
+// TestIdleDedicatedConnectionsAreLimited verifies the limit on idle upstream
 // connections that are reserved for one server name or client address. Without
 // it, a client that uses a new name or connection for each request could
 // exhaust the memory of the proxy or the endpoint.
@@ -258,7 +258,7 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// TestBindingEqualityMatchesPoolKey verifies that two [ConnReuseConstraint]
+// TestEqualReuseConstraintsSharePoolKey verifies that two [ConnReuseConstraint]
 // values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
 // the values and the HTTP/2 pool compares the keys, so both must agree on which
 // requests share a connection.

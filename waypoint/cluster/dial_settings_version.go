@@ -20,8 +20,9 @@ type ConnSettingsVersion struct {
 	versionNumber uint32
 }
 
-// ConnSettingsVersion returns the current generation of the host's dial
-// settings. Call it before dialing.
+// ConnSettingsVersion returns the current version of the host's connection
+// settings, such as its TLS configuration. Call it before dialing, so that a
+// later change to the settings can be detected.
 func (h *Host) ConnSettingsVersion() ConnSettingsVersion {
 	return ConnSettingsVersion{h, h.connSettingsVersion.Load()}
 }
@@ -34,8 +35,8 @@ func (w ConnSettingsVersion) AllowsLongLivedStreams() bool {
 	return w.host == nil || w.versionNumber >= w.host.minTLSCompliantSettingsVersion.Load()
 }
 
-// isCurrent reports whether the host's dial settings are unchanged since
-// generation w.
+// isCurrent reports whether w is still the latest version of the host's
+// connection settings, such as its TLS configuration.
 func (w ConnSettingsVersion) isCurrent() bool {
 	return w.versionNumber == w.host.connSettingsVersion.Load()
 }
@@ -79,10 +80,10 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// closeForReplacement closes a host that is being replaced by a new host with
-// the same key. The argument tightened indicates that TLS to the endpoint was
-// enabled or made stricter, in which case the host's long-lived streams may not
-// continue.
+// closeForReplacement closes a host because a configuration update replaces it
+// with a new Host for the same endpoint. The boolean argument is true if the
+// update enabled TLS to the endpoint or made it stricter. Long-lived streams to
+// the old host, such as WebSockets, must then end.
 func (h *Host) closeForReplacement(tightened bool) {
 	if tightened {
 		h.minTLSCompliantSettingsVersion.Store(h.connSettingsVersion.Add(1))

@@ -21,9 +21,10 @@ import (
 // delay after a failed lookup, during which the previous addresses stay in use.
 const defaultDNSRefreshRate = 5 * time.Second
 
-// dnsLookupTimeout limits one DNS lookup. It allows the usual two attempts of
-// five seconds, plus a margin. A server that ignores the IPv6 query uses up
-// both attempts, and its IPv4 addresses should still be used.
+// dnsLookupTimeout limits one DNS lookup. It covers the resolver's usual two
+// attempts of five seconds, plus a margin. If a DNS server never responds to
+// the IPv6 query, both attempts time out, and the lookup must last long enough
+// to still return the IPv4 addresses.
 const dnsLookupTimeout = 11 * time.Second
 
 // A dnsRefresher keeps the endpoints of a DNS cluster up to date. Each name is

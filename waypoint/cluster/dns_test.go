@@ -136,7 +136,7 @@ func TestMatchesWildcard(t *testing.T) {
 	}
 }
 
-// TestNameWithoutAddresses verifies that a DNS response without addresses
+// TestEmptyDNSResponseIsAnError verifies that a DNS response without addresses
 // results in an error.
 func TestEmptyDNSResponseIsAnError(t *testing.T) {
 	c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": {}}), Options{}, nil)

@@ -62,8 +62,10 @@ type dnsCacheEntry struct {
 	lastUsedAt   time.Time
 }
 
-// pickHost returns the host for authority, and resolves the name if necessary.
-// If authority has no port, port is used, or the configured port if port is 0.
+// pickHost returns the host for the DNS name in authority, and resolves the
+// name if necessary. The destination port is the one in authority, if any.
+// Otherwise it is the argument port, or the cluster's default port if that
+// argument is 0.
 func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	host, text := splitAuthority(authority)
 	host = strings.TrimSuffix(host, ".")

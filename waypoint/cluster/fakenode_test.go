@@ -248,8 +248,9 @@ func sendRequestAndReleaseStream(l *StreamLease, path string) string {
 	return number
 }
 
-// checkRequestOnConn sends a request and verifies that it uses the connection
-// with the number want.
+// checkRequestUsesConn sends a request to h and verifies that it is carried by
+// the expected connection. The fake pod numbers its connections in sequence,
+// and the last argument is the expected number.
 func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *ConnReuseConstraint, want string) {
 	f.t.Helper()
 	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {

@@ -43,7 +43,8 @@ func (h *Host) OpenForwardProxyTunnel(
 	}
 }
 
-// openHTTP2Tunnel opens the tunnel as a stream of a pooled connection.
+// openHTTP2Tunnel opens a tunnel through the forward proxy h by sending the
+// request t as a stream on a pooled HTTP/2 connection.
 func (h *Host) openHTTP2Tunnel(
 	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
 ) (message.Conn, error) {
@@ -68,7 +69,8 @@ func (h *Host) openHTTP2Tunnel(
 	}
 }
 
-// openHTTP1Tunnel opens the tunnel on a new connection.
+// openHTTP1Tunnel opens a tunnel through the forward proxy h by sending the
+// request t on a new HTTP/1.1 connection.
 func (h *Host) openHTTP1Tunnel(
 	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
 ) (message.Conn, error) {
@@ -120,7 +122,9 @@ func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 	}
 }
 
-// http1Tunnel adapts the bodies of an HTTP/1.1 exchange to a [message.Conn].
+// An http1Tunnel is a tunnel through a forward proxy over HTTP/1.1. It
+// implements [message.Conn] by writing to the request body and reading from the
+// response body.
 type http1Tunnel struct {
 	message.Stream
 	conn message.Conn

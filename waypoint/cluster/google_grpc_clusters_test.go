@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// TestDirectClusterLifetime covers a cluster that is created for a filter's
-// google_grpc address. It verifies that the cluster's DNS name is refreshed
-// while the cluster is in use, and that the cluster is removed a few minutes
-// after its last use.
+// TestGoogleGRPCClusterExpiresWhenUnused covers a cluster that is created for a
+// filter's google_grpc address. It verifies that the cluster's DNS name is
+// refreshed while the cluster is in use, and that the cluster is removed a few
+// minutes after its last use.
 func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})

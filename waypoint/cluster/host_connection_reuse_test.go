@@ -220,8 +220,8 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 	}
 }
 
-// TestDialSettingsChangeDuringDial verifies that a connection whose settings
-// changed while it was being dialed carries no request.
+// TestSettingsChangeDuringDialDiscardsConnection verifies that a connection
+// whose settings changed while it was being dialed carries no request.
 func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(500*time.Millisecond, false)
@@ -240,7 +240,7 @@ func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 	})
 }
 
-// TestAllowsLongLivedAfterTLSChange verifies that long-lived streams may
+// TestOnlyStricterTLSEndsLongLivedStreams verifies that long-lived streams may
 // continue unless TLS to their endpoint was enabled or tightened.
 func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
 	hops := func(key string) []compiled.Hop {
@@ -400,9 +400,10 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 	}
 }
 
-// TestOldestBoundConnectionIsEvicted covers idle connections that are reserved
-// for one server name or client address. It verifies that the oldest one is
-// closed when the limit on such connections or max_connections is reached.
+// TestOldestDedicatedConnectionIsEvicted covers idle connections that are
+// reserved for one server name or client address. It verifies that the oldest
+// one is closed when the limit on such connections or max_connections is
+// reached.
 func TestOldestDedicatedConnectionIsEvicted(t *testing.T) {
 	name := func(i int) *ConnReuseConstraint { return &ConnReuseConstraint{ServerName: fmt.Sprint(i)} }
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {

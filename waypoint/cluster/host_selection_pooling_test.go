@@ -40,8 +40,8 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	return m, m.Get("c")
 }
 
-// pickFractionsByHost picks a host n times and returns each endpoint's fraction
-// of the picks.
+// measurePickDistribution picks a host n times and returns each endpoint's
+// fraction of the picks.
 func measurePickDistribution(t *testing.T, c *Cluster, n int) map[string]float64 {
 	t.Helper()
 	got := map[string]float64{}

@@ -64,9 +64,10 @@ func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
 	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
-// goldenRatioStride returns a step size that visits all n positions of a cycle
-// before repeating, and keeps consecutive positions far apart. It is close to n
-// divided by the golden ratio, and coprime to n.
+// coprimeRoundRobinStride returns the step size with which weighted round robin
+// moves through a cycle of n positions. The step is coprime to n, so every
+// position is visited once per cycle. It is close to n divided by the golden
+// ratio, which keeps consecutive positions far apart.
 func coprimeRoundRobinStride(n uint64) uint64 {
 	s := max(uint64(float64(n)*0.6180339887498949), 1)
 	for gcd(s, n) != 1 {

@@ -51,29 +51,30 @@ type poolConn struct {
 	connTelemetry *telemetry.UpstreamConn
 }
 
-// maxResetsOverCompletedStreams is the number by which reset streams may
-// outnumber completed streams on an HTTP/2 connection. Beyond it, the pool
-// opens no new streams on the connection. Streams that are already open may
-// still be reset.
+// maxExcessStreamResets limits how many more streams may be reset than
+// completed on one upstream HTTP/2 connection. Beyond the limit, the pool opens
+// no new streams on the connection. Streams that are already open may still be
+// reset.
 //
-// Peers close a connection that has too many resets (CVE-2023-44487; the limit
-// is 500 in Envoy and in this proxy), which fails all requests on it. A client
+// Servers close a connection that has too many resets, which fails all requests
+// on it (CVE-2023-44487; the limit is 500 in Envoy and in this proxy). A client
 // that constantly cancels requests must not be able to cause that on a shared
 // connection.
 const maxExcessStreamResets = 200
 
-// A streamResetTracker estimates the peer's count of the streams that were
-// reset locally on a connection. Each reset adds one and each completed stream
-// subtracts one, as in package h2.
+// A streamResetTracker estimates how close an upstream HTTP/2 connection is to
+// the server's limit on stream resets. It counts as a server such as package h2
+// does: each stream that the proxy resets adds one, and each completed stream
+// subtracts one.
 type streamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
 	excessResetCount               int64
-	exceededResetLimit             bool // exceeded maxResetsOverCompletedStreams; now draining
+	exceededResetLimit             bool // exceeded maxExcessStreamResets; now draining
 }
 
 // updateAndCheckResetLimit records the new totals of reset and completed
 // streams, and reports whether resets exceed completions by more than
-// maxResetsOverCompletedStreams.
+// maxExcessStreamResets.
 func (w *streamResetTracker) updateAndCheckResetLimit(resets, completed int64) bool {
 	w.excessResetCount = max(0,
 		w.excessResetCount+resets-w.resetStreams-(completed-w.completedStreams))
@@ -141,8 +142,9 @@ func newPool(m *Manager) *HTTP2Pool {
 	return &HTTP2Pool{manager: m, connGroupsByPoolKey: map[string]*destinationConnGroup{}}
 }
 
-// tryOpenStream opens a stream on an existing connection for key. It returns
-// nil if no connection has capacity.
+// tryOpenStream opens a stream on one of the pool's existing connections with
+// the given pool key, without dialing. It returns nil if none of them has
+// capacity.
 func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -166,8 +168,9 @@ func (g *destinationConnGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.Ups
 	return nil, nil
 }
 
-// openStream opens a stream for key, and calls dial if no connection has
-// capacity. It fails if dial fails, ctx ends or the pool is closed.
+// openStream opens an HTTP/2 stream on a connection with the given pool key. If
+// no such connection has capacity, it calls the function dial to create one. It
+// returns an error if dialing fails, ctx is done or the pool is closed.
 func (p *HTTP2Pool) openStream(
 	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
 ) (*h2.Stream, *telemetry.UpstreamConn, error) {
@@ -395,9 +398,9 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	return g.allConnsHaveUnackedPings()
 }
 
-// allConnsIgnorePings reports whether the pool has connections with the given
-// key, and none of them has received any data in the second or more since it
-// was sent a PING.
+// allConnsHaveUnackedPings reports whether the pool has connections with the
+// given key, and none of them has received any data in the second or more since
+// it was sent a PING.
 func (p *HTTP2Pool) allConnsHaveUnackedPings(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -119,8 +119,8 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 	})
 }
 
-// slowDial returns a dial function that connects to the fake node after one
-// second. The argument failures is the number of initial calls that fail
+// newSlowDialFunc returns a dial function that connects to the fake node after
+// one second. The argument failures is the number of initial calls that fail
 // instead. The returned function count reports the number of dials so far.
 func (f *fakeKubernetesNode) newSlowDialFunc(
 	failures int,

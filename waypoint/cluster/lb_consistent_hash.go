@@ -18,9 +18,9 @@ type consistentHashTable interface {
 	hostFor(hash uint64, attempt int) *Host
 }
 
-// A hostHashFraction is the fraction of a consistent hash table that belongs to
-// one host. The fractions of all hosts sum to 1. A host is hashed by its
-// address as Envoy prints it.
+// A normalizedHostWeight pairs a host with the fraction of a consistent hash
+// table that it should get. The fractions of all hosts sum to 1. A host's
+// position in the table is derived from its address, formatted as in Envoy.
 type normalizedHostWeight struct {
 	host     *Host
 	fraction float64

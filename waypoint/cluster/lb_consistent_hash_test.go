@@ -95,8 +95,8 @@ func TestHashingFollowsWeightAndHealth(t *testing.T) {
 	}
 }
 
-// TestHashingRetriesAndWithoutHash verifies that a retry goes to a different
-// host, and that requests without a hash are spread over all hosts.
+// TestRetriesAndUnhashedRequestsVaryHost verifies that a retry goes to a
+// different host, and that requests without a hash are spread over all hosts.
 func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 	for name, lb := range consistentHashLBConfigs {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(4), LB: lb})

@@ -8,9 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// maxWeightedPickCandidates limits how many hosts a weighted pick compares, so
-// that its cost does not grow with the cluster. With this many, sampling
-// changes a host's expected traffic by only a few percent of its value.
+// maxWeightedPickCandidates limits how many hosts the weighted LEAST_REQUEST
+// load balancer compares for one request, so that its cost does not grow with
+// the cluster. Compared with examining all hosts, a sample of this size changes
+// a host's expected traffic by only a few percent.
 const maxWeightedPickCandidates = 32
 
 // pickLeastRequest picks a host for LEAST_REQUEST. turn counts the cluster's

@@ -60,8 +60,8 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 	return uint32(min(max(rate/utilization, 1), math.MaxUint32))
 }
 
-// validWeight returns the host's reported weight. It returns false if the host
-// is still in its blackout period or its last report has expired.
+// weightIfUsable returns the host's reported weight. It returns false if the
+// host is still in its blackout period or its last report has expired.
 func (r *hostLoadWeight) weightIfUsable(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
@@ -81,11 +81,12 @@ type loadReportWeightCache struct {
 	weights      atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
 
-// pickByLoadReportWeight picks a host with the scheduler of gRPC's
-// weighted_round_robin (gRFC A58). It cycles through the hosts, and each host
-// accepts an evenly spread fraction of its turns that equals its weight divided
-// by the highest weight. The host with the highest weight accepts every turn,
-// so a pick examines each host at most once.
+// pickByLoadReportWeight picks a host in proportion to the weights derived from
+// ORCA load reports. It uses the scheduler of gRPC's weighted_round_robin (gRFC
+// A58), which visits the hosts in turn and skips some visits. A host with half
+// the highest weight, for example, is picked on every second visit. The host
+// with the highest weight is never skipped, so a pick examines each host at
+// most once.
 func (l *hostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
 	if due := l.loadReportWeights.nextUpdateAt.Load(); now >= due &&

@@ -131,11 +131,12 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 }
 
 // markHostsSkippedByLB decides which of the unreachable or unresponsive hosts
-// the load balancer skips. By default, it skips all of them. If
-// max_ejection_percent is set explicitly, skipped hosts and hosts ejected by
-// outlier detection together must stay within it; the argument ejected is the
-// number of the latter. If no responsive host remains, no host is skipped,
-// because a heuristic must not cause requests to be rejected.
+// the load balancer skips. By default, it skips all of them.
+//
+// The argument ejected is the number of hosts that outlier detection has
+// ejected. If max_ejection_percent is set explicitly, it limits the sum of the
+// skipped and the ejected hosts. If no responsive host remains, no host is
+// skipped, because a heuristic must not cause requests to be rejected.
 func markHostsSkippedByLB(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, hasResponsiveHost := len(hosts), false
 	if o != nil && o.LimitsUnresponsive {

@@ -33,8 +33,8 @@ const (
 	livenessTicksPerSecond = int(time.Second / livenessTickInterval)
 	livenessTicksPerMinute = 60 * livenessTicksPerSecond
 
-	// lnFalsePositiveRate is the natural logarithm of the accepted probability,
-	// per tick, that a healthy host is marked as unresponsive.
+	// lnFalseUnresponsiveProbability is the natural logarithm of the accepted
+	// probability, per tick, that a healthy host is marked as unresponsive.
 	lnFalseUnresponsiveProbability = -14
 	// maxResponseGraceTicks caps the extra time that a host gets before it is
 	// marked as unresponsive again after it turned out to be merely slow.
@@ -44,8 +44,8 @@ const (
 	minRequestsWithoutResponse = 3
 )
 
-// A livenessChecker holds the clusters that the liveness check visits on each
-// tick.
+// A livenessChecker holds the clusters that are checked periodically for hosts
+// that have stopped responding or have recovered.
 type livenessChecker struct {
 	mu       sync.Mutex
 	clusters []*Cluster
@@ -203,9 +203,10 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// halveLivenessGracePeriods halves the extra time that the liveness check
-// allows for responses and dials after it has found them to be slow. It is
-// called once a minute.
+// halveLivenessGracePeriods gradually restores the default thresholds for
+// marking a host as down. The liveness check raises these thresholds when hosts
+// turn out to be slow rather than down. This method halves the raised
+// thresholds for responses and dials, and is called once a minute.
 func (c *Cluster) halveLivenessGracePeriods(v *clusterSnapshot) {
 	if n := c.slowDialThresholdTicks.Load(); n > 0 {
 		c.slowDialThresholdTicks.Store(n / 2)
@@ -252,9 +253,10 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	return Responsive
 }
 
-// isUnresponsive reports whether the host h appears to be hung. That is the
-// case if the requests sent since its last response are all still waiting, and
-// the other hosts' response rate makes that too unlikely to be a coincidence.
+// isUnresponsive reports whether the host h appears to be hung. All requests
+// sent to h since its last response must still be waiting. In addition, the
+// other hosts must respond so often that this silence is very unlikely to be a
+// coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.previousObservation
 	old := e.startedRequestsByTick[livenessTicksPerSecond] // only requests at least a second old

@@ -311,9 +311,9 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 	})
 }
 
-// TestConfigLimitsAvoidedHosts verifies that an explicit max_ejection_percent
-// limits how many unresponsive hosts the load balancer skips, and that it skips
-// none in panic mode.
+// TestMaxEjectionPercentLimitsSkippedHosts verifies that an explicit
+// max_ejection_percent limits how many unresponsive hosts the load balancer
+// skips, and that it skips none in panic mode.
 func TestMaxEjectionPercentLimitsSkippedHosts(t *testing.T) {
 	bound, free := testOutlierConfig(), testOutlierConfig()
 	bound.MaxEjectionPercent, bound.LimitsUnresponsive = 25, true

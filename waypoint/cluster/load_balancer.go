@@ -25,7 +25,7 @@ type PickContext struct {
 	DynamicDNSPort uint16
 	// PreviouslyTriedHosts lists the hosts used by earlier attempts of the same
 	// request (the previous_hosts retry predicate). Pick chooses again up to
-	// SkipAttempts times to avoid them, and then accepts any host.
+	// MaxHostSelectionRetries times to avoid them, and then accepts any host.
 	PreviouslyTriedHosts    []*Host
 	MaxHostSelectionRetries int
 	// ExcludedPriorityMask is a bit mask of priorities to exclude, as long as
@@ -183,15 +183,16 @@ func (c *Cluster) pickHostByLBPolicy(v *clusterSnapshot, p *PickContext, attempt
 	return h
 }
 
-// maxSlowStartRepicks limits how often the load balancer picks again after it
-// has rejected a host that is in slow start. If all hosts are in slow start,
-// four out of five requests accept a host within the limit. The other requests
-// use the last host picked.
+// maxSlowStartRepicks limits how many times the load balancer picks another
+// host for one request because of slow start. Slow start reduces a new host's
+// traffic by randomly discarding picks of that host. If all hosts are in slow
+// start, one request in five reaches the limit and uses the last host picked.
 const maxSlowStartRepicks = 16
 
-// slowStartFactor returns the fraction of its normal traffic that h should
-// currently receive. Accepting a pick with this probability multiplies the
-// host's effective weight by the factor.
+// slowStartFactor returns the fraction of its normal traffic that the host h
+// should currently receive under the slow start settings s. The load balancer
+// keeps a pick of h with this probability, which scales the host's weight by
+// the same factor.
 func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 	age := time.Since(h.createdAt)
 	if age >= s.Window {

@@ -407,7 +407,7 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 	}
 }
 
-// TestLevelsRebuildAfterEachEjectionBatch verifies that a large cluster's
+// TestPriorityLevelsRebuildAfterEjections verifies that a large cluster's
 // priority levels are rebuilt after every batch of ejections, not only the
 // first.
 func TestPriorityLevelsRebuildAfterEjections(t *testing.T) {
@@ -428,8 +428,9 @@ func TestPriorityLevelsRebuildAfterEjections(t *testing.T) {
 	})
 }
 
-// TestUpdateOnlyLeavesOtherClusters verifies that a partial update does not
-// touch unchanged clusters, and never modifies a map that readers already hold.
+// TestPartialUpdateLeavesOtherClustersUnchanged verifies that a partial update
+// does not touch unchanged clusters, and never modifies a map that readers
+// already hold.
 func TestPartialUpdateLeavesOtherClustersUnchanged(t *testing.T) {
 	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
 	before, view := m.All(), c.snapshot.Load()

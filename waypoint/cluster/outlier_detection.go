@@ -13,10 +13,10 @@ import (
 // as seen by outlier detection.
 type OutlierOutcome uint8
 
-// These are the values of [OutlierOutcome]. Succeeded, OutcomeServerError and
-// OutcomeGatewayError describe a response from the endpoint. The others
-// describe events that the proxy observed on the connection, which Envoy calls
-// local origin.
+// These are the values of [OutlierOutcome]. OutcomeSucceeded,
+// OutcomeServerError and OutcomeGatewayError describe a response from the
+// endpoint. The others describe connection events that the proxy observed,
+// which Envoy calls local origin events.
 const (
 	// OutcomeSucceeded is a response with a status below 500.
 	OutcomeSucceeded OutlierOutcome = iota
@@ -180,8 +180,8 @@ func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 }
 
 // outlierDetectionHostsLocked returns the hosts that outlier detection applies
-// to. The names of a DYNAMIC_DNS cluster are added and removed without a new
-// snapshot, so for such a cluster it also recounts the ejected hosts.
+// to. For a DYNAMIC_DNS cluster, it also updates the count of ejected hosts,
+// because such a cluster gains and loses hosts without a configuration update.
 func (c *Cluster) outlierDetectionHostsLocked(v *clusterSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
@@ -293,7 +293,8 @@ func (t *outcomeCounts) add(failed bool) {
 	}
 }
 
-// countForFailurePercentage records o for failure percentage ejection. With
+// recordFailurePercentageSample adds the outcome o to the host's counters from
+// which outlier detection computes its failure percentage. With
 // split_external_local_origin_errors, connection attempts are counted
 // separately from responses.
 func (h *Host) recordFailurePercentageSample(o OutlierOutcome) {

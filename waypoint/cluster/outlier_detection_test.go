@@ -120,8 +120,8 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 	}
 }
 
-// TestListedStatusesAreErrors verifies that only the listed statuses count as
-// errors if the configuration lists any.
+// TestOnlyConfiguredStatusesCountAsErrors verifies that only the listed
+// statuses count as errors if the configuration lists any.
 func TestOnlyConfiguredStatusesCountAsErrors(t *testing.T) {
 	o := testOutlierConfig()
 	o.ErrorStatuses = []int{404, 429}

@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// TestFailurePercentage verifies that a host is ejected if half of its
-// responses in an interval are errors, even though none are consecutive. It is
-// not ejected if it had too few requests, or if too few hosts had enough
+// TestHighFailurePercentageEjectsHost verifies that a host is ejected if half
+// of its responses in an interval are errors, even though none are consecutive.
+// It is not ejected if it had too few requests, or if too few hosts had enough
 // requests.
 func TestHighFailurePercentageEjectsHost(t *testing.T) {
 	for _, tt := range []struct {

@@ -18,8 +18,8 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
-// TestParseTextLoad verifies the TEXT format of ORCA load reports. Any error
-// makes the whole report invalid.
+// TestParseTextLoadReport verifies the TEXT format of ORCA load reports. Any
+// error makes the whole report invalid.
 func TestParseTextLoadReport(t *testing.T) {
 	for _, c := range []struct {
 		text string
@@ -151,8 +151,9 @@ func TestSplitAuthority(t *testing.T) {
 	}
 }
 
-// TestFailureReason verifies that a direct "connection refused" uses Envoy's
-// wording, which alerts match on, and that a multi-hop failure names the hop.
+// TestConnectFailureReasonWording verifies that a direct "connection refused"
+// uses Envoy's wording, which alerts match on, and that a multi-hop failure
+// names the hop.
 func TestConnectFailureReasonWording(t *testing.T) {
 	for want, err := range map[string]error{
 		"delayed connect error: Connection refused": &ConnectError{

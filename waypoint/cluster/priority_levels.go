@@ -164,11 +164,11 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	}
 }
 
-// hashTableFractionsByHost returns the fraction of the consistent hash table
-// that each host of the priority level gets. With locality weighting, the table
-// is first divided among the localities and then among their hosts. As in
-// Envoy, a locality's fraction does not shrink when its hosts fail; its
-// remaining hosts take over their part.
+// normalizedHostWeights returns the fraction of the consistent hash table that
+// each host of the priority level gets. With locality weighting, the table is
+// first divided among the localities and then among their hosts. As in Envoy, a
+// locality's fraction does not shrink when its hosts fail; its remaining hosts
+// take over their part.
 func (l *priorityLevel) normalizedHostWeights() []normalizedHostWeight {
 	if len(l.localities) == 0 {
 		return l.appendNormalizedWeights(nil, 1)
@@ -185,9 +185,9 @@ func (l *priorityLevel) normalizedHostWeights() []normalizedHostWeight {
 	return out
 }
 
-// appendHashFractions divides a fraction of a consistent hash table among the
-// hosts by weight, and appends each host's part to out. The argument size is
-// the fraction to divide.
+// appendNormalizedWeights appends to out the fraction of a consistent hash
+// table that each host in the set should get. The argument size is the fraction
+// for the whole set, and it is divided among the hosts by weight.
 func (g *hostSet) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
 	for _, h := range g.hosts {
 		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
@@ -211,11 +211,12 @@ func (l *priorityLevel) pickLocality() *hostSet {
 	return &l.localities[len(l.localities)-1].hostSet // reached only through rounding errors
 }
 
-// Building the priority levels of a large cluster takes about a millisecond,
-// and when a zone fails, its endpoints are ejected one by one. In a cluster of
-// at least largeClusterSize hosts, ejections are therefore batched for
-// priorityLevelRebuildDelay. In the meantime, a pick that hits an ejected host
-// draws again, and forces a rebuild if that keeps happening.
+// In a cluster of at least largeClusterSize hosts, the load balancer's priority
+// levels are rebuilt priorityLevelRebuildDelay after an ejection instead of
+// immediately. This batches the ejections that follow a zone failure, because
+// each rebuild takes about a millisecond. Until the rebuild, the load balancer
+// picks again if it gets an ejected host, and it rebuilds early if that keeps
+// happening.
 const (
 	largeClusterSize          = 500 // in hosts
 	priorityLevelRebuildDelay = 100 * time.Millisecond

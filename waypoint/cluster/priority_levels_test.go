@@ -2,8 +2,8 @@ package cluster
 
 import "testing"
 
-// TestSkippedPriorities verifies that the priority levels that a retry wants to
-// avoid get no traffic as long as another level has capacity.
+// TestRetryAvoidsExcludedPriorities verifies that the priority levels that a
+// retry wants to avoid get no traffic as long as another level has capacity.
 func TestRetryAvoidsExcludedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
 	v := &clusterSnapshot{

@@ -12,11 +12,12 @@ import (
 // A recoveryProbe periodically checks whether a host that is down has
 // recovered. It runs at most one probe at a time.
 //
-// An [Unreachable] host is probed with an empty connection over all its hops.
-// An [Unresponsive] host can only be probed with a request, and there is no
-// synthetic request that every application would understand. While a request is
-// pending at the host, its response serves as the probe. Otherwise, a client's
-// request is occasionally sent there as a trial.
+// An [Unreachable] host is probed by opening a connection, including any TLS
+// and tunnel layers, without sending a request. An [Unresponsive] host can only
+// be probed with a real request, because no synthetic request suits every
+// application. If a request is already pending at the host, its response serves
+// as the probe. Otherwise, a client's request is occasionally sent to the host
+// as a trial.
 type recoveryProbe struct {
 	// ticksUntilNextProbe counts down to the next probe, and backoffTicks is
 	// the delay between that probe and the one after it.
@@ -32,9 +33,11 @@ type recoveryProbe struct {
 	blockedByConnLimit atomic.Bool
 }
 
-// The delay between connection probes doubles from minProbeBackoffTicks to
-// maxProbeBackoffTicks. Trial requests are sent every maxProbeBackoffTicks. All
-// values are in liveness ticks.
+// These are the limits of the delay between attempts to connect to a host that
+// is down, in ticks of the liveness check (250 ms each). The delay starts at
+// minProbeBackoffTicks and doubles up to maxProbeBackoffTicks. A host that
+// accepts connections but does not respond is tested with one client request
+// every maxProbeBackoffTicks.
 const (
 	minProbeBackoffTicks = 1 * livenessTicksPerSecond
 	maxProbeBackoffTicks = 8 * livenessTicksPerSecond

@@ -195,10 +195,10 @@ func TestProbesOneAtATime(t *testing.T) {
 	})
 }
 
-// TestDialGraceAdaptsToSlowPath verifies that a host is not marked as
-// unreachable just because connecting to it is always slow. The cluster learns
-// to wait for three times the measured dial time, and then halves that wait
-// every minute.
+// TestSlowConnectDoesNotMarkHostUnreachable verifies that a host is not marked
+// as unreachable just because connecting to it is always slow. The cluster
+// learns to wait for three times the measured dial time, and then halves that
+// wait every minute.
 func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
@@ -230,7 +230,7 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	})
 }
 
-// TestRecoveryWhenLimitBlocksProbe verifies that a response restores an
+// TestHostRecoversAtConnectionLimit verifies that a response restores an
 // endpoint if max_connections prevents a probe, and that a request waiting for
 // a connection to it picks another host.
 func TestHostRecoversAtConnectionLimit(t *testing.T) {
@@ -275,9 +275,10 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 		})
 }
 
-// simulateRequestsWithoutResponse starts requests on the first endpoint that
-// never get a response. The other endpoint responds to some requests and leaves
-// others waiting.
+// simulateRequestsWithoutResponse simulates a hung endpoint next to a healthy
+// one. The first argument is the number of requests that the first endpoint
+// receives and never responds to. The other two are the numbers of requests
+// that the healthy endpoint has responded to and still has waiting.
 func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
 	w.healthyHost.BeginRequest() // so that the check observes both hosts
 	time.Sleep(2 * time.Second)
@@ -293,9 +294,9 @@ func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, w
 	}
 }
 
-// TestUnresponsiveThreshold verifies that an endpoint is marked as unresponsive
-// when the probability that it ignored all its requests by coincidence is below
-// one in a million.
+// TestThresholdForMarkingHostUnresponsive verifies that an endpoint is marked
+// as unresponsive when the probability that it ignored all its requests by
+// coincidence is below one in a million.
 func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 	for _, c := range []struct {
 		policy                       compiled.LBPolicy

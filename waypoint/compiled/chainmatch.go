@@ -20,10 +20,11 @@ func (s PortSet) Contains(port uint16) bool {
 	return i < len(s) && s[i].From <= uint32(port)
 }
 
-// An AddressTable maps destination addresses to port matches by longest prefix,
-// like xds.type.matcher.v3.IPMatcher. Of two equal prefixes, the first one
-// added wins. A Service's VIPs are all /32 or /128, so nearly every lookup is
-// resolved by the exact map.
+// An AddressTable selects filter chains by destination IP address, like
+// xds.type.matcher.v3.IPMatcher. It maps each CIDR prefix to a [PortMatch], and
+// the longest matching prefix wins. Of two equal prefixes, the first one added
+// wins. A Service's VIPs are all /32 or /128, so nearly every lookup is a
+// single map access.
 type AddressTable struct {
 	exactAddrs    map[netip.Addr]*PortMatch
 	prefixes      map[netip.Prefix]*PortMatch // excludes single addresses

@@ -25,9 +25,10 @@ func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
 	o.KeepaliveInterval, o.KeepaliveTimeout = p.KeepaliveInterval, p.KeepaliveTimeout
 }
 
-// HTTP2Options returns o with the connection manager's settings for downstream
-// connections applied. If the manager sets no connection lifetime limits, those
-// of the argument fallback are used.
+// HTTP2Options returns the HTTP/2 options for downstream connections: a copy of
+// o with the HTTP connection manager's settings applied. If the connection
+// manager does not limit a connection's age or request count, the limits in
+// fallback are used.
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
 	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams

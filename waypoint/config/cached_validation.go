@@ -117,9 +117,10 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	return problems
 }
 
-// ValidateUpdate validates the resource r, which replaces the previously
-// accepted version old. old is the zero Resource if there is none. Accept
-// returns either the resource to pass to the compiler or the validation errors.
+// ValidateUpdate validates a new version r of an xDS resource. The argument old
+// is the previously accepted version, or the zero Resource if there is none.
+// ValidateUpdate returns either the resource to pass to the compiler or the
+// validation errors.
 //
 // A listener is accepted even if some of its filter chains are invalid. The
 // compiler makes only those chains fail closed, so that the other chains become
@@ -257,9 +258,10 @@ func (c *ResourceValidator) checkCluster(v *validator, name string, raw []byte) 
 	return nil
 }
 
-// checkExtension validates the extension configuration in the given Any, using
-// the cache. It returns false if the caller must validate the extension in
-// full.
+// checkExtension validates the extension configuration in the given Any and
+// adds errors to v. It skips the parts that are cached as valid. It returns
+// false if it could not check the extension this way, in which case the caller
+// must validate it without the cache.
 func (c *ResourceValidator) checkExtension(v *validator, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
@@ -292,8 +294,10 @@ func (c *ResourceValidator) checkHCM(v *validator, a *anypb.Any) bool {
 	return true
 }
 
-// checkIPMatcher validates an IPMatcher one range at a time, using the cache.
-// It returns false if the caller must validate the whole matcher.
+// checkIPMatcher validates the serialized IPMatcher in the given Any one IP
+// range at a time, and skips the ranges that are cached as valid. It returns
+// true if the whole matcher is valid. Otherwise the caller must validate the
+// matcher without the cache, which yields precise error messages.
 func (c *ResourceValidator) checkIPMatcher(v *validator, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
 	rest, err := extractProtoFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {

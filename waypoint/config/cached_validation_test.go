@@ -50,9 +50,8 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 	return v.errs
 }
 
-// TestCheckerMatchesUncachedValidation verifies that a ResourceValidator
-// reports the same errors as validateUncached, regardless of the contents of
-// its cache.
+// TestCachedValidationMatchesUncached verifies that a ResourceValidator reports
+// the same errors as validateUncached, regardless of the contents of its cache.
 func TestCachedValidationMatchesUncached(t *testing.T) {
 	base := loadSampleResources(t)
 	old := NewResourceValidator()

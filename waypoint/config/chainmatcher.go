@@ -86,7 +86,7 @@ func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
 	return m.compileAuthorities(&matcherv3.Matcher_OnMatch{OnMatch: &matcherv3.Matcher_OnMatch_Matcher{Matcher: top}})
 }
 
-// nestedTree returns the matcher nested in onMatch, which must be a
+// nestedMatcherTree returns the matcher nested in onMatch, which must be a
 // matcher_tree, and the input that it tests. It returns a nil matcher if
 // onMatch is an action.
 func (m *matcherCompiler) nestedMatcherTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
@@ -104,8 +104,9 @@ func (m *matcherCompiler) nestedMatcherTree(onMatch *matcherv3.Matcher_OnMatch) 
 	return next, in, err
 }
 
-// exactMatchMap returns the exact_match_map of t, the only tree type supported
-// for inputs other than the address.
+// exactMatchMap returns the exact_match_map of the matcher tree t, or an error
+// if t has another form. Only an exact match is supported for the authority,
+// the port and the protocol.
 func exactMatchMap(t *matcherv3.Matcher) (map[string]*matcherv3.Matcher_OnMatch, error) {
 	mm := t.GetMatcherTree().GetExactMatchMap()
 	if mm == nil {
@@ -204,7 +205,9 @@ func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *comp
 	return out
 }
 
-// The values of ApplicationProtocolInput, which quotes each protocol.
+// These are the protocol names that a filter chain matcher compares with
+// Envoy's ApplicationProtocolInput. That input encloses each name in single
+// quotes.
 const (
 	protocolKeyHTTP10 = "'http/1.0'"
 	protocolKeyHTTP11 = "'http/1.1'"

@@ -99,8 +99,9 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 
 // splitIntoRawFields splits the serialized resource r into its top-level
 // protobuf fields and stores them in SerializedFields, as the xDS client does
-// for a large resource. A field that is already in the map known reuses the
-// map's copy of the bytes. A malformed resource is returned unchanged.
+// for a large resource. The map sharedFields holds the fields of earlier calls,
+// so that equal fields share their memory. A malformed resource is returned
+// unchanged.
 func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Serialized; len(raw) > 0; {

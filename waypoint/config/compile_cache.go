@@ -10,9 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A compileCache holds the compiled parts of the last configuration. A part is
-// reused if its bytes and all of its inputs are unchanged, so the cost of a
-// push is proportional to the change.
+// A compileCache holds the compiled listeners and clusters of the last
+// configuration. Each is reused if neither its serialized resource nor any
+// resource that it depends on has changed, so the cost of a push is
+// proportional to the change.
 //
 // There are few listeners, so all of them are checked whenever a change
 // concerns listeners. There are many clusters, so
@@ -20,7 +21,7 @@ import (
 type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
-	// internalListenerTargets of the last compilation.
+	// resolvedInternalListeners of the last compilation.
 	prevResolvedListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
 	clustersToInternalListeners map[string]*compiled.Cluster
@@ -31,7 +32,7 @@ type compileCache struct {
 	secretRefCounts map[SecretRef]int
 
 	clustersByEDSName map[string][]string // cluster names by assignment name
-	// edsNameUsedBeforeChange holds the assignments whose use may have changed
+	// wasSubscribedByEDSName holds the assignments whose use may have changed
 	// since the last call to [Compiler.EDSChanges], and whether each was in use
 	// at that time.
 	wasSubscribedByEDSName map[string]bool
@@ -66,22 +67,22 @@ type compileDependencies struct {
 	pendingFilterResources []*filter.PendingResource
 }
 
-// A resourceLookup records the result of looking up a resource, which may not
-// have existed.
+// A recordedResourceLookup records the result of looking up a resource, which
+// may not have existed.
 type recordedResourceLookup struct {
 	typeURL, name string
 	exists        bool
 	resourceBytes []byte
 }
 
-// A listenerLookup records the result of looking up an internal listener by
-// name.
+// A recordedListenerLookup records the result of looking up an internal
+// listener by name.
 type recordedListenerLookup struct {
 	listenerName string
 	resolvedInternalListener
 }
 
-// An internalListenerTarget describes how an internal listener handles a
+// A resolvedInternalListener describes how an internal listener handles a
 // connection. Its compiledInternalListener field is set if the listener selects
 // a filter chain, and its forwarder field if the listener forwards the
 // connection into a tunnel. Both are nil if the listener does not exist.
@@ -91,8 +92,8 @@ type resolvedInternalListener struct {
 }
 
 // A dependencyRecorder looks up xDS resources and internal listeners for the
-// filter chain or cluster that is being compiled, and records each lookup in
-// its inputs field.
+// filter chain or cluster that is being compiled. It records each lookup, so
+// that a later push can tell whether the chain or cluster must be recompiled.
 type dependencyRecorder struct {
 	*resourceGraph
 	recordedDependencies compileDependencies
@@ -105,8 +106,9 @@ func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, boo
 	return x, ok
 }
 
-// lookupListener returns the target of the named internal listener and records
-// it as an input.
+// lookupListener returns the compiled form of the named internal listener. It
+// records the result as a dependency of the filter chain or cluster that is
+// being compiled.
 func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalListener {
 	inputs := recordedListenerLookup{listener, r.resolvedInternalListeners[listener]}
 	// A cluster's endpoints usually refer to the same listener.
@@ -116,9 +118,10 @@ func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalLis
 	return inputs.resolvedInternalListener
 }
 
-// dependenciesUnchanged reports whether every lookup recorded in inputs would
-// still return the same result. It also updates inputs to refer to the bytes of
-// the newest resources, so that older copies can be freed.
+// dependenciesUnchanged reports whether the xDS resources and internal
+// listeners that a compiled filter chain or cluster depends on are all
+// unchanged. It also points the recorded dependencies at the newest copy of
+// each resource's bytes, so that older copies can be freed.
 func (g *resourceGraph) dependenciesUnchanged(inputs *compileDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
@@ -133,9 +136,9 @@ func (g *resourceGraph) dependenciesUnchanged(inputs *compileDependencies) bool 
 		g.referencedListenersUnchanged(inputs)
 }
 
-// listenerTargetsUnchanged reports whether each internal listener recorded in
-// the argument inputs still resolves to the same compiled listener or tunnel
-// forwarder.
+// referencedListenersUnchanged reports whether the internal listeners that a
+// compiled filter chain or cluster depends on still have the same compiled
+// form.
 func (g *resourceGraph) referencedListenersUnchanged(inputs *compileDependencies) bool {
 	return !slices.ContainsFunc(inputs.listenerLookups, func(prev recordedListenerLookup) bool {
 		return g.resolvedInternalListeners[prev.listenerName] != prev.resolvedInternalListener

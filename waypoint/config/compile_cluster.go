@@ -56,8 +56,8 @@ type clusterSettings struct {
 	// lastGoodVersionState is non-nil if this is an older version, kept because
 	// the newest one cannot be applied.
 	lastGoodVersionState *lastGoodClusterState
-	// securitySettingsUnknown is true if the settings that secure upstream
-	// connections could not be compiled.
+	// securitySettingsFailedToCompile is true if the settings that secure
+	// upstream connections could not be compiled.
 	securitySettingsFailedToCompile bool
 }
 
@@ -121,8 +121,8 @@ func (g *resourceGraph) updateCachedClusterSettings(name string, r Resource) *co
 }
 
 // compileClusterSettings compiles the serialized Cluster raw without its
-// endpoints. Clusters that differ only in [perClusterFields] share one
-// compilation of the remaining fields.
+// endpoints. Clusters that differ only in [clusterSpecificFieldNumbers] share
+// one compilation of the remaining fields.
 func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *clusterSettings {
 	failed := func(err error) *clusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
@@ -160,14 +160,17 @@ func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *cluster
 	return b
 }
 
-// perClusterFields are the Cluster fields that differ between otherwise
-// identical clusters, such as those of Services without a DestinationRule.
+// clusterSpecificFieldNumbers lists the fields of an xDS Cluster, such as its
+// name, that differ for every cluster. All other fields are often identical,
+// for example among Services without a DestinationRule, and are then compiled
+// only once.
 var clusterSpecificFieldNumbers = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
-// compileSharedBase compiles the settings of the cluster c that many clusters
-// have in common, which are all fields except [perClusterFields]. Any error
-// makes the whole cluster fail closed, and requests to it receive a 503.
+// compileSharedClusterSettings compiles the settings of the cluster c that many
+// clusters have in common, which are all fields except
+// [clusterSpecificFieldNumbers]. Any error makes the whole cluster fail closed,
+// and requests to it receive a 503.
 func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *clusterSettings {
 	b := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.clusterTemplate
@@ -224,8 +227,9 @@ func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *cluster
 	return b
 }
 
-// withPerClusterFields returns a copy of b with the [perClusterFields] of c
-// applied.
+// withClusterSpecificFields completes the shared cluster settings b for the
+// cluster c. It returns a copy of b with the name of c and the other fields
+// listed in [clusterSpecificFieldNumbers] filled in.
 func (b *clusterSettings) withClusterSpecificFields(c *clusterv3.Cluster) *clusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),

@@ -137,8 +137,9 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	}
 }
 
-// checkFailClosedResourcesUnusable verifies that a part that fails closed
-// cannot serve traffic even if a caller forgets to check its ConfigErr.
+// checkFailClosedResourcesUnusable verifies that the resources in p that fail
+// closed cannot serve traffic, even if a caller forgets to check their
+// ConfigErr.
 func checkFailClosedResourcesUnusable(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {

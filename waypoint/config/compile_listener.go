@@ -40,8 +40,9 @@ type compiledListener struct {
 	hadValidVersion bool // an earlier version did not fail closed
 }
 
-// configErr returns the reason why the listener itself fails closed, or nil. It
-// ignores errors in the listener's chains and in a forwarder's destination.
+// configErr returns the reason why the listener as a whole fails closed, or
+// nil. It ignores errors in individual filter chains, and errors in the cluster
+// to which a tunneling listener forwards.
 func (l *compiledListener) configErr() error {
 	switch {
 	case l.unresolvedForwarder != nil:

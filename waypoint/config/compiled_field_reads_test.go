@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// TestCompiledFieldsAreRead verifies that supported xDS settings are not
+// TestEveryCompiledSettingIsUsed verifies that supported xDS settings are not
 // compiled and then ignored. The field support table, fields.txt, names the Go
 // struct field in which each setting is stored, and that field must be read
 // outside package config. A name that follows " + " in the table must also be

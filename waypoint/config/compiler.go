@@ -159,8 +159,9 @@ func (c *Compiler) newResourceGraph(res *Resources) *resourceGraph {
 	}
 }
 
-// compileListeners drops removed listeners, and recompiles the listeners whose
-// bytes or whose chains' inputs have changed.
+// compileListeners brings the compiled listeners up to date. It drops the
+// removed listeners. It recompiles a listener if its resource has changed, or
+// if a resource that one of its filter chains depends on has changed.
 func (g *resourceGraph) compileListeners() {
 	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
 		_, exists := g.resources.Listeners[name]

@@ -96,10 +96,10 @@ func decodeAny(a *anypb.Any) (decodedAny, error) {
 }
 
 // decodeTypedStruct converts the value of a TypedStruct into the message type
-// that typeURL names, as Envoy does. It keeps the Struct if the type is not
-// linked in. It also keeps the Struct for types that fields.txt lists as
-// structs, so that the meaning of a configuration does not depend on which
-// packages are linked in.
+// that typeURL names, as Envoy does. It returns the Struct unconverted in two
+// cases: if that type is not compiled into the binary, or if the field support
+// table (fields.txt) lists the type as a struct. The second rule keeps the
+// meaning of a configuration independent of which Go packages are linked in.
 func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, error) {
 	e := decodedAny{TypeName: messageNameFromURL(typeURL)}
 	if value == nil {

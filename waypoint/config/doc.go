@@ -30,7 +30,7 @@
 //     lbpolicy.go, upstream_http_options.go and transport_socket.go.
 //   - compile_endpoints.go compiles a cluster's endpoints and their hops.
 //   - tunnel_forwarder.go compiles a tunnel forwarder, with
-//     tunnel_forwarder_hops.go and tunnel_format_string.go.
+//     tunnel_connection_layers.go and tunnel_format_string.go.
 //
 // Other files apply to all of these stages:
 //   - compile_cache.go records the inputs of each compiled part, so that the

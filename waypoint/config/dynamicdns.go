@@ -15,7 +15,8 @@ import (
 
 // compileDynamicDNS compiles the custom cluster type that istiod generates for
 // a ServiceEntry with resolution DYNAMIC_DNS.
-// [clusterSettings.setDynamicDNSHops] adds the transport socket later.
+// [clusterSettings.setDynamicDNSConnectionLayers] adds the transport socket
+// later.
 func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {
@@ -41,9 +42,10 @@ func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster
 	return nil
 }
 
-// setDynamicDNSHops sets the connection layers, such as TLS, that a dynamic DNS
-// cluster adds on top of TCP. It also sets the cluster's default port. As in
-// Envoy, that port is 443 if the connection uses TLS, and 80 otherwise.
+// setDynamicDNSConnectionLayers sets the connection layers, such as TLS, that a
+// dynamic DNS cluster adds on top of TCP. It also sets the cluster's default
+// port. As in Envoy, that port is 443 if the connection uses TLS, and 80
+// otherwise.
 func (b *clusterSettings) setDynamicDNSConnectionLayers() {
 	d := b.clusterTemplate.DynamicDNS
 	d.Hops, d.DefaultPort = b.defaultTransportSocket.connectionLayers, 80

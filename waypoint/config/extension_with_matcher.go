@@ -22,7 +22,7 @@ import (
 const (
 	compositeFilterTypeName = "envoy.extensions.filters.http.composite.v3.Composite"
 
-	// wrappedFilterPrefix precedes the type of a filter in
+	// matcherWrappedTypePrefix precedes the type of a filter in
 	// configTypeByFilterName if the filter is inside an ExtensionWithMatcher.
 	matcherWrappedTypePrefix = "\x00wrapped "
 )
@@ -58,9 +58,9 @@ func (c *chainCompiler) compileWithMatcher(
 	return f, nil
 }
 
-// filterTypeString returns the string that records the type of an HTTP filter
-// with the configuration e. The compiler stores it in c.filterTypes and uses it
-// to compile the filter's per-route configuration.
+// filterTypeString returns the type name to record for an HTTP filter with the
+// configuration e. The compiler stores it in c.configTypeByFilterName, and
+// later uses it to compile the filter's per-route configuration.
 func (c *chainCompiler) filterTypeString(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
@@ -84,8 +84,9 @@ func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.Extension
 	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.runtimeChain.HTTP)
 }
 
-// compileFilterMatcher compiles the matcher for a wrapped filter of the given
-// type.
+// compileFilterMatcher compiles the matcher tree of an ExtensionWithMatcher,
+// which selects the filters to run for each request. innerType is the
+// configuration type of the filter that the ExtensionWithMatcher wraps.
 func (c *chainCompiler) compileFilterMatcher(
 	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
 ) (*withmatcher.Matcher, error) {

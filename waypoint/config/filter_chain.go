@@ -56,8 +56,8 @@ type chainCompiler struct {
 	dependencies *dependencyRecorder
 	chain        *compiledChain
 	errs         []error
-	// extraMessagesForFieldUsage holds messages from other resources whose
-	// fields are counted as part of this chain.
+	// referencedConfigMessages holds messages from other resources whose fields
+	// are counted as part of this chain.
 	referencedConfigMessages []proto.Message
 	// sniForwardProxyPort is the port of the sni_dynamic_forward_proxy filter,
 	// or 0 if the chain has none.
@@ -166,9 +166,10 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	}
 }
 
-// checkProtocolMetadataUse fails the chain if a filter depends on the dynamic
-// metadata of a protocol filter. gowaypoint does not parse those protocols, so
-// a DENY rule on that metadata would never match.
+// rejectProtocolFilterMetadataUse makes the filter chain fail closed if a
+// network filter reads the dynamic metadata of a preceding ZooKeeper or MongoDB
+// proxy filter. gowaypoint does not parse those protocols, so a DENY rule on
+// that metadata would never match.
 func (c *chainCompiler) rejectProtocolFilterMetadataUse(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string

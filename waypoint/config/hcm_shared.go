@@ -15,10 +15,11 @@ const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.Htt
 // tracing and options, unless a policy targets one of them.
 var hcmRouteFieldNumbers = protoFieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
-// sharedCompileCache caches, by their serialized bytes, the parts that several
-// chains or clusters of one compilation have in common. Each compilation starts
-// with an empty cache, so the entries live only as long as the parts that use
-// them.
+// A sharedCompileCache avoids compiling the same settings repeatedly within one
+// compilation. It holds the HTTP connection manager and cluster settings that
+// several filter chains or clusters have in common, keyed by their serialized
+// bytes. Each compilation starts with an empty cache, so no entry outlives the
+// chains and clusters that use it.
 type sharedCompileCache struct {
 	// hcmCompilers holds each distinct http_connection_manager, compiled
 	// without its routes. All chains with that manager share its filters,
@@ -32,8 +33,10 @@ func newSharedCompileCache() *sharedCompileCache {
 	return &sharedCompileCache{hcmCompilers: map[string]*chainCompiler{}, clusters: map[string]*clusterSettings{}}
 }
 
-// compileHCM compiles the serialized http_connection_manager raw into the
-// chain. The chain receives a copy of the shared manager with its own routes.
+// compileHCM compiles the serialized http_connection_manager raw for the
+// current filter chain. Chains with the same settings share the compilation of
+// everything except the routes. Each chain gets a copy of that result with its
+// own routes added.
 func (c *chainCompiler) compileHCM(raw []byte) {
 	routeBytes, rest, err := c.dependencies.sharedCache.split(raw, hcmRouteFieldNumbers)
 	if err != nil {

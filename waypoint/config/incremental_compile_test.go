@@ -169,7 +169,8 @@ func TestClusterIsWarmOnceEndpointsArrive(t *testing.T) {
 	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm || len(p.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Error("not warm with endpoints")
 	}
-	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}} // sent instead of a removal
+	// Sent instead of a removal.
+	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}}
 	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm || len(p.Clusters[helloworldClusterName].Endpoints) != 0 {
 		t.Error("an empty assignment is one")
 	}

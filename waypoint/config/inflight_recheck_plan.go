@@ -25,8 +25,8 @@ const (
 	// its attributes. It is the default, so that a newly implemented filter is
 	// safe.
 	filterRoleAccessControl filterRecheckRole = iota
-	// filterRoleTransformer is for a filter that changes attributes that a
-	// later policy or guard can read.
+	// filterRoleChangesAttributes is for a filter that changes attributes that
+	// a later policy or guard can read.
 	filterRoleChangesAttributes
 	// filterRolePassive is for a filter that observes, delays or limits
 	// traffic, or changes only bodies and responses. Changing it does not
@@ -70,8 +70,9 @@ func recheckRoleForType(configType string) filterRecheckRole {
 	return filterRoleAccessControl
 }
 
-// A recheckPlanEntry describes one compiled filter for a [recheck.FilterPlan],
-// which determines how a configuration change affects in-flight requests.
+// A recheckPlanEntry describes one compiled filter for a
+// [recheck.AccessFilters], which determines how a configuration change affects
+// in-flight requests.
 type recheckPlanEntry struct {
 	filterConfigKey recheck.FilterConfigKey
 	filterRole      filterRecheckRole
@@ -125,15 +126,15 @@ func (e recheckPlanEntry) addToPlan(p *recheck.AccessFilters) (isStage bool) {
 	return e.filterRole != filterRolePassive
 }
 
-// addRoutesToRecheckPlan updates h.RecheckPlan, which describes the filters for
-// checking in-flight requests after a push, if routes configure or disable one
-// of the filters. It must run before applyPerRouteFilterToggles replaces the
-// filters.
+// addRoutesToRecheckPlan adds per-route filter settings to h.RecheckPlan, the
+// list of filters that decides whether in-flight requests may continue after a
+// configuration push. It does nothing unless a route configures or disables a
+// filter. It must run before applyPerRouteFilterToggles replaces the filters.
 //
-// An in-flight request is not routed again after a push, so a filter's
-// per-route configuration counts as part of the filter's own configuration. An
-// RBAC filter that depends on the route cannot be evaluated again, and is
-// treated like any other access control filter.
+// An in-flight request is not routed again after a push, so a change to a
+// filter's per-route settings counts as a change to the filter. For the same
+// reason, an RBAC filter with per-route settings cannot be evaluated again, and
+// is treated like any other access control filter.
 func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
 	if len(c.disabledFilters) == 0 && len(c.perRouteFilterNames) == 0 {
 		return
@@ -155,10 +156,11 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 	}
 }
 
-// recheckKeyWithRoutes returns the key that identifies the named filter's
-// configuration, including its per-route settings. It extends the argument key
-// with those settings and with the route conditions under which they apply.
-// Routes that do not mention the filter leave the key unchanged.
+// filterKeyWithPerRouteConfig returns a hash that identifies the named filter's
+// whole configuration, so that a change to it can be detected. It combines key,
+// the hash of the filter's own configuration, with the filter's per-route
+// settings in rc and the conditions of those routes. Routes that do not mention
+// the filter do not affect the result.
 func filterKeyWithPerRouteConfig(
 	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
 ) recheck.FilterConfigKey {

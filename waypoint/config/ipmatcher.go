@@ -31,8 +31,8 @@ type compiledIPRange struct {
 	fieldUsage        *xdsFieldUsage
 }
 
-// A chainRef is a filter chain name and the chain that it resolved to, which is
-// nil if there was none.
+// A filterChainRef records which filter chain a name in a filter chain matcher
+// referred to. The chain is nil if none had that name.
 type filterChainRef struct {
 	name  string
 	chain *compiledChain

@@ -166,16 +166,17 @@ func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 	return errors.Join(errs...)
 }
 
-// isSecretWaitOver reports whether the cluster b was waiting for secrets and
-// they have now arrived, or the wait has timed out.
+// secretsArrivedOrTimedOut reports whether the cluster b was waiting for
+// secrets and they have now arrived, or the wait has timed out.
 func (g *resourceGraph) secretsArrivedOrTimedOut(b *clusterSettings) bool {
 	return b.lastGoodVersionState != nil && len(b.lastGoodVersionState.awaitedSecrets) > 0 &&
 		(b.lastGoodVersionState.isSecretWaitExpired() || g.checkSecrets(b.lastGoodVersionState.awaitedSecrets) == nil)
 }
 
-// NextResourceWaitDeadline returns when the next wait of a cluster for its
-// secrets, or of a warming chain, times out. The caller must compile again at
-// that time. It returns the zero time if nothing is waiting.
+// NextResourceWaitDeadline returns the earliest time at which a cluster stops
+// waiting for its secrets, or a filter chain for its missing resources. The
+// caller must compile again at that time. It returns the zero time if nothing
+// is waiting.
 func (c *Compiler) NextResourceWaitDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.clustersAwaitingSecrets {

@@ -116,11 +116,13 @@ func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnec
 	return fc, m
 }
 
-// revertInvalidRoutes returns the new route configuration without its invalid
-// routes. An invalid route that exists in the old configuration gets its
-// previous match back. An invalid route that was added is dropped if it could
-// not deny a request. The function returns nil unless the result differs from
-// the old configuration only by added direct responses.
+// revertInvalidRoutes tries to build a safe route configuration from a new one
+// that has invalid routes. If an invalid route differs from a route in the old
+// configuration only in its match, the old route is used. If an invalid route
+// is new and only forwards requests, it is dropped.
+//
+// The result may differ from the old configuration only by added routes with
+// direct responses. If that is not possible, revertInvalidRoutes returns nil.
 func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil
@@ -156,8 +158,9 @@ func routesDifferOnlyInMatch(a, b *routev3.Route) bool {
 	return proto.Equal(a, b)
 }
 
-// routeOnlyForwards reports whether r only forwards requests. Such a route has
-// no rate limit, no per-filter configuration and no field that fails closed.
+// isPlainForwardingRoute reports whether r only forwards requests. Such a route
+// has no rate limit, no per-filter configuration and no field that fails
+// closed.
 func (g *resourceGraph) isPlainForwardingRoute(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false

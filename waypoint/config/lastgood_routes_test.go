@@ -125,8 +125,8 @@ func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 	return r
 }
 
-// TestPushMatchesFreshWaypoint verifies that a push produces the same
-// configuration as a new waypoint would, regardless of the previous one. A
+// TestPushResultIsIndependentOfPreviousConfig verifies that a push produces the
+// same configuration as a new waypoint would, regardless of the previous one. A
 // filter that is not known to be harmless makes its Service fail closed, and an
 // unsupported route fails only the requests that match it. Other Services are
 // updated, and istiod is notified.

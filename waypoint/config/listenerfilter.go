@@ -57,9 +57,10 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 
 const numPorts = 1 << 16
 
-// disabledPorts returns the set of destination ports for which the predicate p
-// is true. The predicate can change only at the boundary of a port range, so it
-// is evaluated only there.
+// disabledPorts returns the destination ports on which a listener filter is
+// disabled, which are those that match its filter_disabled predicate p. The
+// predicate's result can change only at the boundary of a port range, so it is
+// evaluated only there.
 func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
 	if p == nil {
 		return nil, nil

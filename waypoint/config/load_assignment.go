@@ -18,9 +18,11 @@ import (
 // all of it when one endpoint changes. A large assignment is therefore split
 // into serialized endpoints, and only new endpoints are decoded.
 
-// largeLoadAssignmentThresholdBytes is the size from which the endpoints of a
-// ClusterLoadAssignment are decoded and cached one by one. That pays off from
-// about 25 endpoints. A test raises it to compare the two code paths.
+// largeLoadAssignmentThresholdBytes is the serialized size at which a
+// ClusterLoadAssignment counts as large. The endpoints of a large assignment
+// are decoded and cached individually, which is faster for about 25 endpoints
+// or more. It is a variable so that a test can compare the code paths for large
+// and small assignments.
 var largeLoadAssignmentThresholdBytes = 8 << 10
 
 var (
@@ -115,8 +117,9 @@ func appendProtoWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor
 	return out
 }
 
-// sortByteRanges sorts adjacent byte ranges of b in place. The argument parts
-// lists the ranges.
+// sortByteRanges reorders consecutive segments of b in place, so that their
+// contents are in lexicographic order. Each element of parts holds the start
+// and end offset of one segment.
 func sortByteRanges(b []byte, parts [][2]int) {
 	from := parts[0][0]
 	var memory [1024]byte

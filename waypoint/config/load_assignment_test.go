@@ -130,7 +130,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	}
 }
 
-// TestLargeAssignmentRecompilesOnForwarderChange verifies that cached endpoints
+// TestTunnelListenerChangeRecompilesEndpoints verifies that cached endpoints
 // are recompiled when the tunnel forwarder that produced their hops changes.
 func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	res := loadSampleResources(t)

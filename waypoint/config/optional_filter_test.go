@@ -85,8 +85,8 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 	}
 }
 
-// TestFailClosedTypesAreNotBuiltIn verifies that no built-in filter is listed
-// in fields.txt as an entirely unsupported type.
+// TestBuiltInFiltersAreNotListedAsUnsupported verifies that no built-in filter
+// is listed in fields.txt as an entirely unsupported type.
 func TestBuiltInFiltersAreNotListedAsUnsupported(t *testing.T) {
 	r := builtin.Registry(builtin.Dependencies{})
 	for name, line := range xdsfields.Load().ExtensionTypeRules {

@@ -15,7 +15,7 @@ type prevVersionIndex[T any] struct {
 	positionByKey        map[string]int
 }
 
-// maxLinearScans is the number of linear searches after which a
+// maxScansBeforeBuildingMap is the number of linear searches after which a
 // [prevVersionIndex] builds a map. That many searches take about as long as
 // building the map.
 const maxScansBeforeBuildingMap = 4

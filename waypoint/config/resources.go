@@ -35,8 +35,8 @@ type Resource struct {
 	lazyLoadAssignment *lazyLoadAssignment  // set by a ResourceValidator for a large assignment
 }
 
-// serializedChunks returns the serialized message as one or more slices, each
-// of which contains whole fields.
+// serializedParts returns the serialized message as one or more slices, each of
+// which contains whole fields.
 func (r Resource) serializedParts() [][]byte {
 	if r.SerializedFields != nil {
 		return r.SerializedFields

@@ -97,10 +97,11 @@ type lazyDecodedListener struct {
 	chains   []serializedFilterChain
 }
 
-// takeListenerAndChains returns the decoded listener and its serialized chains
-// for the compiler. The first call takes over the result of a
-// ResourceValidator, if any, so that the decoded message does not outlive the
-// compilation. Later calls split the resource again.
+// takeListenerAndChains returns the listener in r, decoded except for its
+// filter chains, and the serialized chains. If a [ResourceValidator] has
+// already decoded the listener, the first call returns that result and removes
+// it from r, so that its memory is freed after the compilation. Later calls
+// decode the resource again.
 func (r Resource) takeListenerAndChains() (*listenerv3.Listener, []serializedFilterChain, error) {
 	if r.lazyListener != nil && r.lazyListener.listener != nil {
 		l := r.lazyListener.listener

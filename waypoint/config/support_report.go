@@ -63,15 +63,16 @@ type UnappliedResource struct {
 	TypeURL, Name string
 }
 
-// A Note describes a harmless omission or substitution in a resource.
+// A Note is an informational entry in a [Report]. It describes a setting of a
+// resource that the proxy ignores or replaces with a similar one, without harm.
 type Note struct {
 	Resource string `json:"resource"`
 	Text     string `json:"text"`
 }
 
-// A FieldFinding is one use of an unsupported xDS field, together with the
-// resource and filter chain that set it. [Report.UnsupportedFields] aggregates
-// these by field.
+// A UnsupportedFieldFinding is one use of an unsupported xDS field, together
+// with the resource and filter chain that set it. [Report.UnsupportedFields]
+// aggregates these by field.
 type UnsupportedFieldFinding struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain

@@ -32,8 +32,9 @@ type transportSocket struct {
 	configErr error
 }
 
-// passesMetadata reports whether endpoint metadata in namespace is passed to
-// the internal listener.
+// passesThroughMetadata reports whether this transport socket passes the
+// endpoint metadata in the given namespace to the internal listener that it
+// connects to (passthrough_metadata).
 func (t *transportSocket) passesThroughMetadata(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }

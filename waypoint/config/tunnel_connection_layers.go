@@ -21,10 +21,11 @@ const (
 	originalDstOverrideKey        = "envoy.network.transport_socket.original_dst_address"
 )
 
-// A tunnelForwarder is an internal listener whose chain forwards every
-// connection to one cluster as a CONNECT request. Examples are
+// A tunnelForwarder is a compiled internal listener that forwards every
+// connection to one cluster through a CONNECT tunnel. Examples are
 // connect_originate and the two listeners of double HBONE. It is compiled once,
-// and computes the hops of each endpoint that refers to it.
+// and then computes the connection layers (TCP, TLS, CONNECT) for each endpoint
+// that refers to it.
 type tunnelForwarder struct {
 	listenerName string
 	// err, if non-nil, is the reason why the forwarder cannot be used.

@@ -85,10 +85,10 @@ func (f formatString) eval(e *internalListenerConnInfo) (value string, ok bool) 
 	return b.String(), ok
 }
 
-// variesPerConnection reports whether the format string reads filter state
-// whose value can differ for each connection, because the tunneling listener
-// does not set it itself. gowaypoint evaluates the format string only once per
-// endpoint, whereas Envoy's filters attach such state to each connection.
+// variesPerConnection reports whether the format string could have a different
+// value for each connection in Envoy. That is the case if it reads filter state
+// that the tunneling listener does not set itself. gowaypoint cannot reproduce
+// such values, because it evaluates the format string only once per endpoint.
 func (f formatString) variesPerConnection() bool {
 	for _, p := range f {
 		if p.operator == "FILTER_STATE" && !knownFilterStateKeys[p.args[0]] {
@@ -104,8 +104,8 @@ var knownFilterStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true,
 }
 
-// An internalConnContext holds the data that Envoy would attach to a connection
-// to an internal listener.
+// An internalListenerConnInfo holds the data that Envoy would attach to a
+// connection to an internal listener.
 type internalListenerConnInfo struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata

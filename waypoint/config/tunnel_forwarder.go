@@ -146,7 +146,7 @@ func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 
 // resolveInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
-// the results in g.listenerTargets.
+// the results in g.resolvedInternalListeners.
 func (g *resourceGraph) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {

@@ -71,11 +71,12 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 	}
 }
 
-// fieldReaderPackages returns the packages that may read an xDS field. The
-// argument where is the code location that fields.txt gives for the field. The
-// result holds the package named there and the packages of this module that it
-// imports. Fields that end up in the compiled configuration are read by package
-// config.
+// packagesThatMayReadField returns the packages in which the test looks for
+// code that reads a supported xDS field. Its argument is the code location that
+// the field support table (fields.txt) gives for the field. The result is the
+// package of that location and the packages of this module that it imports. If
+// the location is in the compiled configuration, package config is used
+// instead.
 func (l *packageIndex) packagesThatMayReadField(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {

@@ -34,7 +34,7 @@ type xdsFieldCounter struct {
 	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
 	rulesByPath  map[string]*xdsfields.Rule
-	// fieldUsageByCounts interns the results that have no unsupported fields,
+	// internedFieldUsage interns the results that have no unsupported fields,
 	// by their counts.
 	internedFieldUsage map[fieldSupportCounts]*xdsFieldUsage
 }
@@ -46,7 +46,7 @@ func newFieldCounter() *xdsFieldCounter {
 	}
 }
 
-// A xdsFieldUsage summarizes which xDS fields are set in one listener, filter
+// An xdsFieldUsage summarizes which xDS fields are set in one listener, filter
 // chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
 type xdsFieldUsage struct {
 	countsBySupportClass fieldSupportCounts
@@ -123,7 +123,9 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *xdsFi
 	return t
 }
 
-// A xdsFieldWalker holds the state of one [fieldCounter.countFields] call.
+// An xdsFieldWalker traverses xDS messages and counts their supported and
+// unsupported fields. It holds the state of one [xdsFieldCounter.countFields]
+// call.
 type xdsFieldWalker struct {
 	*xdsFieldCounter
 	decoder              *anyDecoder
@@ -253,9 +255,9 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 	w.walkMessage(e.Message.ProtoReflect())
 }
 
-// perConnectionRuleLabel is the label under which the field support table,
-// fields.txt, lists a header list that has a value that differs for each
-// connection.
+// perConnectionHeaderRuleLabel marks a special rule in the field support table,
+// fields.txt. The rule applies to a list of headers if one of their values
+// differs for each connection.
 const perConnectionHeaderRuleLabel = "(per connection)"
 
 // repeatedFieldRuleLabel returns the label, such as "(per connection)", that

@@ -10,8 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// IsStatusOriginAmbiguous reports whether both the proxy and applications
-// commonly send status, so that a client cannot tell where it came from.
+// IsCommonToProxyAndApps reports whether the given HTTP status is commonly sent
+// both by the proxy and by applications. A client that receives such a status
+// cannot tell which of the two sent it.
 func IsCommonToProxyAndApps(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }

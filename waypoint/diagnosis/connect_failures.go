@@ -44,8 +44,8 @@ func (c *FailureContext) diagnoseConnectFailure(f *failures.Failure) {
 }
 
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
-// ztunnel, and whether the proxy uses TLS to the endpoint itself. If it does
-// not, any TLS failure must have come from the ztunnel.
+// ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
+// TLS to the endpoint, any TLS failure must have come from the ztunnel.
 func (c *FailureContext) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
 	if c.Host == nil {
 		return false, false
@@ -69,7 +69,7 @@ func classifyTLSError(err error) failures.Cause {
 	return failures.TLSCertificate
 }
 
-// maxHostsInspected limits how many of a cluster's endpoints a diagnosis
+// maxEndpointsPerDiagnosis limits how many of a cluster's endpoints a diagnosis
 // examines.
 const maxEndpointsPerDiagnosis = 100
 

@@ -158,9 +158,10 @@ func (c *FailureContext) diagnoseNoService(f *failures.Failure) {
 	}
 }
 
-// setFailureService sets the Service and subset in the failure description f.
-// It uses the Service that the request was routed to. If the failure cause
-// concerns the Service that the client addressed, it uses that Service instead.
+// setFailureService stores in f the Service and subset that the failure
+// concerns. That is normally the Service that the request was routed to. For
+// failure causes that concern the client's original destination, it is the
+// Service that the client addressed.
 func (c *FailureContext) setFailureService(f *failures.Failure) {
 	name, requested := parseClusterName(c.TelemetryRecord.UpstreamCluster),
 		parseClusterName(c.TelemetryRecord.FilterChain)

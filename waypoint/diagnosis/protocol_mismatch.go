@@ -42,16 +42,16 @@ func (c *FailureContext) diagnoseProtocolMismatch(f *failures.Failure) {
 // HasClusterResponded reports whether any endpoint of c has ever responded
 // successfully to a request. If none has, the configured protocol may be wrong.
 // It returns true without checking for a cluster with more than
-// maxHostsInspected endpoints.
+// maxEndpointsPerDiagnosis endpoints.
 func HasClusterResponded(c *cluster.Cluster) bool {
 	hosts := c.Hosts()
 	return len(hosts) > maxEndpointsPerDiagnosis ||
 		slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
 }
 
-// plaintextErrorMessages are the messages that the TLS servers of Go, nginx and
-// Apache send, in a plaintext 400 response, when they receive a request without
-// TLS.
+// tlsRequiredErrorMessages are the messages that the TLS servers of Go, nginx
+// and Apache send, in a plaintext 400 response, when they receive a request
+// without TLS.
 var tlsRequiredErrorMessages = [][]byte{
 	[]byte("HTTP request to an HTTPS server"), []byte("plain HTTP request was sent to HTTPS port"),
 	[]byte("speaking plain HTTP to an SSL-enabled server port"),

@@ -32,10 +32,11 @@ func istioConfigPath(m *corev3.Metadata) string {
 	return m.GetFilterMetadata()["istio"].GetFields()["config"].GetStringValue()
 }
 
-// kubeObjectForRoute returns the Kubernetes object from which r was generated.
-// istiod converts Gateway API routes to synthetic VirtualServices, and only the
-// route's name, namespace.name.index, identifies the original HTTPRoute. If the
-// user named the rule, that name replaces it, and the HTTPRoute is unknown.
+// kubeObjectForRoute returns the VirtualService or HTTPRoute from which istiod
+// generated the route r. For an HTTPRoute, the metadata names only a synthetic
+// VirtualService, so the HTTPRoute is derived from the route's name, which has
+// the form namespace.name.index. If the user has named the rule, the route has
+// that name instead, and the result identifies only the rule.
 func kubeObjectForRoute(r *route.Route) failures.Object {
 	o, ok := kubeObjectFromMetadata(r.Metadata)
 	if !ok || !strings.Contains(o.Name, "~") { // "~" appears only in synthetic names
@@ -50,9 +51,9 @@ func kubeObjectForRoute(r *route.Route) failures.Object {
 }
 
 // maxRouteRulesInDiagnosis limits how many route rules are collected to explain
-// why a request matched no route. The limit is needed because a client can
-// request a missing path as often as it likes. It is one more than a log
-// message lists, so that the message can indicate that there are more.
+// why a request matched no route. The work must be limited because any client
+// can trigger it repeatedly. A log message lists one rule fewer than this, and
+// the extra rule shows that the list is incomplete.
 const maxRouteRulesInDiagnosis = 6
 
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule
@@ -86,9 +87,9 @@ func (c *FailureContext) diagnoseNoRoute(f *failures.Failure) {
 	}
 }
 
-// timeoutFieldName returns the name of a timeout field in the Kubernetes object
-// o. The argument setting is the name that the same timeout has in a
-// VirtualService.
+// timeoutFieldName returns the name under which the user configures a timeout
+// in the route object o, which is a VirtualService or an HTTPRoute. For
+// example, the setting "timeout" is called "timeouts.request" in an HTTPRoute.
 func timeoutFieldName(o failures.Object, setting string) string {
 	virtualService := o.Kind == "VirtualService"
 	switch {

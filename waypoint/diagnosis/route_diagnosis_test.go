@@ -61,8 +61,9 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 	}
 }
 
-// TestNoDestinationReasons verifies the reasons for missing destinations,
-// including istiod's placeholder clusters, whose names must not be shown.
+// TestMissingDestinationIsExplained verifies the reasons for missing
+// destinations, including istiod's placeholder clusters, whose names must not
+// be shown.
 func TestMissingDestinationIsExplained(t *testing.T) {
 	to := compileRoutes(t,
 		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.0", `{"prefix":"/"}`)).VirtualHosts[0].Routes[0]

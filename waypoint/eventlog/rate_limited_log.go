@@ -143,8 +143,9 @@ func (t *EventCounter) SetSampleEvent(e Event) {
 }
 
 // getOrCreateCounterLocked returns the EventCounter for k, creating it if
-// necessary. If maxEventKeys or maxReasonsPerCause is reached, it returns the
-// EventCounter of a more general key. The caller must hold l.mu.
+// necessary. The number of counters is limited. At maxEventKeys, it returns a
+// counter for all events with the same cause. At maxReasonsPerCause, it returns
+// a counter that ignores the reason. The caller must hold l.mu.
 func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter {
 	if t := l.counters[k]; t != nil {
 		return t
@@ -222,8 +223,10 @@ func (l *Log) writeLine(e Event, times int) {
 	l.log.LogAttrs(context.Background(), level, message, attrs...)
 }
 
-// dequeueLogLine dequeues a line that the rate limits allow to be written now.
-// If there is none, t is nil and wait is the time until the next check.
+// dequeueLogLine removes and returns the next log line that the rate limits
+// allow now: its counter, the number of events that it represents, and an
+// example event. If no line may be written yet, the counter is nil and wait is
+// the time until the caller should try again.
 func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event Event, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -83,9 +83,10 @@ func (copyOnWriteUppercaseFilter) Data(p []byte, _ *header.Fields) ([]byte, erro
 	return p, nil
 }
 
-// TestTakenBodyByteByByte verifies that a filter that calls TakeBody receives
-// the already buffered part of the body and then the rest, even if it reads one
-// byte at a time. The earlier body filters must have processed the data.
+// TestTakeBodySupportsSingleByteReads verifies that a filter that calls
+// TakeBody receives the already buffered part of the body and then the rest,
+// even if it reads one byte at a time. The earlier body filters must have
+// processed the data.
 func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	e := newExchangeWithBody("hello")
 	e.AddBodyFilter(bodySuffixFilter{})
@@ -111,7 +112,7 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	}
 }
 
-// TestTakenBodyCloseAbortsPeerOnce verifies that closing the body source
+// TestClosingBodySourceAbortsSenderOnce verifies that closing the body source
 // returned by TakeBody aborts the sender's stream exactly once, unless the body
 // is complete or has failed.
 func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {

@@ -26,8 +26,8 @@ func advanceClock(d time.Duration) {
 	synctest.Wait()
 }
 
-// TestPerTryTimeoutAfterAttemptEnds verifies that a late per-try timer does not
-// cancel the retry that follows its attempt.
+// TestLatePerTryTimerDoesNotCancelRetry verifies that a late per-try timer does
+// not cancel the retry that follows its attempt.
 func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, up := &deadlines{}, &resetCountingStream{}
@@ -60,8 +60,9 @@ func TestPerTryIdleTimerSparesNextAttempt(t *testing.T) {
 	})
 }
 
-// TestTimeoutsThatSurviveTheAttempt verifies that the end of an attempt clears
-// a per-try timeout but not the route timeout, even if both have expired.
+// TestAttemptEndClearsOnlyPerTryTimeout verifies that the end of an attempt
+// clears a per-try timeout but not the route timeout, even if both have
+// expired.
 func TestAttemptEndClearsOnlyPerTryTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
 		order []*endReason

@@ -31,7 +31,7 @@ type Connection struct {
 // A ChainResolver finds the filter chain of a connection in the active
 // configuration.
 type ChainResolver interface {
-	// ForNewRequest returns the chain for a new request, or nil if the
+	// ChainForNewRequest returns the chain for a new request, or nil if the
 	// connection accepts no more requests. It may wait for an authorization
 	// service.
 	ChainForNewRequest() *compiled.Chain
@@ -41,9 +41,9 @@ type ChainResolver interface {
 }
 
 // isDraining reports whether the client should open a new connection for its
-// next request. That is the case if the proxy is shutting down, or if a push
-// has changed a guard filter (a filter that can reject traffic) of the
-// connection.
+// next request. That is the case if the proxy is shutting down, or if a
+// configuration push no longer lets the connection continue, for example
+// because it changed an access control filter.
 func (env *Env) isDraining(c *Connection) bool {
 	_, result := c.ChainResolver.Current()
 	return env.Draining.Load() || result.Action != recheck.Keep
@@ -54,8 +54,8 @@ func (env *Env) isDraining(c *Connection) bool {
 // served on a new goroutine when the client sends data.
 var ErrIdleConnSuspended = errors.New("parked")
 
-// A parkableConn is a connection that can release its goroutine while it is
-// idle; see [h2.Parkable].
+// A suspendableConn is a connection that can release its goroutine while it is
+// idle; see [h2.SuspendableHandler].
 type suspendableConn interface {
 	AwaitDataOrSuspend(h2.SuspendableHandler) (parked bool)
 	// CloseIdle closes the connection once it has been idle for the given
@@ -151,8 +151,9 @@ func (l *http1Loop) run() error {
 }
 
 // awaitNextRequest waits for the headers of the next request while holding
-// almost no memory. It reports whether the idle connection was parked instead,
-// which means that it resumes on a new goroutine when data arrives.
+// almost no memory. It returns true if the idle connection has released its
+// goroutine instead. The caller must then return, and the connection resumes on
+// a new goroutine when data arrives.
 func (l *http1Loop) awaitNextRequest() (parked bool) {
 	for !l.codec.HeadersReady() {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
@@ -168,11 +169,14 @@ func (l *http1Loop) awaitNextRequest() (parked bool) {
 	return false
 }
 
-// Park implements [h2.Parkable]. Between requests the codec has no state other
-// than its options, but it would account for a quarter of an idle tunnel's
-// memory. Park therefore leaves it to the garbage collector, and resume uses a
-// new one. The final error of a resumed connection is discarded, because no
-// caller waits for it.
+// Park implements [h2.SuspendableHandler]. It is called when an idle connection
+// releases its goroutine, and returns the function that resumes serving
+// requests.
+//
+// Park drops the HTTP/1.1 codec, which would account for a quarter of an idle
+// tunnel's memory and has no state between requests other than its options. The
+// returned function uses a new codec. It discards the connection's final error,
+// because no caller waits for it.
 func (l *http1Loop) Suspend() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }
@@ -241,13 +245,13 @@ func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
 	return conn.ServeWithPrefix(c.AlreadyReadBytes)
 }
 
-// ServeStream serves one request on a stream of a connection that the caller
-// manages, such as a CONNECT request on the HBONE port. The request uses the
-// given filter chain, which the caller must have obtained from the
-// ChainResolver in the last argument.
+// ServeStream serves one HTTP request on the stream s, such as a CONNECT
+// request on the HBONE port. The caller remains responsible for the stream's
+// connection. The request uses the given filter chain, which must have come
+// from the given ChainResolver.
 //
-// Filters work on a copy of info, so concurrent streams may share it.
-// info.State must not be modified.
+// The argument info describes the connection. Filters work on a copy of it, so
+// concurrent streams may share it. info.State must not be modified.
 func (env *Env) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains ChainResolver) {
 	env.serveRequest(s, info, true, chain, chains)
 }

@@ -30,11 +30,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// TestDialogues runs the scripts in testdata/dialogues/*.txt. They test the
-// order and timing of events during a request, with the client and the
-// endpoints in tunnels as in a mesh. A section starts with its configuration,
-// as in [TestScenarios]. Each following line is one step, in which WHO is
-// "client", "endpoint" or "copy":
+// TestScriptedRequestEventOrder runs the scripts in testdata/dialogues/*.txt.
+// They test the order and timing of events during a request, with the client
+// and the endpoints in tunnels as in a mesh. A section starts with its
+// configuration, as in [TestScriptedHTTP1Connections]. Each following line is
+// one step, in which WHO is "client", "endpoint" or "copy":
 //
 //	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" announces a body
 //	endpoint STATUS [NAME:VALUE …] […]     send response headers for the last request;
@@ -97,7 +97,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 	return out.String()
 }
 
-// A stepScriptRunner runs a test script in which a simulated client and
+// A testScriptRunner runs a test script in which a simulated client and
 // simulated endpoints exchange data through the proxy, one step at a time.
 type testScriptRunner struct {
 	*testEnv
@@ -415,9 +415,10 @@ func (d *testScriptRunner) recheckRequestsAndTunnel() {
 	}
 }
 
-// formatEvents returns the events that a script step has caused: first those of
-// the endpoints, then those of the client, then the log entries. An event shows
-// its time if that differs from the argument before.
+// formatEvents formats the events that one step of a test script has caused:
+// first those of the endpoints, then those of the client, then the log entries.
+// Its argument is the simulated time at which the step began. An event's time
+// is printed only if it differs from that.
 func (d *testScriptRunner) formatEvents(before time.Duration) (out string) {
 	d.mu.Lock()
 	all := slices.Clone(d.peers)
@@ -465,7 +466,7 @@ func (d *testScriptRunner) close() {
 	}
 }
 
-// rejectingMemoryAdmission returns a memory admission check that rejects every
+// newAlwaysOutOfMemoryCheck returns a memory admission check that rejects every
 // request as if the proxy were out of memory. It does so for as long as the
 // simulated clock does not advance.
 func newAlwaysOutOfMemoryCheck(inFlight *atomic.Int64) *memory.WorkKind {

@@ -38,8 +38,8 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	}
 }
 
-// TestLateTimerSparesNextRequest verifies that a timer that fires after its
-// request has ended does not abort the next request.
+// TestLateTimerDoesNotAbortNextRequest verifies that a timer that fires after
+// its request has ended does not abort the next request.
 func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 	for name, begin := range map[string]func(d *deadlines){
 		"a timer": func(d *deadlines) { d.startTimer(time.Hour, endReasonMaxStreamDuration).Stop() },

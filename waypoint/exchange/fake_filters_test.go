@@ -382,7 +382,7 @@ func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// finishMarkingFilter is a [filter.Finisher] that appends a marker to the
+// finishCallRecordingFilter is a [filter.Finisher] that appends a marker to the
 // response code details.
 type finishCallRecordingFilter struct{ testFilterBase }
 

@@ -39,8 +39,8 @@ type filterOwnedBodySource struct {
 	bytesRead uint64 // bytes read from src
 }
 
-// errMessageEnded is returned when a filter reads a body after its message has
-// ended.
+// errBodyReadAfterEnd is returned when a filter reads a body after its message
+// has ended.
 var errBodyReadAfterEnd = errors.New("message has already ended")
 
 // takeBody moves the buffered part of the body and its body filters from p to a
@@ -142,9 +142,10 @@ func (t *filterOwnedBodySource) Close() {
 	t.releaseReservedMemory(t.memoryBudget)
 }
 
-// close closes all body sources of d, and returns the number of bytes that were
-// read from the peer. It must be called before any state that the filters'
-// goroutines use is reused for another message. d may be nil.
+// close closes all body readers that filters have obtained from TakeBody, and
+// returns the number of body bytes that were read from the client or upstream.
+// It must be called before the request's state is reused, because filters may
+// still be reading on other goroutines. d may be nil.
 func (d *filterOwnedBody) close() (read uint64) {
 	if d == nil {
 		return 0
@@ -190,8 +191,9 @@ func (p *bodyFilterChain) replacementBodyOr(peer message.Stream) bodyReader {
 	return peer
 }
 
-// isFilterOrMemoryError reports whether the body ended early with err because
-// of a filter or a lack of memory, and not because of the peer. p may be nil.
+// isFilterOrMemoryError reports whether the body read error err was caused by a
+// filter or a lack of memory, rather than by the client or upstream that sends
+// the body. p may be nil.
 func (p *bodyFilterChain) isFilterOrMemoryError(err error) bool {
 	if p == nil {
 		return false

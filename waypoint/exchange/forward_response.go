@@ -92,11 +92,13 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	}
 }
 
-// copyResponseBody forwards the response body and trailers. Bytes that are
-// already available are copied through a pooled buffer, and a large body is
-// forwarded in blocks. While no bytes are available, it reads into
-// e.readBuffer, so that a stream that is idle for hours holds no pooled buffer
-// unless its last read was large.
+// copyResponseBody forwards the response body and trailers from the upstream to
+// the client. It copies available data through a pooled buffer, and passes on a
+// large body in whole pooled buffers.
+//
+// While it waits for data, it reads into the small e.readBuffer instead. A
+// stream that is idle for hours therefore holds no pooled buffer, unless its
+// last read was large.
 func (e *exchange) copyResponseBody(up message.Stream) {
 	// whole is true if the rest of the body was already buffered at the last
 	// check.
@@ -325,9 +327,10 @@ func (e *exchange) writeHead(h *message.Head, end bool) error {
 }
 
 // addStandardHeaders adds the headers that the connection manager sets on every
-// response: server, date, x-request-id if configured, and
-// x-envoy-decorator-operation. A gateway names its span after that last header,
-// so it is omitted if the client supplied an operation name.
+// response: server, date, x-envoy-decorator-operation and, if configured,
+// x-request-id. A gateway names its tracing span after
+// x-envoy-decorator-operation, so that header is omitted if the client supplied
+// its own operation name.
 func (e *exchange) addStandardHeaders(h *message.Head) {
 	e.setServerHeader(h)
 	if !h.Fields.Has(header.Date) {

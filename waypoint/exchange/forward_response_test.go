@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestDisconnectAfterLastByteIsComplete verifies that a response counts as
-// complete, without the DC flag, if the client resets its tunnel after the last
-// byte. Clients without keep-alive do that.
+// TestDisconnectAfterFullResponseIsNotFailure verifies that a response counts
+// as complete, without the DC flag, if the client resets its tunnel after the
+// last byte. Clients without keep-alive do that.
 func TestDisconnectAfterFullResponseIsNotFailure(t *testing.T) {
 	for _, c := range []struct {
 		name, length string
@@ -107,9 +107,9 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 	})
 }
 
-// A socketResponseStream simulates an HTTP/1.1 response on a plain socket. Its
-// ReadBlock never returns a block, and its Buffered never reports waiting
-// bytes.
+// A socketResponseStream simulates an HTTP/1.1 response on a plain socket.
+// Unlike a tunnel, it never reports buffered bytes and never hands over a
+// pooled buffer, so the proxy must call Read.
 type socketResponseStream struct {
 	stubStream
 	remainingBytes, readCount int

@@ -10,10 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// An headerUnderscoreFilter implements headers_with_underscores_action. Many
-// servers treat an underscore like a dash, so they could mistake a client's
-// X_User for the X-User that a filter has checked. The check is not in the
-// codecs, because a connection may be older than the setting.
+// A headerUnderscoreFilter implements headers_with_underscores_action, which
+// drops or rejects headers with an underscore in their name. Many servers treat
+// an underscore like a dash, so they could mistake a client's X_User for the
+// X-User that a filter has checked. The HTTP codecs do not perform this check,
+// because the setting may change while a connection is open.
 type headerUnderscoreFilter struct{ rejectsRequest bool }
 
 // checkHeaderNameUnderscores drops or rejects request headers with an

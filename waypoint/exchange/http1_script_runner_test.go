@@ -42,9 +42,9 @@ import (
 
 var updateGolden = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
 
-// TestScenarios runs the scripts in testdata/*.txt. Each section that starts
-// with "#" describes one HTTP/1.1 client connection to a cluster with one
-// endpoint:
+// TestScriptedHTTP1Connections runs the scripts in testdata/*.txt. Each section
+// that starts with "#" describes one HTTP/1.1 client connection to a cluster
+// with one endpoint:
 //
 //	route JSON            fields of the route's action
 //	answers JSON          fields of the route, instead of an action
@@ -69,8 +69,10 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 // simulated.
 func TestScriptedHTTP1Connections(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runHTTP1Script) }
 
-// runScriptFiles calls the function play for each section of the script files
-// that match pattern, and verifies that its output equals the section.
+// runScriptFiles runs the test scripts in the files that match pattern. A
+// script contains its own expected results. runScriptFiles passes each section
+// of a script to the given function, which must return the same text with the
+// actual results filled in, and verifies that the text is unchanged.
 func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
 	files, err := filepath.Glob(pattern)
 	if err != nil || len(files) == 0 {
@@ -351,7 +353,7 @@ const mirrorAddress = "10.0.0.2:80"
 
 // sendRequests sends the given requests on one connection. It returns the
 // responses, log entries and mirrored requests as lines in the format of the
-// test scripts (see [TestScenarios]).
+// test scripts (see [TestScriptedHTTP1Connections]).
 func (w *testEnv) sendRequests(requests []string) string {
 	var out strings.Builder
 	w.withClientConn(func(client net.Conn) {

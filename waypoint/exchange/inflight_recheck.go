@@ -52,10 +52,11 @@ func (env *Env) Recheck() {
 	}
 }
 
-// generationAndChainResolver identifies the request that is currently using the
-// pooled struct e. It returns the request's sequence number within e (its
-// generation) and the resolver for its filter chain. The resolver is nil if no
-// request with an upstream stream is using e.
+// generationAndChainResolver returns the information needed to check the
+// request in e against a new configuration. The generation is a counter that
+// changes whenever the pooled e is reused for another request. The resolver
+// finds the request's current filter chain. The resolver is nil unless e holds
+// a request with an upstream stream.
 func (e *exchange) generationAndChainResolver() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -68,9 +69,11 @@ func (e *exchange) generationAndChainResolver() (generation uint64, chains Chain
 	return d.generation, e.chainResolver
 }
 
-// recheckConfigBeforeAttempt checks the request against a new filter chain that
-// was pushed while the request had no upstream stream. It returns the reason
-// for ending the request if the request must not be sent, and nil otherwise.
+// recheckConfigBeforeAttempt checks whether the request may still be sent
+// upstream under a new filter chain. It handles a configuration push that
+// arrived while the request had no upstream stream, for example between
+// retries. It returns nil if the request may proceed, and the reason for ending
+// it otherwise.
 func (e *exchange) recheckConfigBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
 	generation, _ := e.generationAndChainResolver()
 	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())

@@ -15,10 +15,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// addFilter appends the test filter that the string spec describes to the
-// connection manager h and to h.RecheckPlan. "policy NAME:VALUE" denies
-// requests with that header. The plan lists the filters "limits" and "sleeps"
-// as passive, and all others as access control filters.
+// addFilter appends a test filter to the connection manager h. The argument
+// spec names the filter; for example, "policy NAME:VALUE" denies requests with
+// that header. addFilter also registers the filter in h.RecheckPlan, which
+// decides how a configuration change affects in-flight requests. There, the
+// filters "limits" and "sleeps" have no effect, and all others count as access
+// control filters.
 func addFilter(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
 		h.RecheckPlan = new(recheck.AccessFilters)
@@ -83,7 +85,7 @@ func (s stubStream) Reset(code message.ResetCode) {
 	}
 }
 
-// TestRecheckAffectsOnlyThePinnedRequest verifies that checking in-flight
+// TestPolicyRecheckIgnoresReusedExchange verifies that checking in-flight
 // requests after a configuration change does not reset the wrong request.
 // Request structs are pooled, so by the time the check reaches one it may hold
 // another request.

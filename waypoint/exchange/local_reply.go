@@ -141,8 +141,8 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 }
 
 // addRouteResponseHeaders applies the response header rules of the request's
-// route to a local reply. This includes a filter's denial, for which it routes
-// the request first.
+// route to the local reply h. If a filter denied the request before it was
+// routed, addRouteResponseHeaders first looks up the route.
 func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 	r := e.route
 	if !e.passedFilters {

@@ -35,9 +35,9 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 	return m
 }
 
-// TestRecordExposesMetadataAndHeaders verifies that an access log can read the
-// metadata of the request, route, virtual host, cluster and endpoint, and can
-// list all headers with the pseudo-headers first.
+// TestAccessLogCanReadMetadataAndHeaders verifies that an access log can read
+// the metadata of the request, route, virtual host, cluster and endpoint, and
+// can list all headers with the pseudo-headers first.
 func TestAccessLogCanReadMetadataAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -29,9 +29,9 @@ const delayedCloseTimeout = time.Second
 // upstream attempt.
 //
 // If the whole body has already arrived, the request's goroutine sends it.
-// Otherwise a separate goroutine, called the pump, runs
-// [requestBody.copyToUpstream] until the body ends. The pump may outlive an
-// attempt, but it writes to only one.
+// Otherwise a background goroutine runs [requestBody.copyToUpstream] until the
+// body ends. That goroutine may keep running after its attempt has ended, but
+// it never writes to a later attempt. Field names call it the pump.
 type requestBody struct {
 	e *exchange
 
@@ -87,7 +87,7 @@ func (b *requestBody) canReplay() bool {
 }
 
 // isCopyingInBackground reports whether the goroutine that copies the request
-// body to the upstream (the pump) is running.
+// body to the upstream is running.
 func (b *requestBody) isCopyingInBackground() bool {
 	if !b.pumpStarted {
 		return false
@@ -102,7 +102,7 @@ func (b *requestBody) isCopyingInBackground() bool {
 
 // send sends the available part of the request body to a new upstream stream.
 // If the body is incomplete or larger than alwaysBufferedBodyBytes, it starts a
-// goroutine (the pump) that copies the body.
+// goroutine that copies the body.
 func (b *requestBody) send(upstream message.Stream) error {
 	e := b.e
 	if b.pumpStarted {
@@ -334,9 +334,9 @@ func (b *requestBody) write(p message.Chunk, end bool) {
 	}
 }
 
-// detachUpstream stops the goroutine that copies the request body from using
-// the given upstream stream, before that stream is released. It resets the
-// stream if the goroutine is still running.
+// detachUpstream ensures that no more of the request body is written to the
+// given upstream stream, so that the stream can be released. If a background
+// goroutine is still copying the body, detachUpstream also resets the stream.
 func (b *requestBody) detachUpstream(upstream message.Stream) {
 	if !b.isCopyingInBackground() {
 		return

@@ -66,10 +66,10 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	return abbreviateRepeatedChars(up.String()), e.body.pumpStarted
 }
 
-// TestCompleteBodyUsesPumpOnlyIfLarge verifies that a fully received body
-// within alwaysBufferedBodyBytes is sent together with the headers and can be
-// resent for a retry. A larger body is sent once by a separate goroutine (the
-// pump), and its memory is then released.
+// TestOnlyLargeBodyIsSentByGoroutine verifies that a fully received body within
+// alwaysBufferedBodyBytes is sent together with the headers and can be resent
+// for a retry. A larger body is sent once by a separate goroutine (the pump),
+// and its memory is then released.
 func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
@@ -108,8 +108,8 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 	}
 }
 
-// TestBodyWriteErrorOmitsEnd verifies that the end of the body is not sent
-// after a failed write.
+// TestNoEndOfStreamAfterBodyWriteError verifies that the end of the body is not
+// sent after a failed write.
 func TestNoEndOfStreamAfterBodyWriteError(t *testing.T) {
 	up := &recordingStream{writeErr: io.ErrClosedPipe}
 	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {

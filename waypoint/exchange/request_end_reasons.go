@@ -41,24 +41,27 @@ type endReason struct {
 type endReasonProperties uint8
 
 const (
-	reasonIsTimeout          endReasonProperties = 1 << iota // a timer ended the request or attempt
-	reasonIsPerTryTimeout                                    // a per-try timeout; a retry may follow
-	reasonIsStreamTimeout                                    // a timeout of the whole stream
-	reasonIsCausedByEndpoint                                 // attributable to the attempt's endpoint
+	reasonIsTimeout endReasonProperties = 1 << iota // a timer ended the request or attempt
+	// A per-try timeout; a retry may follow.
+	reasonIsPerTryTimeout
+	reasonIsStreamTimeout // a timeout of the whole stream
+	// Attributable to the attempt's endpoint.
+	reasonIsCausedByEndpoint
 )
 
 // retryOnAnyReset holds the retry conditions that match every attempt that ends
 // without a response (Envoy: wouldRetryFromReset).
 const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryReset
 
-// This table lists all end reasons. The status, response flag and response code
+// These variables list all the reasons for which a request can end without a
+// complete upstream response. Their status, response flag and response code
 // details match Envoy's, except for config_refused and filter_error, which
 // Envoy does not have.
 //
-// Details of "{}" are built from the reset reason in the next column; see
-// endReason.localReplyForUpstreamReset. A status of 0 is supplied by the
-// configuration. A status of 408 becomes 504 if the request has been fully
-// received.
+// Some arguments are placeholders. Details of "{}" are built from the reset
+// reason in the following argument; see endReason.localReplyForUpstreamReset. A
+// status of 0 is supplied by the configuration. A status of 408 becomes 504 if
+// the request has been fully received.
 var (
 	// Timeouts.
 	endReasonPerTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
@@ -201,9 +204,9 @@ func (k *endReason) localReply() filter.Reply {
 	return a
 }
 
-// replyWithReason returns the local reply for a request that ends for the
-// reason k. The argument reason replaces the default explanation in the failure
-// log.
+// localReplyWithExplanation returns the local reply for a request that ends for
+// the reason k. The argument reason replaces the default explanation in the
+// failure log.
 func (k *endReason) localReplyWithExplanation(reason string) filter.Reply {
 	r := k.localReply()
 	r.Reason = reason
@@ -228,8 +231,8 @@ func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) f
 	}
 }
 
-// detailsForResetAfterResponse returns the response code details for an attempt
-// that was reset after its response had started.
+// midResponseResetDetails returns the response code details for an attempt that
+// was reset after its response had started.
 func (k *endReason) midResponseResetDetails() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails

@@ -121,11 +121,11 @@ func newExchange() *exchange {
 	return e
 }
 
-// serveRequest serves one request on the downstream stream down, using the
-// given filter chain. The caller remains responsible for the connection. The
-// last argument is the ChainResolver that returned the chain, and may be nil.
-// If the argument shared is true, other streams also use conn, so filters get a
-// copy of it.
+// serveRequest serves one HTTP request from the given downstream stream, using
+// the given filter chain. The caller remains responsible for the connection. If
+// other streams use conn concurrently, the argument shared must be true, so
+// that filters get a copy of conn. The ChainResolver is the one that returned
+// the filter chain, and may be nil.
 func (env *Env) serveRequest(
 	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
 ) {
@@ -223,9 +223,11 @@ func (e *exchange) runRequestFilters() bool {
 	return !e.hasClientAborted()
 }
 
-// abandonRequest ends a request after a filter has returned [filter.Abandon].
-// Unless the client has disconnected, it sends the local reply for the body
-// error, timeout or lack of memory that caused this.
+// abandonRequest ends a request after a filter has returned [filter.Abandon],
+// which a filter does if the request failed while the filter was waiting. If
+// the cause was a body error, a timeout or a lack of memory, abandonRequest
+// sends the corresponding local reply. If the client has disconnected, it sends
+// nothing.
 func (e *exchange) abandonRequest() {
 	if e.hasClientAborted() {
 		return

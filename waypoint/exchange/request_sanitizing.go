@@ -159,18 +159,18 @@ func (e *exchange) normalizePath() bool {
 	return true
 }
 
-// internalHeaders are removed from every request, because only a trusted proxy
-// may set them and no client is one.
+// internalHeaders lists the headers that are removed from every request,
+// because only a trusted proxy may set them and clients are not trusted.
 //
-// The first group (peer metadata through x-envoy-decorator-operation) consists
-// of headers that a backend trusts to be from a proxy. Envoy forwards a
-// client's values when use_remote_address is false, but this proxy removes
-// them.
+// Some of them, such as the peer metadata headers and
+// x-envoy-decorator-operation, are headers that a backend assumes to be from a
+// proxy. Envoy forwards a client's values when use_remote_address is false, but
+// this proxy removes them.
 //
-// The second group controls timeouts, retries and tracing. Envoy removes these
-// headers from requests that are not internal, and without
-// internal_address_config no request is. A client therefore cannot make the
-// waypoint retry, wait longer or trace.
+// The others control timeouts, retries and tracing. Envoy also removes these
+// from external requests, and without internal_address_config every request is
+// external. A client therefore cannot make the waypoint retry, wait longer or
+// trace.
 var internalHeaders = header.NewIDSet(
 	header.XEnvoyPeerMetadata, header.XEnvoyPeerMetadataID,
 	header.XEnvoyOriginalPath, header.XEnvoyOriginalHost, header.XEnvoyAttemptCount, header.XEnvoyInternal,
@@ -188,9 +188,9 @@ var internalHeaderNames = [...]string{
 	"x-envoy-original-url", "x-envoy-upstream-alt-stat-name", "x-envoy-upstream-rq-timeout-alt-response",
 }
 
-// meshOnlyHeaderNames are headers that identify the calling service. They are
-// removed if use_remote_address is set, because the client is then outside the
-// mesh.
+// downstreamServiceHeaderNames are headers that identify the calling service.
+// They are removed if use_remote_address is set, because the client is then
+// outside the mesh.
 var downstreamServiceHeaderNames = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
 // sanitizeHeaders removes the headers that a client must not set, and sets
@@ -238,10 +238,13 @@ func (e *exchange) sanitizeHeaders() {
 }
 
 // forwardsClientCertHeader reports whether the client's x-forwarded-client-cert
-// header is forwarded. Unless the mode is ALWAYS_FORWARD_ONLY, Envoy forwards
-// it only on mutual TLS connections, and a tunneled connection does not itself
-// use TLS. istiod sets APPEND_FORWARD or SANITIZE_SET on the HBONE port, but
-// they affect only CONNECT requests, which are not forwarded.
+// header is passed to the upstream. Unless the mode is ALWAYS_FORWARD_ONLY,
+// Envoy forwards the header only on mutual TLS connections. A connection inside
+// an HBONE tunnel does not count as one.
+//
+// istiod sets the modes APPEND_FORWARD or SANITIZE_SET on the HBONE port. They
+// have no effect, because that port serves only CONNECT requests, which are not
+// forwarded.
 func (e *exchange) forwardsClientCertHeader() bool {
 	mode := e.http.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||

@@ -1,9 +1,10 @@
 package exchange
 
-// retryBufferLimit returns the size of the largest request body that is kept
-// for another attempt. As in Envoy, it is the request's buffer limit. Without a
-// retry policy, only a stale connection causes another attempt, which does not
-// justify a large buffer.
+// retryBufferLimit returns the size in bytes of the largest request body that
+// is buffered so that it can be resent. With a retry policy, that is the
+// request's buffer limit, as in Envoy. Without one, the limit is small, because
+// the request is then resent only if a reused connection turns out to be
+// closed.
 func (b *requestBody) retryBufferLimit() int {
 	if !b.hasRetryPolicy {
 		return alwaysBufferedBodyBytes
@@ -11,10 +12,10 @@ func (b *requestBody) retryBufferLimit() int {
 	return b.e.x.BodyLimit()
 }
 
-// reserveForRetry grows the buffer to hold size bytes of the body, and reports
-// whether the memory budget allows it. Retries are optional, but a filter that
-// gets no memory fails its request, so retries leave half of the budget to
-// filters.
+// reserveForRetry grows the retry buffer to hold size bytes of the request
+// body. It returns false if the shared memory budget does not allow that. Retry
+// buffers leave half of the budget to filters, because a retry is optional,
+// whereas a filter that gets no memory fails its request.
 func (b *requestBody) reserveForRetry(size int) bool {
 	if size <= alwaysBufferedBodyBytes || size <= cap(b.buffered) && b.reservedBytes > 0 {
 		return true

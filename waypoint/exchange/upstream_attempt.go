@@ -202,10 +202,11 @@ func (a *attempt) sendRequest() *attemptFailure {
 	return a.classifySendError(err)
 }
 
-// classifySendError returns a failure if err means that the endpoint received
-// nothing, so that no response will arrive. That is the case if the upstream
-// protocol cannot express the headers or the upgrade, or if the connection
-// accepts no more streams.
+// classifySendError examines an error from sending a request upstream. It
+// returns a failure if the endpoint cannot have received anything, so that no
+// response will arrive. That is the case if the upstream protocol cannot
+// express the headers or the upgrade, or if the connection accepts no more
+// streams.
 //
 // It returns nil for a transport error. The endpoint may have responded and
 // closed its side before reading the whole request, so the caller must still

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// TestRecordListsEarlierConnections verifies that the telemetry record of a
+// TestTelemetryListsEarlierAttempts verifies that the telemetry record of a
 // retried request lists each earlier attempt that had an upstream connection
 // exactly once.
 func TestTelemetryListsEarlierAttempts(t *testing.T) {
@@ -71,8 +71,8 @@ type noResponseStream struct{ recordingStream }
 
 func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, io.EOF }
 
-// TestMissingResponseNamesEndpoint verifies that a stream without a response is
-// reset, and that the failure identifies the endpoint.
+// TestNoResponseFailureIdentifiesEndpoint verifies that a stream without a
+// response is reset, and that the failure identifies the endpoint.
 func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
 	a, up, host := &attempt{}, &noResponseStream{}, &cluster.Host{}
 	a.lease.Stream, a.lease.Host = up, host

@@ -71,7 +71,8 @@ func WithPerRouteConfig[M proto.Message, R any](k Compiler[HTTP], compile func(c
 }
 
 // PerRouteConfigOr returns the named filter's per-route configuration for the
-// request x. It returns fallback if the route has no configuration of type T.
+// request x. If the request's route has no configuration of type T for that
+// filter, it returns the given fallback value.
 func PerRouteConfigOr[T any](x *Exchange, name string, fallback T) T {
 	if perRoute, ok := x.PerRoute(name).(T); ok {
 		return perRoute

@@ -80,10 +80,10 @@ type Responder interface {
 	Response(x *Exchange)
 }
 
-// A LocalReplyObserver is a [Responder] whose response processing does not
-// depend on having seen the request, such as a script that adds headers. It is
-// also called for requests that ended before they reached it, for example those
-// denied by policy. In Envoy, every filter behaves this way.
+// A LocalReplyObserver is a [Responder] that must see every local reply, even
+// if the request ended before it reached this filter. An example is a script
+// that adds response headers, which must also be added when an earlier filter
+// denies the request. In Envoy, every filter behaves this way.
 type LocalReplyObserver interface {
 	OnLocalReply(x *Exchange)
 }

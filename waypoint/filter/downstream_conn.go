@@ -89,8 +89,7 @@ type Conn struct {
 	// PassedNetworkFilters is true once the connection has passed all network
 	// filters.
 	PassedNetworkFilters bool
-	// filtersThatCountedConn lists the filters that have called
-	// MarkCountedByFilter.
+	// countedByFilters lists the filters that have called MarkCountedByFilter.
 	countedByFilters []Network
 }
 

@@ -61,7 +61,8 @@ type TCPOnlyFilter interface {
 	TCPOnly()
 }
 
-// A SessionPhase is the stage of a TCP session that a report describes.
+// A SessionPhase specifies when a [SessionReporter] is being called: at the
+// start of a TCP session, periodically during it, or at its end.
 type SessionPhase uint8
 
 // The phases of a TCP session. In every phase, the counters in the Record are
@@ -72,7 +73,8 @@ const (
 	SessionClosed
 )
 
-// A Denial describes why a connection is closed.
+// A Denial is a network filter's decision to close a connection. It holds the
+// reason and the details to log.
 type Denial struct {
 	// TerminationDetails is the value of %CONNECTION_TERMINATION_DETAILS%.
 	TerminationDetails string
@@ -95,8 +97,8 @@ type Denial struct {
 	CloseDelay time.Duration
 }
 
-// WaitCloseDelay blocks for d.Delay, or until the peer of c resets the
-// connection.
+// WaitCloseDelay blocks for d.CloseDelay before a denied connection is closed.
+// It returns early if the peer of c resets the connection.
 func (d *Denial) WaitCloseDelay(c interface {
 	OnReset(f func(*message.ResetError))
 }) {

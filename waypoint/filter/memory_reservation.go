@@ -12,10 +12,10 @@ type Budget interface {
 }
 
 // bytesExemptFromMemoryBudget is the number of bytes that each [Reservation]
-// may hold without counting against the shared memory limit. It is the size of
-// one chunk of a streamed body, so filters that buffer nothing keep working
-// while other filters have used up the limit. Load shedding limits the number
-// of such requests.
+// may hold without counting against the shared memory limit. That is enough for
+// one read of a streamed body, so streaming filters keep working when buffering
+// filters have used up the limit. The total exempt memory is bounded because
+// load shedding limits the number of requests.
 const bytesExemptFromMemoryBudget = 32 << 10
 
 // A Reservation accounts for the memory of one buffer that grows and shrinks

@@ -1,9 +1,12 @@
 package filter
 
-// PendingResource describes a resource that a filter is waiting for, such as a
-// plugin that is being fetched. When the wait ends, the configuration that
-// contains the filter is compiled again. A waiting filter, or the error
-// returned in its place, has a method Pending() *PendingResource.
+// A PendingResource describes a resource that a filter is waiting for, such as
+// a Wasm plugin that is being fetched. When the wait ends, the configuration
+// that contains the filter is compiled again.
+//
+// To signal that it is waiting, a filter implements the method Pending()
+// *PendingResource. If the filter cannot be created yet, the error from its
+// compiler implements that method instead.
 type PendingResource struct {
 	// Description names the resource, in words that complete the phrase "waits
 	// for".

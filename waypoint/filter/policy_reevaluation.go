@@ -19,8 +19,9 @@ type Policy interface {
 	WritesRequestMetadata() bool
 }
 
-// NonAccessControlFilter wraps an HTTP filter to declare that it only limits or
-// observes traffic, although other filters of its type control access. When the
-// configuration of a passive filter changes, in-flight requests are not
-// drained. The wrapped filter sees only request headers.
+// NonAccessControlFilter wraps an HTTP filter to declare that it never denies
+// access, and only limits or observes traffic. It is needed if other filters of
+// the same type do control access. When the configuration of a wrapped filter
+// changes, in-flight requests are not drained. The wrapped filter sees only
+// request headers.
 type NonAccessControlFilter struct{ HTTP }

@@ -153,9 +153,9 @@ type fakeConn struct{ onReset func(*message.ResetError) }
 
 func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
 
-// TestDenialWaitDelay verifies that Denial.WaitCloseDelay blocks for the whole
-// delay before a denied connection is closed, but returns early if the peer
-// resets the connection.
+// TestDeniedConnectionWaitsForCloseDelay verifies that Denial.WaitCloseDelay
+// blocks for the whole delay before a denied connection is closed, but returns
+// early if the peer resets the connection.
 func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 	p := &fakeConn{}
 	start := time.Now()

@@ -22,8 +22,8 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 	"Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
 	"Server: gunicorn\r\n\r\n"
 
-// A repeatedExchange proxies the same request and response over and over
-// between a downstream and an upstream connection.
+// A proxyBenchmark proxies the same request and response over and over between
+// a downstream and an upstream connection.
 type proxyBenchmark struct {
 	server         *ServerConn
 	client         *ClientConn
@@ -84,8 +84,8 @@ func (l *proxyBenchmark) runExchange(t testing.TB) {
 	}
 }
 
-// TestExchangeAllocatesLessThanOnce verifies that proxying a request and its
-// response averages less than one allocation. Only the header strings are
+// TestRequestAveragesUnderOneAllocation verifies that proxying a request and
+// its response averages less than one allocation. Only the header strings are
 // allocated, and several messages share one buffer for them.
 func TestRequestAveragesUnderOneAllocation(t *testing.T) {
 	l := newProxyBenchmark()

@@ -42,7 +42,7 @@ func putBuffer(b *buffer) {
 // unread returns the bytes that have been received but not yet consumed.
 func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 
-// nextFillAllocationBytes returns the number of additional bytes that the next
+// growthBytesForNextRead returns the number of additional bytes that the next
 // call of [buffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
 func (b *buffer) growthBytesForNextRead() int64 {
@@ -115,12 +115,12 @@ func findHeaderSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 // dozen header blocks.
 const arenaSize = 4 << 10
 
-// A stringArena allocates the strings for several header blocks from one
-// buffer, so that each message costs only a fraction of an allocation. All
-// names and values of a message are substrings of its string.
+// A stringArena allocates strings from one shared buffer, so that several HTTP
+// messages need only one allocation. Each message's header block is stored as
+// one string, and its header names and values are substrings of that string.
 //
-// The buffer stays alive as long as any substring is referenced, so code that
-// retains a name or value for a long time must clone it.
+// The whole buffer stays alive as long as any substring is referenced, so code
+// that retains a name or value for a long time must clone it.
 type stringArena struct{ b strings.Builder }
 
 // arenaPool is shared by all connections, so that any connection can use the

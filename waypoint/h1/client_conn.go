@@ -25,8 +25,8 @@ type ReadWaiter interface {
 }
 
 // A ClientConn is an upstream HTTP/1.1 connection. It is also the
-// [message.Stream] for its current exchange. Between exchanges it belongs to
-// one goroutine.
+// [message.Stream] for its current request and response. Between requests, only
+// one goroutine may use it.
 type ClientConn struct {
 	stream
 	request              requestInfo

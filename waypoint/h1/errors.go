@@ -69,8 +69,8 @@ func truncatedError(err error) error {
 	return connLostError(fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err))
 }
 
-// Errors for incorrect use of a writer by the proxy itself, which would produce
-// a message that does not match its framing.
+// These errors report that the proxy itself has misused a stream's write
+// methods, in a way that would produce an incorrectly framed HTTP message.
 var (
 	errNoHeaders          = errors.New("h1: body written before headers")
 	errHeadersAlreadySent = errors.New("h1: headers written after the final headers")

@@ -189,8 +189,8 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 	})
 }
 
-// mayBeInvalidURL reports whether Go's URL parser may reject the path p, which
-// this package accepts.
+// goURLParserMayReject reports whether Go's URL parser may reject the path p,
+// which this package accepts.
 func goURLParserMayReject(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestHeaderNameCase verifies that a proxied request and response use the
-// header name case that each connection is configured with.
+// TestHeaderNamesUseConfiguredCase verifies that a proxied request and response
+// use the header name case that each connection is configured with.
 func TestHeaderNamesUseConfiguredCase(t *testing.T) {
 	const (
 		request  = "GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nx-foo: 2\r\nAccept: b\r\n\r\n"

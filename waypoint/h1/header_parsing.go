@@ -98,13 +98,14 @@ type connectionOptions struct {
 	close, keepAlive, upgrade bool
 }
 
-// applyConnectionHeader parses the value of Connection and removes the headers
-// that it lists from f.
+// applyConnectionHeader parses the value of a Connection header, and removes
+// the headers that it names from f.
 //
-// It rejects a request if removing a header would change the request's meaning
-// or hide its origin. Envoy protects x-forwarded-* and pseudo-headers in this
-// way, and this package also protects host, content-length and forwarded. In a
-// response, such an entry is ignored.
+// Some headers are protected, because removing them would change a request's
+// meaning or hide its origin. A request that names a protected header is
+// rejected, and in a response the name is ignored. Envoy protects x-forwarded-*
+// and pseudo-headers. This package also protects host, content-length and
+// forwarded.
 func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields) error {
 	nominated := 0
 	for part := range strings.SplitSeq(value, ",") {

@@ -95,9 +95,10 @@ func (r *messageReader) releaseBufferIfEmpty() {
 	}
 }
 
-// findHeaderSection returns the header or trailer section at the start of u. It
-// returns nil and no error if the section is incomplete. See
-// findHeaderSectionEnd for scanPos.
+// findHeaderSection returns the header or trailer section at the start of the
+// received bytes u. It returns nil and no error if the section is incomplete.
+// *scanPos records where the search stopped, so that the next call can continue
+// from there.
 func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
 	switch end, bareLF := findHeaderSectionEnd(u, scanPos); {
 	case bareLF:

@@ -79,9 +79,9 @@ func (w *headerBuilder) endLine() {
 	w.lineCount++
 }
 
-// isValid is the final check against header injection, regardless of where a
-// name or value originated. It reports whether the block has exactly one CR and
-// one LF per line, no NUL, and only valid names.
+// isValid reports whether the serialized header block has exactly one CR and
+// one LF per line, no NUL, and only valid names. It is the final defense
+// against header injection, and covers names and values from every source.
 func (w *headerBuilder) isValid() bool {
 	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount && bytes.Count(w.serialized, cr) == w.lineCount &&
 		bytes.IndexByte(w.serialized, 0) < 0
@@ -164,9 +164,9 @@ func (w *messageWriter) write(p []byte, b message.Block) error {
 	return err
 }
 
-// writeUncopied sends a body chunk that is too large to be worth copying. It
-// first sends the buffer's contents, and follows p with CRLF if the body is
-// chunked.
+// writeUncopied sends the body bytes p without copying them into the write
+// buffer, which is faster for large writes. It first sends any buffered bytes.
+// With chunked encoding, it also sends the CRLF that follows p.
 func (w *messageWriter) writeUncopied(p []byte, b message.Block) (err error) {
 	var after []byte
 	if w.bodyKind == chunkedBody {
@@ -289,8 +289,9 @@ func (w *messageWriter) discardUnsentHeaders(err error) error {
 	return err
 }
 
-// abort resets the connection for a message that cannot be completed, so that
-// the peer does not mistake it for a complete one. It returns err.
+// abort resets the connection when the message being written cannot be
+// completed, so that the peer does not mistake the truncated message for a
+// complete one. It returns err.
 func (w *messageWriter) abort(err error) error {
 	w.releaseBuffer()
 	w.err = err

@@ -107,8 +107,9 @@ func fixtureOptions(with string) (o Options) {
 	return o
 }
 
-// incrementalReadOption is the fixture option that makes readRequests use
-// awaitHeaders.
+// incrementalReadOption is an option of the test cases in testdata. It makes
+// the test wait for request headers with HeadersReady and ReadMoreHeaders
+// before it calls ReadHead.
 const incrementalReadOption = "gathered "
 
 // awaitHeaders waits for request headers with HeadersReady and ReadMoreHeaders,

@@ -171,8 +171,8 @@ func (c scriptTunnel) StopReading() bool {
 	return true
 }
 
-// ReadBlock returns all received bytes as one block, or nil if they exceed
-// limit.
+// ReadBlock returns all received bytes in one zero-copy buffer, or nil if there
+// are more than limit bytes.
 func (c scriptTunnel) ReadBlock(limit int64) (b message.Block, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,11 +17,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestScenes runs the scripts in testdata/scenes/*.txt. A scene is one
-// in-memory connection with a simulated clock that advances only when a line
-// requests it. After each line the test waits until all goroutines are blocked.
-// The script therefore shows exactly which bytes are written, which calls
-// block, and when the connection ends.
+// TestScriptedConnections runs the scripts in testdata/scenes/*.txt. A scene is
+// one in-memory connection with a simulated clock that advances only when a
+// line requests it. After each line the test waits until all goroutines are
+// blocked. The script therefore shows exactly which bytes are written, which
+// calls block, and when the connection ends.
 //
 //	# title
 //	server …, client …  the side under test, and its options (newScriptRunner)
@@ -244,8 +244,8 @@ func (sc *scriptRunner) takeOutput() []string {
 	return lines
 }
 
-// closeAndCheckLeaks closes the connection and checks that no memory, block or
-// callback has leaked.
+// closeAndCheckLeaks closes the connection and verifies that it has released
+// all its memory, zero-copy buffers and callbacks.
 func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.conn.closeWith("closed")
 	synctest.Wait()

@@ -36,18 +36,19 @@ type ServerStream struct {
 	awaiting100Continue storeOnChangeBool // the client is waiting for a 100
 }
 
-// Reset makes c serve conn, starting with the bytes in o.Prefix. conn may be
-// nil, to detach c before it is pooled. The previous connection must have been
-// closed, and its streams must no longer be in use.
+// Reset makes c serve the new connection conn. Any bytes in o.AlreadyReadBytes
+// are parsed first. conn may be nil, to detach c before it is pooled. The
+// previous connection must have been closed, and its streams must no longer be
+// in use.
 func (c *ServerConn) Reset(conn message.Conn, o Options) {
 	c.currentStream.serverConn, c.partialHeaders, c.currentStream.reader.headerScanPos = c, nil, 0
 	c.closeAfterNextResponse.Store(false)
 	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
 
-// Options returns the options that were passed to Reset, without the prefix.
-// Between two requests, another ServerConn with these options can take over the
-// connection.
+// Options returns the options that were passed to Reset, with AlreadyReadBytes
+// cleared. Between two requests, another ServerConn can use these options to
+// take over the connection.
 func (c *ServerConn) Options() Options { return c.currentStream.opts }
 
 // CloseAfter drains the connection. The next response has "Connection: close",

@@ -133,9 +133,9 @@ func (r *fakeBudget) Hold(n int64) bool {
 
 func (r *fakeBudget) Release(n int64) { r.available += n }
 
-// TestLargeHeadersUseBudget verifies that large headers reserve memory for the
-// duration of their exchange, and are rejected if the budget is exhausted. An
-// idle connection must reserve nothing.
+// TestLargeHeadersCountAgainstMemoryBudget verifies that large headers reserve
+// memory for the duration of their exchange, and are rejected if the budget is
+// exhausted. An idle connection must reserve nothing.
 func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 	const size = 60 << 10
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"

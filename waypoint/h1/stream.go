@@ -218,7 +218,7 @@ func (s *stream) StopReading() bool {
 	return c.StopReading()
 }
 
-// A lazyAtomicBool is an atomic.Bool that skips a store if the value is
+// A storeOnChangeBool is an atomic.Bool that skips a store if the value is
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.

@@ -71,7 +71,7 @@ func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 }
 
 // A memConn is an in-memory connection for tests, benchmarks and fuzzing. It
-// reads from in, appends writes to out, and counts the writes.
+// returns fixed input, and records the written bytes and the number of writes.
 type memConn struct {
 	unreadInput   []byte
 	maxReadBytes  int

@@ -51,7 +51,7 @@ func (t *zeroCopyMemConn) WriteBlock(b message.Block) error {
 	return nil
 }
 
-// TestBodyInBlocksIsUnchanged verifies that a body arrives intact when it is
+// TestZeroCopyBodyIsUnchanged verifies that a body arrives intact when it is
 // forwarded without copying, however the end of the body is delimited.
 func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 	body := make([]byte, 100_000)
@@ -141,8 +141,8 @@ func copyBodyZeroCopy(t *testing.T, dst, src message.Stream) {
 	}
 }
 
-// TestBlockBeyondContentLengthFails verifies that WriteBlock, like Write, fails
-// if it would exceed content-length.
+// TestZeroCopyWriteBeyondContentLengthFails verifies that WriteBlock, like
+// Write, fails if it would exceed content-length.
 func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
 	c := &zeroCopyMemConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
 	s := NewClientConn(c, Options{}).NewStream()

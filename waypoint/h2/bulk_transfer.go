@@ -29,9 +29,9 @@ func (wouldBlockError) Error() string   { return "h2: no data available yet" }
 func (wouldBlockError) Timeout() bool   { return true }
 func (wouldBlockError) Temporary() bool { return true }
 
-// minZeroCopyBytes is the minimum number of received bytes for which their
-// buffer is handed on instead of being copied. Fewer bytes are copied, so that
-// a buffer that is handed on is always at least half full.
+// minZeroCopyBytes is the minimum amount of received data for which the receive
+// buffer itself is passed to the reader of a stream. Smaller amounts are
+// copied, so that a buffer that is passed on is always at least half full.
 const minZeroCopyBytes = defaultMaxFrameSize / 2
 
 // canReadIntoStreamQueue reports whether the reader is inside a large DATA
@@ -41,14 +41,15 @@ func (c *Conn) canReadIntoStreamQueue() bool {
 	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
 }
 
-// readDataFramesZeroCopy reads large DATA frames from the transport straight
-// into the receive buffers of their streams, which avoids a copy. It starts
-// with the rest of the current frame. The streams get the data when a read
-// would block or when queuedBytesBeforeYield have accumulated. After an error,
-// they get it with the next batch of frames.
+// readDataFramesZeroCopy reads consecutive large DATA frames from the transport
+// directly into the receive buffers of their streams, starting with the rest of
+// the current frame. The data is delivered to the streams when a read would
+// block or queuedBytesBeforeYield bytes have accumulated. After an error, it is
+// delivered with the next batch of frames.
 //
-// The argument is a buffer for frame headers. The result n is the number of
-// bytes left in it, which start a frame that is not a large DATA frame.
+// Frame headers are read into the given buffer. The result n is the number of
+// unprocessed bytes in that buffer, which are the start of a frame that is not
+// a large DATA frame.
 func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 	d := &c.reader.currentDataFrame
 	for {
@@ -86,7 +87,7 @@ func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 
 // readDataPayloadZeroCopy reads payload of the current DATA frame from the
 // transport straight into a receive buffer of its stream. The stream cannot
-// read that buffer until enqueuePendingChunk is called.
+// read that buffer until enqueueZeroCopyBuffer is called.
 func (c *Conn) readDataPayloadZeroCopy() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
@@ -126,8 +127,8 @@ func (c *Conn) zeroCopyReadBuffer() []byte {
 	return room[:min(len(room), d.remainingPayloadBytes)]
 }
 
-// enqueuePendingChunk makes the buffer that readDataPayloadZeroCopy has filled
-// readable by the stream s, by adding it to the stream's receive queue.
+// enqueueZeroCopyBuffer makes the buffer that readDataPayloadZeroCopy has
+// filled readable by the stream s, by adding it to the stream's receive queue.
 func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 	v := &s.recv
 	b := v.zeroCopyReadChunk
@@ -154,8 +155,8 @@ func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 }
 
 // finishReadBatch runs after a batch of received frames has been processed. It
-// returns connection-level flow-control credit to the peer, and wakes or starts
-// the goroutine of each stream that received something.
+// replenishes the connection's receive window, and wakes or starts the
+// goroutine of each stream that received something.
 func (c *Conn) finishReadBatch() {
 	r := &c.reader
 	for _, s := range r.streamsToWake {
@@ -205,8 +206,8 @@ func (c *Conn) finishReadBatch() {
 // when all clients resume at the same time.
 const goroutineStartsBeforeYield = 32
 
-// queuedBytesBeforeYield is the number of body bytes that the reader queues
-// before it yields to the streams. A reader that continues for as long as the
-// transport has data queues more than the CPU cache holds, and every later copy
-// then waits for main memory.
+// queuedBytesBeforeYield is the number of body bytes that a connection's read
+// loop queues before it yields the CPU to the streams that consume them.
+// Without yielding, the loop could queue more data than the CPU cache holds,
+// which makes every later copy wait for main memory.
 const queuedBytesBeforeYield = 64 << 10

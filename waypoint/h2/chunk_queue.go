@@ -22,10 +22,11 @@ type chunk struct {
 	readPos, writePos int    // buf[r:w] is unread
 }
 
-// A chunk of largeChunkSize holds a full frame, preceded by chunkHeadroom
-// bytes. gatherBuffers uses the headroom for bytes that are sent just before
-// the chunk: frame headers, short frames and the remainder of the previous
-// block. The total is one of the Go allocator's size classes.
+// largeChunkSize is the size of a pooled buffer that holds a full DATA frame
+// payload, preceded by chunkHeadroom spare bytes. The writer fills the spare
+// bytes with data that it sends just before the payload: frame headers, short
+// frames and the end of the previous buffer. The total is one of the Go
+// allocator's size classes.
 const (
 	largeChunkSize = chunkHeadroom + defaultMaxFrameSize
 	chunkHeadroom  = 2 << 10
@@ -138,8 +139,8 @@ func (q *chunkQueue) popChunk(limit int64) *chunk {
 	return h
 }
 
-// unlinkHead removes the first chunk from the linked list. It does not update
-// q.size.
+// unlinkHead removes the first buffer from the queue's linked list. It does not
+// update q.queuedBytes.
 func (q *chunkQueue) unlinkHead() {
 	h := q.head
 	if q.head = h.next; q.head == nil {

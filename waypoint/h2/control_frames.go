@@ -7,9 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// controlFrameTokensPerSetting is the number of control frames that each
-// setting, or an empty SETTINGS frame, counts as in the rate limit. A setting
-// may affect every stream, and one frame can hold 2,730 settings.
+// controlFrameTokensPerSetting is the cost of one setting in the rate limit for
+// control frames, where an ordinary control frame costs 1. An empty SETTINGS
+// frame has the same cost. The cost is high because a setting may affect every
+// stream, and one frame can hold 2,730 settings.
 const controlFrameTokensPerSetting = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
@@ -54,7 +55,8 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	return nil
 }
 
-// applySetting applies one of the peer's settings. The caller must hold out.mu.
+// applySetting applies one of the peer's settings. The caller must hold
+// c.writer.mu.
 func (c *Conn) applySetting(s setting) error {
 	o := &c.writer
 	switch s.id {
@@ -93,7 +95,7 @@ const maxSendFrameSize = 32 << 10
 
 // applyPeerInitialWindow adjusts the send window of every stream to the peer's
 // new SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, 6.9.2). The caller must hold
-// out.mu.
+// c.writer.mu.
 func (c *Conn) applyPeerInitialWindow(size int64) error {
 	delta := size - c.writer.peerInitialWindow
 	c.writer.peerInitialWindow = size

@@ -157,7 +157,7 @@ func sameTypeAndStream(a, b string) bool {
 }
 
 // collectFrames reads the frames that the connection under test sends, and
-// writes a description of each to f.frames.
+// sends a description of each frame to the channel f.sentFrames.
 func (f *frameFixture) collectFrames() {
 	defer close(f.sentFrames)
 	for {

@@ -28,7 +28,7 @@ type frameReader struct {
 	batchQueuedBytes         int64     // queued during the current batch
 	queuedBytesSinceYield    int64     // queued since the reader last yielded
 	startedHandlerGoroutines int       // for new and parked streams
-	pendingZeroCopyBytes     int64     // read directly; see enqueuePendingChunk
+	pendingZeroCopyBytes     int64     // read directly; see enqueueZeroCopyBuffer
 	settingsAcked            bool      // the peer acknowledged local SETTINGS
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
@@ -353,7 +353,8 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 	avail, overflow := v.window.availableBytes, v.window.isExceeded()
 	credit := uint32(0)
 	if frame > data && !overflow && !end {
-		credit = v.window.windowUpdateAfterRead(v.bodyQueue.queuedBytes+data, c) // padding is never read
+		// Padding is never read.
+		credit = v.window.windowUpdateAfterRead(v.bodyQueue.queuedBytes+data, c)
 	}
 	v.mu.Unlock()
 	if v.bodyBytes += int64(data); data > 0 {
@@ -502,12 +503,13 @@ func (c *Conn) handleDataOnClosedStream(id uint32) error {
 
 // closeCauseOf returns how the closed stream with the given ID ended.
 //
-// A stream that is too old to be remembered is assumed to have been reset
-// locally in two cases. A client can reset any number of streams before the
-// server sees the first reset, because each reset frees a slot. A server can
-// reject just as many before the client learns the stream limit. Treating late
-// frames on these streams as errors would close a connection that other
-// requests share.
+// The connection remembers only recent streams, but valid frames can still
+// arrive for an older one in two cases. A client can reset any number of
+// streams before the server sees the first reset, because each reset frees a
+// slot. A server can reject any number of streams before the client learns the
+// stream limit. In these cases the stream is assumed to have been reset
+// locally. Otherwise its late frames would be errors that close a connection
+// shared with other requests.
 func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()

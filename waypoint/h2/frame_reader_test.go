@@ -71,8 +71,8 @@ func pauseOffsets(first, end, every int) (at []int) {
 	return at
 }
 
-// observedState holds the observable effects of the frames that a connection
-// has received.
+// observedConnState holds the observable effects of the frames that a
+// connection has received.
 type observedConnState struct {
 	pingAcks, settingsAcks int // acknowledgments sent to the peer
 	streams                [6]observedStream
@@ -96,9 +96,10 @@ type peerScript struct {
 	expectedEvents  []expectedFrameEffect
 }
 
-// A scriptEvent is an effect that must be observed once the first offset bytes
-// of the script have arrived. If bytes is positive, that many body bytes
-// follow, and each must be observed as it arrives.
+// An expectedFrameEffect is a change in the connection's state that the test
+// must observe once the peer's data has arrived up to offset. If bodyBytes is
+// positive, that many body bytes follow, and each must be observed as it
+// arrives.
 type expectedFrameEffect struct {
 	offset              int
 	updateExpectedState func(*observedConnState)

@@ -62,11 +62,12 @@ type outputBuffer struct{ b []byte }
 // copied.
 const maxSendDataSize = 32 << 10
 
-// outputBufferSizes lists the size classes of output buffers. They fit a few
-// header blocks, the responses of one batch, a busy connection, and the most
-// that a body writer can queue (maxPendingOutput plus one frame). A buffer
-// grows by moving to the next class, so that both buffers can be reused. The
-// pools hold only memory and no state, so all connections share them.
+// outputBufferSizes lists the size classes of a connection's output buffers. In
+// ascending order, they fit a few header blocks, one batch of responses, the
+// output of a busy connection, and the most that can be queued
+// (maxPendingOutput plus one frame). A full buffer is exchanged for one of the
+// next class, so that both can be reused. Buffers hold no state, so all
+// connections share the pools.
 var (
 	outputBufferSizes = [...]int{4 << 10, 16 << 10, 64 << 10, maxPendingOutput + maxSendDataSize + 4<<10}
 	outputBufferPools [len(outputBufferSizes)]sync.Pool
@@ -150,10 +151,10 @@ func (o *frameWriter) wakeWriter() {
 	}
 }
 
-// waitForSendCapacity blocks a stream until buffer space or connection credit
-// may be available, or the stream's state changes. A stream that is woken and
-// leaves capacity unused must call wakeNextWaiter, so that one event wakes only
-// as many streams as can proceed.
+// waitForSendCapacity blocks a stream until the output buffer or the
+// connection's send window may have space, or until the stream's state changes.
+// Each event wakes only as many streams as can proceed. A woken stream that
+// does not use all the space must therefore call wakeNextWaiter.
 func (o *frameWriter) waitForSendCapacity() {
 	o.blockedDataWriters++
 	o.dataWritableCond.Wait()
@@ -300,12 +301,14 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyChunk) 
 // multiple of it costs an additional short record.
 const tlsRecordSize = 16 << 10
 
-// gatherBuffers arranges the queued frames in b and the zero-copy blocks of
-// body data as slices for [BulkTransport.WriteBuffers], and appends the slices
-// to bufs. Where possible, each slice is a whole number of TLS records. For
-// that, it copies two things into the free space in front of a block: the
-// previous block's partial record, and the frame header and short frames
-// between the two blocks.
+// buildVectoredWriteBuffers prepares the slices for one call of
+// [BulkTransport.WriteBuffers] and appends them to bufs. The slices interleave
+// the queued frames in b with the given zero-copy buffers of body data.
+//
+// Where possible, each slice is a whole number of TLS records. To achieve that,
+// the bytes that precede a zero-copy buffer are copied into its headroom. They
+// are the incomplete last record of the previous buffer, and any frame headers
+// and short frames that follow it.
 func buildVectoredWriteBuffers(bufs [][]byte, b []byte, blocks []zeroCopyChunk) [][]byte {
 	from := 0
 	var rest []byte // partial record of the previous block

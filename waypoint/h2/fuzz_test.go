@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A cannedTransport returns fixed input in reads of at most readSize bytes,
+// A fixedInputTransport returns fixed input in reads of at most readSize bytes,
 // followed by io.EOF. If supportsBulkIO is set, every third call to
 // ReadNonBlocking returns ErrWouldBlock.
 type fixedInputTransport struct {

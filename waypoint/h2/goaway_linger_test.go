@@ -33,8 +33,8 @@ func TestGoAwayIsFollowedByEOF(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = c.Close() }()
-		// The data fits into the socket buffers, so all of it arrives before the
-		// server starts to read.
+		// The data fits into the socket buffers, so all of it arrives before
+		// the server starts to read.
 		if _, err := c.Write(broken); err != nil {
 			t.Fatal(err)
 		}

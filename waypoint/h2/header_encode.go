@@ -34,10 +34,10 @@ func (e *headerEncoder) setTableSize(n uint32) {
 	e.tableSizeUpdatePending = true
 }
 
-// writeField encodes one header. Most headers are already in the HPACK table,
-// and their one or two bytes are copied from the cache. A header that is never
-// indexed is written directly. All other headers go through package hpack,
-// which owns the table.
+// writeField encodes one header with HPACK. Most headers are already in the
+// HPACK table, so their index of one or two bytes is copied from a cache. If
+// neverIndex is true, the header is written as a literal. All other headers are
+// encoded by package hpack, which maintains the table.
 func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	b := e.out.pendingBuffer()
 	if neverIndex && !e.tableSizeUpdatePending {

@@ -66,8 +66,8 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 	}
 }
 
-// TestIndexCacheIsUsed verifies that repeated headers are encoded as one index
-// each, and that sensitive headers are marked as never indexed.
+// TestHPACKIndexCacheIsUsed verifies that repeated headers are encoded as one
+// index each, and that sensitive headers are marked as never indexed.
 func TestHPACKIndexCacheIsUsed(t *testing.T) {
 	var o frameWriter
 	o.init(nil)

@@ -6,47 +6,47 @@ import (
 	"time"
 )
 
-// parkState tracks whether a stream's handler is parked, which means that it
+// suspendState tracks whether a stream's handler is parked, which means that it
 // has released its goroutine while the stream is idle.
 //
 // A handler that waits for an idle peer holds a goroutine whose stack has grown
 // to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
-// proxy's memory. [Conn.ParkIdle], which is called about once a second while
-// handlers are waiting, therefore parks handlers that have been waiting since
-// its previous call. When the peer sends data, a new goroutine resumes the
-// handler. Busy streams are not affected.
+// proxy's memory. [Conn.SuspendIdleHandlers], which is called about once a
+// second while handlers are waiting, therefore parks handlers that have been
+// waiting since its previous call. When the peer sends data, a new goroutine
+// resumes the handler. Busy streams are not affected.
 type suspendState struct {
-	awaitingData     bool          // blocked in AwaitOrPark
-	idleAtLastScan   bool          // already waiting at the last ParkIdle
-	suspendRequested bool          // set by ParkIdle
-	resumeHandler    func()        // non-nil while parked
+	awaitingData     bool          // blocked in AwaitDataOrSuspend
+	idleAtLastScan   bool          // already waiting at the last SuspendIdleHandlers
+	suspendRequested bool          // set by SuspendIdleHandlers
+	resumeHandler    func()        // non-nil while suspended
 	idleTimeout      time.Duration // set by CloseIdle; 0 means none
-	// waitingSince is the time, in Unix nanoseconds, at which ParkIdle first
-	// found the handler waiting.
+	// waitingSince is the time, in Unix nanoseconds, at which
+	// SuspendIdleHandlers first found the handler waiting.
 	waitingSince int64
-	// parkCount counts the goroutines that parked, and handlerReturnCount those
-	// that have returned from the handler. The last goroutine to return
-	// finishes the stream.
+	// suspendCount counts the goroutines on which the handler was suspended,
+	// and handlerReturnCount those that have returned from the handler. The
+	// last goroutine to return finishes the stream.
 	suspendCount, handlerReturnCount uint32
 }
 
-// A Parkable is a stream handler that can release its goroutine while it waits
-// in AwaitOrPark.
+// A SuspendableHandler is a stream handler that can release its goroutine while
+// its tunnel is idle, and continue on a new goroutine when data arrives.
 type SuspendableHandler interface {
-	// Park is called on the handler's goroutine just before that goroutine is
-	// released. It frees the resources that an idle tunnel does not need, and
-	// returns the function that later resumes the handler.
+	// Suspend is called on the handler's goroutine just before that goroutine
+	// is released. It frees the resources that an idle tunnel does not need,
+	// and returns the function that later resumes the handler.
 	Suspend() (resume func())
 }
 
-// AwaitOrPark waits until Read would not block and returns false. It returns
-// true instead if [Conn.ParkIdle] first parks the stream, which means that the
-// idle handler must release its goroutine.
+// AwaitDataOrSuspend waits until Read would not block and returns false. If the
+// tunnel stays idle until [Conn.SuspendIdleHandlers] selects it, it returns
+// true instead. The caller must then release its goroutine by returning from
+// the stream's handler, without using the stream again.
 //
-// After it returns true, the caller must return from the stream's handler
-// without using the stream again. The function returned by handler.Park is
-// called in another goroutine when data, the end of the stream or an error
-// arrives. That function replaces the handler, and the same rules apply to it.
+// When data, the end of the stream or an error arrives later, a new goroutine
+// calls the function that handler.Suspend has returned. That function replaces
+// the handler, and the same rules apply to it.
 func (t tunnel) AwaitDataOrSuspend(handler SuspendableHandler) (parked bool) {
 	r := &t.recv
 	p := &r.suspendState
@@ -69,16 +69,16 @@ func (t tunnel) AwaitDataOrSuspend(handler SuspendableHandler) (parked bool) {
 	r.handlerSuspended.Store(true)
 	readable := !wouldBlock()
 	r.mu.Unlock()
-	if readable { // became readable while Park was running
+	if readable { // became readable while Suspend was running
 		t.resumeSuspendedHandler()
 	}
 	return true
 }
 
-// CloseIdle sets an idle timeout for AwaitOrPark. A wait that exceeds the given
-// duration ends as if the peer had closed the tunnel. Zero means no timeout.
-// ParkIdle enforces the timeout, so it may fire up to one ParkIdle interval
-// late.
+// CloseIdle sets an idle timeout for AwaitDataOrSuspend. A longer wait ends as
+// if the peer had closed the tunnel. Zero means no timeout. The timeout is
+// checked by the periodic calls of [Conn.SuspendIdleHandlers], so it may fire
+// up to one period late.
 func (t tunnel) CloseIdle(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
@@ -86,17 +86,17 @@ func (t tunnel) CloseIdle(after time.Duration) {
 }
 
 // requestIdleScan calls [Options.OnIdleScanNeeded], unless it has been called
-// since the last call of ParkIdle.
+// since the last call of SuspendIdleHandlers.
 func (c *Conn) requestIdleScan() {
 	if c.opts.OnIdleScanNeeded != nil && !c.idleScanRequested.Load() && !c.idleScanRequested.Swap(true) {
 		c.opts.OnIdleScanNeeded()
 	}
 }
 
-// ParkIdle releases the goroutines of streams that have been waiting in
-// AwaitOrPark since the previous call, and returns their number. It also
-// enforces the idle timeouts set by CloseIdle, and returns the time until the
-// next one expires, or 0 if there is none.
+// SuspendIdleHandlers releases the goroutines of streams that have been waiting
+// in AwaitDataOrSuspend since the previous call, and returns their number. It
+// also enforces the idle timeouts set by CloseIdle, and returns the time until
+// the next one expires, or 0 if there is none.
 func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	c.idleScanRequested.Store(false)
 	c.mu.Lock()
@@ -138,8 +138,9 @@ func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	return parked, nextTimeout
 }
 
-// wakeReader wakes the goroutine that waits to read from s, or resumes the
-// handler if it is parked.
+// wakeReader wakes the goroutine that is waiting to read from s. If the idle
+// handler has released its goroutine, wakeReader resumes the handler on a new
+// one.
 func (s *Stream) wakeReader() {
 	s.recv.readCond.Broadcast()
 	if s.recv.handlerSuspended.Load() {

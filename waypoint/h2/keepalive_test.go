@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// withFakeClockPair calls f with a connected server and client inside a
+// withFakeClockConns calls f with a connected server and client inside a
 // synctest bubble, where time advances whenever all goroutines are blocked.
 func withFakeClockConns(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
 	t.Helper()
@@ -85,9 +85,9 @@ func TestHalfCloseIsNotACancel(t *testing.T) {
 	})
 }
 
-// TestMaxAge verifies that a connection accepts no new streams after
-// MaxConnectionAge, whether it is set on the server or the client, while an
-// open stream continues indefinitely.
+// TestMaxConnectionAgeStopsNewStreams verifies that a connection accepts no new
+// streams after MaxConnectionAge, whether it is set on the server or the
+// client, while an open stream continues indefinitely.
 func TestMaxConnectionAgeStopsNewStreams(t *testing.T) {
 	for name, o := range map[string]struct{ server, client Options }{
 		"server": {server: Options{MaxConnectionAge: time.Minute}},

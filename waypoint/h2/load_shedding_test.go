@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestShedStreamOrder verifies that ShedStream resets stalled streams first,
-// oldest first, and then the remaining streams, newest first.
+// TestStalledStreamsAreShedFirst verifies that ShedStream resets stalled
+// streams first, oldest first, and then the remaining streams, newest first.
 func TestStalledStreamsAreShedFirst(t *testing.T) {
 	const head = " :method=POST :scheme=http :authority=a :path="
 	for _, c := range []struct {

@@ -55,8 +55,8 @@ func NewBudget(limit int64) *Budget {
 	return b
 }
 
-// SetLimit changes the limit, in bytes. Streams keep their current windows
-// until they next return credit.
+// SetLimit changes the memory limit, in bytes. Each stream keeps its current
+// receive window until it sends its next WINDOW_UPDATE.
 func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
 
 // Limit returns the memory limit of b, in bytes.
@@ -66,13 +66,14 @@ func (b *Budget) Limit() int64 { return b.limit.Load() }
 // windows of open streams exceed their initial size.
 func (b *Budget) WindowGrowthBytes() int64 { return b.windowGrowthBytes.Load() }
 
-// ScaleInitialWindows sets the initial receive window of streams for the given
-// number of in-flight requests, so that their windows together use at most a
-// quarter of the memory limit. The first result is the largest number of
-// requests for which the chosen window stays valid. The second result is true
-// if the window has its normal size, which also stays valid when the number of
-// requests falls. Each connection announces the new window with its next
+// ScaleInitialWindows chooses the initial receive window of streams, so that
+// the windows of the given number of in-flight requests use at most a quarter
+// of the memory limit. Each connection announces the new window with its next
 // request or response.
+//
+// The first result is the number of requests above which the window must be
+// chosen again. The second is true if the window has its normal size, in which
+// case it need not be chosen again when the number of requests falls.
 func (b *Budget) ScaleInitialWindows(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {

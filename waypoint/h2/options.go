@@ -100,8 +100,9 @@ type Options struct {
 	OnGoAway func(*Conn)
 
 	// OnIdleScanNeeded, if non-nil, is called when a handler waits for data and
-	// [Conn.ParkIdle] should therefore be called. It is called at most once
-	// between two calls of that method, from any goroutine, and must not block.
+	// [Conn.SuspendIdleHandlers] should therefore be called. It is called at
+	// most once between two calls of that method, from any goroutine, and must
+	// not block.
 	OnIdleScanNeeded func()
 
 	// Logger receives stream errors at debug level and handler panics at error
@@ -196,10 +197,10 @@ func (l Limits) withDefaults() Limits {
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// tokensEarnedByData holds the tokens earned by sending data, which are
-	// spent first. They are not capped by burst, because a client that reads a
-	// large download in small reads may respond to one window of DATA with
-	// thousands of WINDOW_UPDATEs before it receives more.
+	// bonusTokensFromSentData holds the tokens earned by sending data, which
+	// are spent first. They are not capped by burst, because a client that
+	// reads a large download in small reads may respond to one window of DATA
+	// with thousands of WINDOW_UPDATEs before it receives more.
 	bonusTokensFromSentData int
 }
 
@@ -233,12 +234,11 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // for the stream and one for the connection per read.
 const controlFramesPerDataFrame = 20
 
-// minDataFrameSizeForTokens applies to a DATA frame that the peer's
-// flow-control window has truncated. Such a frame raises the peer's control
-// frame limit only if it has at least this many bytes. Otherwise a peer could
-// cause unlimited work by reading a large response byte by byte: each
-// WINDOW_UPDATE of 1 would trigger a frame that permits more updates
-// (CVE-2019-9511).
+// minDataBytesToEarnTokens is the minimum size of a DATA frame that raises the
+// peer's allowance of control frames, if the frame was cut short by the peer's
+// flow-control window. Without this minimum, a peer could cause unlimited work
+// by reading a large response byte by byte. Each WINDOW_UPDATE of 1 would
+// trigger a DATA frame that permits more updates (CVE-2019-9511).
 const minDataBytesToEarnTokens = 1 << 10
 
 // maxExtraControlFrames caps the additional control frames that a peer may send

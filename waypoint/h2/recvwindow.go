@@ -38,8 +38,9 @@ func (w *recvWindow) isExceeded() bool { return w.availableBytes < w.initialSize
 // budget is low. It fits one full frame.
 const lowMemoryWindowSize = defaultMaxFrameSize
 
-// minRTT is the lower bound on the round-trip time used for window tuning.
-// Below it, goroutine scheduling determines when credit is returned.
+// minRTT is the smallest round-trip time that receive window tuning assumes. On
+// a faster path, the delay of a WINDOW_UPDATE depends on goroutine scheduling
+// rather than on the network.
 const minRTT = 500 * time.Microsecond
 
 // highRTTThreshold is the round-trip time at which receive window tuning treats
@@ -53,10 +54,10 @@ const highRTTThreshold = 2 * time.Millisecond
 // the update is in transit. Updates still remain infrequent.
 const maxBytesBeforeWindowUpdate = 256 << 10
 
-// creditAfterRead returns the flow-control credit to send to the peer after a
-// read. The argument queued is the number of bytes that remain in the receive
-// queue. It returns 0 until the credit reaches half the window or
-// maxBytesBeforeWindowUpdate.
+// windowUpdateAfterRead returns the increment of the WINDOW_UPDATE to send
+// after data has been read from the stream. It returns 0 until the increment
+// reaches half the window or maxBytesBeforeWindowUpdate. The argument queued is
+// the number of bytes that remain in the receive queue.
 func (w *recvWindow) windowUpdateAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
@@ -131,16 +132,18 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 	return 2 * w.size
 }
 
-// targetSizeForHighRTT returns the desired window size on a high-latency path:
-// eight times the data read per round trip, but at most four times the current
-// size.
+// targetSizeForHighRTT returns the desired receive window on a high-latency
+// path. It is eight times the data read per round trip, but at most four times
+// the current size.
 //
-// The factor is large for two reasons. A sender that waits for credit sends a
-// whole window in one burst, and credit is returned after half of it is read,
-// so the sample may cover only half of the data. TCP slow start also doubles
-// the sending rate every round trip, and the window must stay ahead of it.
-// Because data arrives in bursts, some is always queued, so the reader is
-// considered slow only if it never drains the queue.
+// The factor is large for two reasons. First, the measurement may cover only
+// half of the data, because a blocked sender sends a whole window in one burst
+// and the WINDOW_UPDATE is sent after half of it is read. Second, the window
+// must stay ahead of TCP slow start, which doubles the sending rate every round
+// trip.
+//
+// Bursts always leave some data queued, so the reader is considered slow only
+// if it never drains the queue.
 func (w *recvWindow) targetSizeForHighRTT(now, rtt int64) (want int64) {
 	elapsed := max(now-w.readRateSampleStart, rtt)
 	want = min(int64(8*float64(w.readRateSampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
@@ -174,8 +177,9 @@ type initialWindowSetting struct {
 	size              int64 // value in the last SETTINGS sent
 	awaitingAck       bool  // the peer has not acknowledged size
 	deltaFromPrevious int64 // size minus the previous value
-	// firstNewStreamID is, on a client, the ID of the first stream opened with
-	// the new size. Streams with lower IDs started with the previous size.
+	// firstStreamIDWithNewSize is, on a client, the ID of the first stream
+	// opened with the new size. Streams with lower IDs started with the
+	// previous size.
 	firstStreamIDWithNewSize uint32
 }
 
@@ -209,9 +213,9 @@ func (c *Conn) announceInitialWindow() {
 	o.wakeWriter()
 }
 
-// unackedWindowDelta returns the change to the receive window of s from
-// SETTINGS that the peer has not yet acknowledged. The peer may use that credit
-// as soon as it has read the SETTINGS.
+// unackedWindowDelta returns the number of bytes by which an unacknowledged
+// SETTINGS frame changes the receive window of s. The peer may use the new
+// window as soon as it has read that frame.
 func (c *Conn) unackedWindowDelta(s *Stream) int64 {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()

@@ -78,9 +78,9 @@ type RTTReporter interface {
 	RoundTrip() time.Duration
 }
 
-// currentRTT estimates the connection's current round-trip time. The
-// transport's value is a lower bound, because it covers only the next hop. now
-// is the time since c.startTime, in nanoseconds.
+// currentRTT estimates the connection's current round-trip time. The value that
+// the transport reports is only a lower bound, because it covers only the next
+// network hop. The argument now is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
 	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextTransportRTTQueryAt.Load() {
@@ -90,14 +90,14 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 	return p.adjustForRTTIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
 }
 
-// maybeProbeRTT sends a PING to measure the round-trip time if one is due. It
-// is called when a stream returns credit.
+// maybeProbeRTT sends a PING to measure the round-trip time if a measurement is
+// due. It is called when a stream sends a WINDOW_UPDATE.
 //
-// gRPC servers for Go, Java and C++ by default close a connection with GOAWAY
-// "too_many_pings" if they receive more than two PINGs without sending DATA or
-// HEADERS in between. Credit is also returned for data that arrived long ago,
-// so a PING is sent only if DATA has followed the acknowledgment of the last
-// one.
+// It sends a PING only if DATA has arrived since the previous PING was
+// acknowledged, because a WINDOW_UPDATE may be for data that arrived long ago.
+// By default, gRPC servers for Go, Java and C++ close the connection with
+// GOAWAY "too_many_pings" if they receive more than two PINGs without sending
+// DATA or HEADERS in between.
 func (c *Conn) maybeProbeRTT() {
 	p, now := &c.rttStats, int64(time.Since(c.startTime))
 	sent := p.probeSentAt.Load()

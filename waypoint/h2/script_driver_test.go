@@ -184,8 +184,8 @@ func (u *streamDriver) Suspend() func() {
 	}
 }
 
-// endHandlerOrReset ends the handler or, on a client, resets the stream, as the
-// stream's owner must eventually do.
+// endHandlerOrReset releases the stream as its owner must eventually do. On a
+// server it makes the handler return, and on a client it resets the stream.
 func (u *streamDriver) endHandlerOrReset() {
 	if close(u.commands); u.runner.conn.isClient {
 		u.stream.Reset(message.Cancel)
@@ -315,16 +315,16 @@ func (u *streamDriver) nextBodyBytes(n int) []byte {
 	return patternBytes(int(u.bytesWritten.Add(int64(n)))-n, n)
 }
 
-// nextBodyBlock returns the next n bytes of the test body in a pooled [chunk],
-// the buffer type that a stream can send without copying.
+// nextPooledBodyBuffer returns the next n bytes of the test body in a pooled
+// [chunk], the buffer type that a stream can send without copying.
 func (u *streamDriver) nextPooledBodyBuffer(n int) message.Block {
 	c := newChunk(largeChunkSize)
 	c.writePos += copy(c.freeSpace(), u.nextBodyBytes(n))
 	return c
 }
 
-// An externallyAllocatedBlock is a [message.Block] that was not allocated by
-// this package.
+// An externalBodyBuffer is a [message.Block] that was not allocated by this
+// package.
 type externalBodyBuffer struct {
 	driver *streamDriver
 	data   []byte

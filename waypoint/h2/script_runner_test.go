@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// TestScenes runs the scripts in testdata/scenes/*.txt. A scene is one
-// in-memory connection with a fake clock that advances only when a line
+// TestScriptedConnections runs the scripts in testdata/scenes/*.txt. A scene is
+// one in-memory connection with a fake clock that advances only when a line
 // requests it. After each line, the test waits until all goroutines are
 // blocked, so the script shows exactly which frames are sent, which calls
 // block, and when.

@@ -55,15 +55,15 @@ const (
 	minMediumQuotaThreshold = 256 << 10 // for the usual limit of 100 streams
 )
 
-// updateThresholds recomputes the thresholds and per-stream quotas if window is
-// the largest connection window seen so far.
+// updateThresholds recomputes how streams share the connection's send window.
+// It does so only if the given window is the largest seen so far.
 //
 // A single stream may use slightly more than half of the window, because
-// receivers return connection credit only after reading half of it (nghttp2,
-// Netty) or slightly more (Jetty, Kestrel). Only an eighth of a small window is
-// reserved. gRPC clients for Go, Java and C++ start with 64 KiB and enlarge the
-// window when two thirds of it are used in one round trip, so reserving half
-// would keep it small.
+// receivers send a connection WINDOW_UPDATE only after reading half of it
+// (nghttp2, Netty) or slightly more (Jetty, Kestrel). If the window is small,
+// only an eighth of it is reserved for other streams. gRPC clients for Go, Java
+// and C++ start with 64 KiB and enlarge the window when two thirds of it are
+// used in one round trip, so reserving half would keep it small.
 func (h *sendWindowSharing) updateThresholds(window int64) {
 	if window <= h.maxConnWindow {
 		return
@@ -81,7 +81,7 @@ func (h *sendWindowSharing) updateThresholds(window int64) {
 
 // usableConnWindow returns the number of bytes of the connection's send window
 // that s may use now. A result of zero or less means that s must wait. The
-// caller must hold out.mu.
+// caller must hold s.conn.writer.mu.
 func (s *Stream) usableConnWindow() int64 {
 	w, h, left := &s.send, &s.conn.writer.windowSharing, s.conn.writer.connSendWindow
 	sent := w.peakWindow - w.window // sent but not yet credited
@@ -101,16 +101,15 @@ func (s *Stream) usableConnWindow() int64 {
 		min(left, h.smallStreamQuota-sent))
 }
 
-// estimatePeerReadBytes estimates how many sent bytes the peer has already read
-// without returning flow-control credit for them, and stores the estimate. It
-// is called before each write. The caller must hold out.mu.
+// estimatePeerReadBytes estimates how many sent bytes the peer has read without
+// sending a WINDOW_UPDATE for them, and stores the estimate. It is called
+// before each write. The caller must hold s.conn.writer.mu.
 //
-// In a request-response exchange, new data from the peer shows that it has read
-// the earlier responses. That data may have crossed the latest response in
-// transit, so it confirms only the bytes sent before that response began. A
-// peer could also keep sending requests without reading, so the estimate is
-// capped at the amount that a well-behaved peer may read without returning
-// credit.
+// When the peer sends a new request, it has presumably read the earlier
+// responses. The latest response is not counted, because it may have crossed
+// that request in transit. A peer could also keep sending requests without
+// reading, so the estimate is capped at the amount that a well-behaved peer
+// reads before it sends a WINDOW_UPDATE.
 func (s *Stream) estimatePeerReadBytes() {
 	w, h := &s.send, &s.conn.writer.windowSharing
 	frames := s.dataFramesReceived.Load()
@@ -126,8 +125,8 @@ func (s *Stream) estimatePeerReadBytes() {
 // initWindow sets the stream's initial send window.
 func (w *sendState) initWindow(window int64) { w.window, w.peakWindow = window, window }
 
-// addSendCredit adds n bytes from the peer's WINDOW_UPDATE to the stream's send
-// window and wakes its writer. The caller must hold out.mu.
+// increaseSendWindow adds n bytes from the peer's WINDOW_UPDATE to the stream's
+// send window and wakes its writer. The caller must hold s.conn.writer.mu.
 func (s *Stream) increaseSendWindow(n int64) {
 	w, h := &s.send, &s.conn.writer.windowSharing
 	w.window += n
@@ -140,8 +139,8 @@ func (s *Stream) increaseSendWindow(n int64) {
 }
 
 // waitForConnWindowQuota blocks a stream that has used up its share of the
-// connection window until the peer returns stream or connection credit. The
-// caller must hold out.mu.
+// connection's send window. It waits for a WINDOW_UPDATE for the stream or the
+// connection. The caller must hold s.conn.writer.mu.
 func (s *Stream) waitForConnWindowQuota() {
 	o := &s.conn.writer
 	o.wakeNextWaiter()
@@ -152,7 +151,7 @@ func (s *Stream) waitForConnWindowQuota() {
 
 // wakeQuotaBlockedStreams wakes the streams blocked in waitForConnWindowQuota
 // after the connection's send window has increased. The caller must hold
-// out.mu.
+// c.writer.mu.
 func (c *Conn) wakeQuotaBlockedStreams() {
 	if c.writer.windowSharing.quotaBlockedStreams == 0 {
 		return

@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A manualCreditClient is an HTTP/2 client that sends WINDOW_UPDATE frames only
-// when the test requests them.
+// A manualFlowControlClient is an HTTP/2 client that sends WINDOW_UPDATE frames
+// only when the test requests them.
 type manualFlowControlClient struct {
 	t                    *testing.T
 	server               *Conn
@@ -31,7 +31,7 @@ type manualFlowControlClient struct {
 	firstStreamBytes     atomic.Int64 // received on stream 1
 }
 
-// newManualCreditClient starts a server and connects to it with the given
+// newManualFlowControlClient starts a server and connects to it with the given
 // stream and connection windows. The server responds to "/N" with N bytes and
 // to "/endless" with an infinite body. For "/talk/N", it sends N bytes for each
 // byte that the client sends.
@@ -146,10 +146,10 @@ func (c *manualFlowControlClient) nextDataFrame(description string) *http2.DataF
 	return nil
 }
 
-// TestStalledStreamsLeaveRoom uses a client that, like ztunnel, returns no
-// stream or connection credit for downloads that its application does not read.
-// It verifies that small responses still get through however many downloads are
-// stalled, and that a download resumes when it is read.
+// TestStalledStreamsLeaveConnWindowForOthers uses a client that, like ztunnel,
+// returns no stream or connection credit for downloads that its application
+// does not read. It verifies that small responses still get through however
+// many downloads are stalled, and that a download resumes when it is read.
 func TestStalledStreamsLeaveConnWindowForOthers(t *testing.T) {
 	const stalled, response = 90, 2000
 	for _, windows := range []struct {
@@ -178,9 +178,10 @@ func TestStalledStreamsLeaveConnWindowForOthers(t *testing.T) {
 	}
 }
 
-// An autoCreditClient returns credit as Rust's h2, and therefore ztunnel, does.
-// It sends a WINDOW_UPDATE for a stream or the connection once it has read half
-// as much as the server may still send.
+// An autoFlowControlClient is an HTTP/2 test client that sends WINDOW_UPDATE
+// frames as ztunnel's HTTP/2 library, Rust's h2, does. It updates a stream or
+// connection window once it has read half as many bytes as remain in that
+// window.
 type autoFlowControlClient struct {
 	*manualFlowControlClient
 	windowLeft, pendingWindowUpdateBytes map[uint32]int // by stream ID; 0 is the connection
@@ -288,8 +289,8 @@ func connSendWindow(c *Conn) int64 {
 	return c.writer.connSendWindow
 }
 
-// countBlockedStreams returns the number of streams on c that are waiting for
-// send credit.
+// countBlockedStreams returns the number of streams on c that are blocked by
+// flow control.
 func countBlockedStreams(c *Conn) int {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()

@@ -35,7 +35,7 @@ type Stream struct {
 	isConnect         bool // becomes a tunnel after a 2xx response
 	isExtendedConnect bool // RFC 8441
 
-	userData any // see SetNote
+	userData any // see SetUserData
 
 	recv recvState
 	send sendState
@@ -108,8 +108,8 @@ type sendState struct {
 	// estimatedPeerReadBytes is the number of uncredited bytes that the peer is
 	// assumed to have read. See estimatePeerReadBytes.
 	estimatedPeerReadBytes int64
-	// uncreditedBytesAtLastReply is the number of uncredited bytes that had
-	// been sent when the latest reply to the peer began.
+	// inFlightBytesAtLastReply is the number of uncredited bytes that had been
+	// sent when the latest reply to the peer began.
 	inFlightBytesAtLastReply int64
 	// dataFramesAtLastReply is the value of Stream.dataFramesReceived when the
 	// latest reply began.
@@ -150,9 +150,9 @@ func newStream(c *Conn, id uint32) *Stream {
 // Conn returns the connection that carries the stream.
 func (s *Stream) Conn() *Conn { return s.conn }
 
-// SetNote attaches an arbitrary value to the stream. Code that has only the
-// result of [Stream.Tunnel] can retrieve the value with that tunnel's Note
-// method. SetNote must be called before the tunnel is shared with another
+// SetUserData attaches an arbitrary value to the stream. The connection that
+// [Stream.Tunnel] returns exposes the value through its UserData method.
+// SetUserData must be called before the tunnel is shared with another
 // goroutine.
 func (s *Stream) SetUserData(v any) { s.userData = v }
 
@@ -207,9 +207,9 @@ func (s *Stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// returnCreditAndUnlock accounts for n bytes that were read, and sends a
-// WINDOW_UPDATE if enough credit has accumulated. The caller must hold
-// s.recv.mu, which this method unlocks.
+// replenishWindowAndUnlock records that n bytes were read from the stream, and
+// sends a WINDOW_UPDATE if enough bytes have been read since the last one. The
+// caller must hold s.recv.mu, which this method unlocks.
 func (s *Stream) replenishWindowAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
@@ -311,7 +311,8 @@ var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 
 // waitWritable blocks until s may append a frame to the output. The argument
 // data is true for a DATA frame and false for a HEADERS frame. It returns an
-// error if the stream can no longer write. The caller must hold out.mu.
+// error if the stream can no longer write. The caller must hold
+// s.conn.writer.mu.
 func (s *Stream) waitWritable(data bool) error {
 	o, w := &s.conn.writer, &s.send
 	for {
@@ -401,9 +402,9 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 	return n, nil
 }
 
-// WriteBlock implements [message.BlockWriter]. A block that was received by
-// this package is sent without copying. Short blocks, and blocks that do not
-// fit entirely in the send windows, are copied.
+// WriteBlock implements [message.BlockWriter]. It sends the pooled buffer b
+// without copying if this package received the data in it. The data is copied
+// if it is short or does not fit entirely in the send windows.
 func (s *Stream) WriteBlock(b message.Block) error { return s.writeBlock(nil, b, nil) }
 
 func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error {
@@ -459,7 +460,7 @@ func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) 
 const typicalHeaderBlockSize = 512
 
 // beginFrame appends a frame header to the output, records its position, and
-// returns the buffer for the payload. The caller must hold out.mu.
+// returns the buffer for the payload. The caller must hold s.conn.writer.mu.
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
 	o, w := &s.conn.writer, &s.send
 	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
@@ -541,7 +542,7 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 
 // writeHeaderBlock appends a HEADERS frame with the block that encode writes.
 // It adds CONTINUATION frames if the block exceeds the peer's frame size. The
-// caller must hold out.mu.
+// caller must hold s.conn.writer.mu.
 func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 	o := &s.conn.writer
 	flags := uint8(flagEndHeaders)

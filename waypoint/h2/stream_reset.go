@@ -238,9 +238,10 @@ type streamIDRing struct {
 
 const idRingSize = 256
 
-// add stores id in the ring and overwrites the oldest entry if the ring is
-// full. The lowest bit of a client's stream ID is always 1, so
-// closedStreamHistory clears it to mark causePeerReset.
+// add stores a stream ID in the ring, and overwrites the oldest entry if the
+// ring is full. The ID of a client's stream is always odd, so
+// [closedStreamHistory] uses the lowest bit as a flag and clears it if the peer
+// reset the stream.
 func (r *streamIDRing) add(id uint32) {
 	if len(r.ids) < idRingSize {
 		r.ids = append(r.ids, id)

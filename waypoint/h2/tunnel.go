@@ -33,16 +33,17 @@ func (t tunnel) RoundTrip() time.Duration {
 	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
 }
 
-// WindowGrowthBytes returns the number of bytes of [Options.Budget] that the
-// tunnel's receive window has reserved by growing. The peer may use that credit
-// at any time, so it is released only when the tunnel ends.
+// WindowGrowthBytes returns the number of bytes by which the tunnel's receive
+// window has grown. They are reserved from [Options.Budget] until the tunnel
+// ends, because the peer may fill the window at any time.
 func (t tunnel) WindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
 }
 
-// Note returns the value set by [Stream.SetNote].
+// UserData returns the value that was attached to the tunnel's stream with
+// [Stream.SetUserData].
 func (t tunnel) UserData() any { return t.userData }
 
 // AwaitFor waits until Read would not block and returns true. If d elapses

@@ -46,8 +46,8 @@ func TestSendWindowSharingThresholds(t *testing.T) {
 	}
 }
 
-// TestSendAllowance verifies how much a stream may send with ztunnel's windows
-// of 16 MiB per connection and 4 MiB per stream.
+// TestUsableConnWindowPerStream verifies how much a stream may send with
+// ztunnel's windows of 16 MiB per connection and 4 MiB per stream.
 func TestUsableConnWindowPerStream(t *testing.T) {
 	const last = 2796202
 	for _, c := range []struct {
@@ -88,9 +88,9 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 	}
 }
 
-// TestInferPeerReads verifies the estimate of how much sent data the peer has
-// read, which grows when the peer sends data itself. The estimate is capped at
-// a third of the flow-control window. If the peer has sent a larger
+// TestEstimateOfBytesReadByPeer verifies the estimate of how much sent data the
+// peer has read, which grows when the peer sends data itself. The estimate is
+// capped at a third of the flow-control window. If the peer has sent a larger
 // WINDOW_UPDATE than that, the cap is the size of that update, up to half the
 // window.
 func TestEstimateOfBytesReadByPeer(t *testing.T) {

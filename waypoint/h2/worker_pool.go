@@ -34,8 +34,8 @@ const (
 	workerTrimInterval = time.Second
 )
 
-// A handlerJob is a request to run a stream's handler, or to resume it after it
-// parked.
+// A handlerJob is a job for a [WorkerPool]. It runs a stream's handler, or
+// resumes a handler that released its goroutine while the stream was idle.
 type handlerJob struct {
 	stream *Stream
 	resume func() // nil to start the handler

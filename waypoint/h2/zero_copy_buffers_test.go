@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestGatherBuffersPreservesBytes verifies that gatherBuffers returns its input
-// bytes in order, and that a run of full blocks is split into whole TLS
-// records.
+// TestGatherBuffersPreservesBytes verifies that buildVectoredWriteBuffers
+// returns its input bytes in order, and that a run of full blocks is split into
+// whole TLS records.
 func TestGatherBuffersPreservesBytes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
 	for range 200 {
@@ -128,7 +128,7 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	}
 }
 
-// TestOutputDropsWrittenBlocks verifies that the frame writer keeps no
+// TestWriterDropsSentZeroCopyBuffers verifies that the frame writer keeps no
 // reference to a zero-copy buffer after sending it, because another connection
 // may reuse that buffer.
 func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
@@ -146,8 +146,8 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	}
 }
 
-// TestNotReadyIsTemporary verifies that ErrWouldBlock is a temporary timeout,
-// because crypto/tls can continue reading only after such an error.
+// TestErrWouldBlockIsTemporary verifies that ErrWouldBlock is a temporary
+// timeout, because crypto/tls can continue reading only after such an error.
 func TestErrWouldBlockIsTemporary(t *testing.T) {
 	if e := (wouldBlockError{}); !e.Timeout() || !e.Temporary() {
 		t.Error(e)

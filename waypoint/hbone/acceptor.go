@@ -36,9 +36,9 @@ type Acceptor struct {
 	// OnHandshakeError, if non-nil, is called for each connection whose TLS
 	// handshake fails.
 	OnHandshakeError func(remote net.Addr, err error)
-	// OnTunnelsParked, if non-nil, is called with the number of tunnels that
-	// have just released resources: their goroutines because they are idle, or
-	// all of their memory because the client disconnected.
+	// OnTunnelResourcesReleased, if non-nil, is called with the number of
+	// tunnels that have just released resources: their goroutines because they
+	// are idle, or all of their memory because the client disconnected.
 	OnTunnelResourcesReleased func(n int)
 	// ConnLimit caps the open connections of all acceptors that share it. If it
 	// is nil, there is no limit.
@@ -245,11 +245,11 @@ func (a *Acceptor) Conns() []*Conn {
 // Drain sends a GOAWAY on every connection, so that clients open new tunnels
 // elsewhere. It does not wait for the connections to close.
 //
-// Connections that arrive later, or have not opened a stream yet, are served
-// normally for d.NewConnGrace. A client that has just connected has requests
-// waiting for the connection. A GOAWAY would fail them, and ztunnel does not
-// retry. A GOAWAY is also unnecessary, because clients stop connecting once
-// they learn that the endpoint is being removed.
+// For connections that arrive later or have not opened a stream yet, the GOAWAY
+// is delayed by d.NewConnGoAwayDelay. A client that has just connected has
+// requests waiting for the connection. An immediate GOAWAY would fail them, and
+// ztunnel does not retry. It is also unnecessary, because clients stop
+// connecting once they learn that the endpoint is being removed.
 func (a *Acceptor) Drain(d DrainOptions) {
 	a.mu.Lock()
 	a.drain = &d

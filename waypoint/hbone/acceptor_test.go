@@ -313,9 +313,9 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 	})
 }
 
-// TestIdleTunnelsAreParked verifies that an idle tunnel releases its goroutine
-// after one to two seconds. OnTunnelsParked must be called for that, and for
-// the tunnels of a closed connection.
+// TestIdleTunnelsReleaseGoroutines verifies that an idle tunnel releases its
+// goroutine after one to two seconds. OnTunnelResourcesReleased must be called
+// for that, and for the tunnels of a closed connection.
 func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		p.OnTunnelResourcesReleased = func(n int) { p.recordEvent(n) }
@@ -349,9 +349,9 @@ func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 	})
 }
 
-// TestDrainTiming verifies that a connection with a stream gets a GOAWAY
-// immediately, and that others get it after NewConnGoAwayDelay. The
-// StreamGracePeriod period starts with the GOAWAY.
+// TestDrainSendsGoAwayToBusyConnsFirst verifies that a connection with a stream
+// gets a GOAWAY immediately, and that others get it after NewConnGoAwayDelay.
+// The StreamGracePeriod period starts with the GOAWAY.
 func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		used, unused := p.newClient(), p.newClient()
@@ -372,7 +372,8 @@ func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	})
 }
 
-// nopParkable is an [h2.Parkable] that does nothing when its tunnel is resumed.
+// nopSuspendableHandler is an [h2.SuspendableHandler] that does nothing when
+// its idle tunnel is resumed.
 type nopSuspendableHandler struct{}
 
 func (nopSuspendableHandler) Suspend() func() { return func() {} }

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestBlockAndItsFramingAreOneFrame verifies that body data and the HTTP/1.1
+// TestFramedWriteSendsOneDataFrame verifies that body data and the HTTP/1.1
 // chunk framing around it are sent in a single HTTP/2 DATA frame if the peer's
 // maximum frame size allows it. Otherwise they must still arrive intact.
 func TestFramedWriteSendsOneDataFrame(t *testing.T) {

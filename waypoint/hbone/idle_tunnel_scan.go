@@ -11,7 +11,7 @@ import (
 // quieter client a few microseconds.
 //
 // A goroutine's stack takes 8 KiB, so with at least highLoadGoroutineThreshold
-// goroutines, tunnels are checked every parkScanIntervalUnderLoad instead. The
+// goroutines, tunnels are checked every idleScanIntervalUnderLoad instead. The
 // goroutines are always counted at that shorter interval, because thousands of
 // tunnels can be opened within one idleTunnelScanInterval.
 const (

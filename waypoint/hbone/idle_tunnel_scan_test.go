@@ -16,7 +16,8 @@ type idleTunnel interface {
 	CloseIdle(time.Duration)
 }
 
-// A resumeFunc is an [h2.Parkable] that is called when its tunnel resumes.
+// A resumeFunc is an [h2.SuspendableHandler] that is called when its tunnel
+// resumes.
 type resumeFunc func()
 
 func (f resumeFunc) Suspend() func() { return f }

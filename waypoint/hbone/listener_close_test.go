@@ -9,8 +9,8 @@ import (
 )
 
 // A slowCloseListener is a listener whose Close blocks until the test closes
-// the release channel, although Accept fails as soon as Close is called. A TCP
-// listener can also fail Accept before Close returns.
+// unblockClose. Accept fails as soon as Close is called. A TCP listener can
+// also fail Accept before Close returns.
 type slowCloseListener struct {
 	net.Listener
 	closeStarted, unblockClose chan struct{}

@@ -118,10 +118,10 @@ func (c *tunnelConn) SetDeadline(t time.Time) error {
 
 func (c *tunnelConn) SetReadDeadline(t time.Time) error { return c.SetDeadline(t) }
 
-// SetWriteDeadline makes writes fail, without affecting reads, if t is in the
-// past. crypto/tls closes its side in this way after sending close_notify. A
-// deadline in the future, which crypto/tls sets for that alert, resets the
-// tunnel when it expires.
+// SetWriteDeadline supports the two ways in which crypto/tls uses write
+// deadlines. A deadline in the past, which it sets after sending close_notify,
+// makes writes fail without affecting reads. A deadline in the future, which it
+// sets before sending that alert, resets the tunnel when it expires.
 func (c *tunnelConn) SetWriteDeadline(t time.Time) error {
 	if !t.IsZero() && time.Until(t) <= 0 {
 		c.writeDeadlineExpired.Store(true)

@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A resetTimingConn is a tunnel that accepts all writes and records when it is
-// first reset.
+// A resetTimeRecorder is a tunnel that accepts all writes and records when it
+// is first reset.
 type resetTimeRecorder struct {
 	message.Conn
 	startTime         time.Time

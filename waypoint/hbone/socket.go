@@ -11,13 +11,13 @@ import (
 // A socket is a TCP connection that makes its read and write system calls
 // without notifying the Go scheduler (see socket_linux.go).
 //
-// Go normally announces each system call because it may block. The scheduler
-// may then hand the P to another thread, and wakes the sysmon thread if it is
-// asleep. A non-blocking socket read or write finishes in microseconds, so this
-// is wasted effort. At low load, when the process sleeps between requests,
-// waking sysmon costs a sixth of all CPU time. At high load, sysmon needlessly
-// retakes the P in the middle of a write. Waiting for readiness still uses the
-// runtime's network poller.
+// Go normally notifies the scheduler of each system call, because the call may
+// block. That wakes the runtime's sysmon thread, which may move the goroutine's
+// processor (P) to another thread. This effort is wasted on a non-blocking read
+// or write, which finishes in microseconds. At low load, when the process
+// sleeps between requests, waking sysmon costs a sixth of all CPU time. At high
+// load, sysmon needlessly takes the P away in the middle of a write. Waiting
+// for readiness still uses the runtime's network poller.
 //
 // One goroutine may read while another writes. In all other respects a socket
 // behaves like a net.TCPConn.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An ioState holds the arguments and results of the current read or write on a
-// socket, so that a call does not allocate a closure.
+// A socketIOCall holds the arguments and results of the current read or write
+// on a socket, so that a call does not allocate a closure.
 type socketIOCall struct {
 	raw         syscall.RawConn // nil if the connection is closed
 	tryIO       func(fd uintptr) bool
@@ -43,7 +43,8 @@ func (s *socket) Read(p []byte) (int, error) {
 	return s.read(p, s.readState.tryIO)
 }
 
-// readReady is like Read, but returns [h2.ErrWouldBlock] instead of blocking.
+// readNonBlocking is like Read, but returns [h2.ErrWouldBlock] instead of
+// blocking.
 func (s *socket) readNonBlocking(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
@@ -138,10 +139,10 @@ func (t *socketIOCall) write(fd uintptr) bool {
 	return true
 }
 
-// minRTT returns the shortest round-trip time that the kernel has measured
-// recently (net.ipv4.tcp_min_rtt_wlen, five minutes), or 0 if there is none.
-// The average would reveal a longer path sooner, but load and delayed ACKs also
-// inflate it.
+// minRTT returns the shortest round-trip time that the kernel has measured in
+// the last five minutes (net.ipv4.tcp_min_rtt_wlen), or 0 if there is none. An
+// average would react sooner to a longer network path, but is not used because
+// load and delayed ACKs also inflate it.
 func (s *socket) minRTT() time.Duration {
 	if s.readState.raw == nil {
 		return 0

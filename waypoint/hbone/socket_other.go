@@ -13,8 +13,8 @@ type ioState struct{}
 
 func (s *socket) init() {}
 
-// readReady always returns [h2.ErrWouldBlock], because this platform cannot
-// check for data without blocking.
+// readNonBlocking always returns [h2.ErrWouldBlock], because this platform
+// cannot check for data without blocking.
 func (s *socket) readNonBlocking([]byte) (int, error) { return 0, h2.ErrWouldBlock }
 
 // writeReady writes nothing, because this platform cannot write without

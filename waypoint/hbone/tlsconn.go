@@ -125,18 +125,19 @@ func (c *TLSConn) Reset(message.ResetCode) { resetConn(c.NetConn()) }
 // OnReset implements [message.Conn].
 func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 
-// Readable reports whether the socket or the TLS layer has unread data. Any
-// pending TLS record counts. Inside a tunnel it always returns true, because
-// checking the TLS layer needs a deadline, which would reset the tunnel.
+// Readable reports whether the socket or the TLS layer has unread data,
+// including any kind of TLS record. For TLS inside a tunnel it always returns
+// true. Checking the TLS layer requires a read with an expired deadline, which
+// would reset the tunnel.
 func (c *TLSConn) Readable() bool {
 	s, ok := c.NetConn().(tcpConn)
 	return !ok || h1.IsSocketReadable(s) || c.hasBufferedData()
 }
 
-// hasBufferedData reports whether the TLS layer holds data or records that it
-// has already read from the socket. crypto/tls has no API for this, so it
-// attempts a read with an expired deadline. A byte that this read consumes is
-// lost, but the connection is then not reused.
+// hasBufferedData reports whether crypto/tls holds data that it has read from
+// the socket but not yet returned. crypto/tls has no API for this, so the
+// method attempts a read with an expired deadline. That read may consume a
+// byte, which is harmless because a connection with such data is not reused.
 func (c *TLSConn) hasBufferedData() bool {
 	if c.SetReadDeadline(time.Unix(1, 0)) != nil {
 		return true

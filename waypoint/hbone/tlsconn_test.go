@@ -52,7 +52,7 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 	return server, client
 }
 
-// TestRecordsArriveInOrder verifies that writes of various sizes arrive
+// TestTLSRecordsArriveInOrder verifies that writes of various sizes arrive
 // complete and in order, in both directions concurrently.
 func TestTLSRecordsArriveInOrder(t *testing.T) {
 	server, client := newTLSPair(t)

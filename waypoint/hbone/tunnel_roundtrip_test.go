@@ -240,9 +240,9 @@ func TestConnLimitRejectsExtraConnection(t *testing.T) {
 	})
 }
 
-// TestTCPReadable verifies that a TCP connection reports itself as readable
-// after it receives unsolicited data or EOF. A connection pool must not reuse
-// such a connection.
+// TestTCPConnIsReadableAfterDataOrEOF verifies that a TCP connection reports
+// itself as readable after it receives unsolicited data or EOF. A connection
+// pool must not reuse such a connection.
 func TestTCPConnIsReadableAfterDataOrEOF(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -332,10 +332,10 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	}
 }
 
-// TestOnParkedCountsAbandonedTunnels verifies that the OnTunnelsParked
-// callback, which reports tunnels that have released their goroutines, also
-// counts the tunnels of a client that disconnects. Their memory can then be
-// returned to the operating system.
+// TestAbandonedTunnelsCountAsReleased verifies that the
+// OnTunnelResourcesReleased callback, which reports tunnels that have released
+// their goroutines, also counts the tunnels of a client that disconnects. Their
+// memory can then be returned to the operating system.
 func TestAbandonedTunnelsCountAsReleased(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {

@@ -20,9 +20,9 @@ import (
 )
 
 // startRelay starts a proxy that forwards every HTTP/2 stream to an echo
-// server. The proxy forwards the body mostly as zero-copy blocks, and
-// occasionally copies it with Read. startRelay returns a client connection to
-// the proxy and the proxy's memory budget.
+// server. The proxy forwards most of the body without copying, and occasionally
+// copies a part with Read. startRelay returns a client connection to the proxy
+// and the proxy's memory budget.
 func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 	budget = h2.NewBudget(64 << 20)
 	quiet := slog.New(slog.DiscardHandler)
@@ -73,8 +73,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 	return run(h2.NewClient(clientEnd, o)), budget
 }
 
-// copyBlocksAndReads copies data from src to dst. It mostly uses the zero-copy
-// ReadBlock method, and occasionally Read.
+// copyWithMixedReadMethods copies data from src to dst. It mostly uses the
+// zero-copy ReadBlock method, and occasionally Read.
 func copyWithMixedReadMethods(dst, src message.Conn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
@@ -107,7 +107,7 @@ func copyWithMixedReadMethods(dst, src message.Conn) {
 	}
 }
 
-// TestRelayedBlocksArriveIntact verifies that bodies arrive intact through a
+// TestZeroCopyRelayKeepsDataIntact verifies that bodies arrive intact through a
 // proxy that forwards them without copying. It covers writes of all sizes,
 // while other streams are being reset.
 func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
@@ -181,8 +181,8 @@ func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 	_ = s.CloseWrite(nil)
 }
 
-// TestReadReady verifies that ReadReady does not block, and loses no data for
-// the next Read.
+// TestNonBlockingReadLosesNoData verifies that ReadReady does not block, and
+// loses no data for the next Read.
 func TestNonBlockingReadLosesNoData(t *testing.T) {
 	server, client := newTLSPair(t)
 	buf := make([]byte, 100)

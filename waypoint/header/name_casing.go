@@ -23,11 +23,13 @@ type NameCasing struct {
 	properCase          bool              // write other names Like-This
 }
 
-// ProperCase is a [NameCasing] that writes all names Like-This.
+// ProperCase is a [NameCasing] that capitalizes each word of every header name,
+// as in "Content-Type".
 var ProperCase = &NameCasing{properCase: true}
 
-// NewNameCasing returns an empty NameCasing. Names that are not added to it are
-// written Like-This if properOthers is true, and in lower case otherwise.
+// NewNameCasing returns a NameCasing with no recorded header names. If
+// properOthers is true, unrecorded names are written with each word
+// capitalized, as in "Content-Type". Otherwise they are written in lower case.
 func NewNameCasing(properOthers bool) *NameCasing {
 	return &NameCasing{originalByLowerName: map[string]string{}, properCase: properOthers}
 }
@@ -41,8 +43,8 @@ func (s *NameCasing) Add(lower, written string) {
 	}
 }
 
-// Format returns the lower-case header name in the case in which it must be
-// written.
+// Format converts a lower-case header name to the letter case in which it must
+// be sent.
 func (s *NameCasing) Format(name string) string {
 	if s == nil {
 		return name

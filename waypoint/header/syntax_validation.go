@@ -2,8 +2,8 @@ package header
 
 import "encoding/binary"
 
-// tokenToLower maps each byte that is valid in a header name (RFC 9110, 5.6.2:
-// token) to its lower-case form, and every other byte to 0.
+// lowercaseTokenByteTable maps each byte that is valid in a header name (RFC
+// 9110, 5.6.2: token) to its lower-case form, and every other byte to 0.
 var lowercaseTokenByteTable = func() (t [256]byte) {
 	for c := byte('a'); c <= 'z'; c++ {
 		t[c], t[c-'a'+'A'] = c, c

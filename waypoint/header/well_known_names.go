@@ -123,7 +123,7 @@ var namesByID = [idCount]string{
 	Forwarded:                       "forwarded",
 }
 
-// idTable is an open-addressing hash table of IDs, indexed by hashName and
+// idHashTable is an open-addressing hash table of IDs, indexed by hashName and
 // probed linearly. Three quarters of the slots are empty, so one probe usually
 // shows that a name is not well known. The table has only 256 bytes and is used
 // by every request, so it stays in the CPU cache.

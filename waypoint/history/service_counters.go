@@ -22,8 +22,9 @@ type ServiceHandle struct {
 	counters atomic.Pointer[serviceCounters]
 }
 
-// serviceCounters holds the current counters and the past points of one
-// Service. The Recorder's mutex guards the fields that are not atomic.
+// serviceCounters holds one Service's traffic counters for the current sampling
+// interval, and the data points of earlier intervals. The Recorder's mutex
+// guards the fields that are not atomic.
 type serviceCounters struct {
 	// evictedFromRecorder is set when the Recorder drops the Service.
 	evictedFromRecorder atomic.Bool
@@ -100,7 +101,8 @@ func (s *serviceCounters) appendPointAndReset() {
 	}
 }
 
-// points returns a copy of the points in chronological order.
+// points returns a copy of the Service's traffic history, with one [Point] per
+// sampling interval, oldest first.
 func (s *serviceCounters) points() []Point {
 	points := make([]Point, 0, min(s.sampleCount, PointsPerSeries))
 	for i := max(s.sampleCount-PointsPerSeries, 0); i < s.sampleCount; i++ {

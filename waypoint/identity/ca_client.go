@@ -167,13 +167,13 @@ func (c *csrSource) transportCredentials() (credentials.TransportCredentials, er
 	return credentials.NewTLS(cfg), nil
 }
 
-// caRootFile returns the path of the root certificate that verifies the CA. It
-// is CA_ROOT_CA if that is set, and ./var/run/secrets/istio/root-cert.pem
-// otherwise.
+// caRootFile returns the path of the root certificate with which the CA's
+// server certificate is verified. It is CA_ROOT_CA if that is set, and
+// ./var/run/secrets/istio/root-cert.pem otherwise.
 //
-// As in Istio's agent, a root in ./etc/certs is used only for istiod's xDS
-// server and for peers. Certificates that are mounted there are issued by a
-// different CA.
+// A root that is mounted in ./etc/certs is not used for this, because mounted
+// certificates are issued by a different CA. As in Istio's agent, that root
+// verifies only istiod's xDS server and mesh peers.
 func (c *csrSource) caRootFile() (string, error) {
 	if c.RootCAFile != "" {
 		return resolvePath(c.rootDir, c.RootCAFile), nil

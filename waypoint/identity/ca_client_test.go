@@ -54,9 +54,9 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	}
 }
 
-// TestMountedCertificates verifies that files mounted in ./etc/certs are used
-// regardless of FILE_MOUNTED_CERTS, and that the CA provides the remaining
-// credentials.
+// TestMountedCertificatesAreAlwaysUsed verifies that files mounted in
+// ./etc/certs are used regardless of FILE_MOUNTED_CERTS, and that the CA
+// provides the remaining credentials.
 func TestMountedCertificatesAreAlwaysUsed(t *testing.T) {
 	t.Parallel()
 	other := newTestCA(t, "other", nil)

@@ -113,8 +113,8 @@ func NewSource(c SourceConfig) (Source, error) {
 	return &fileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), ca: ca}, nil
 }
 
-// credentialParts selects the credentials that a source provides: the workload
-// certificate with its key, the roots of the mesh, or both.
+// credentialSelection selects the credentials that a source provides: the
+// workload certificate with its key, the roots of the mesh, or both.
 type credentialSelection struct{ includesKeyPair, includesRoots bool }
 
 var allCredentials = credentialSelection{includesKeyPair: true, includesRoots: true}
@@ -194,8 +194,9 @@ func writeCertificates(dir string, chain, key, root []byte) error {
 	return nil
 }
 
-// watchCRL loads the certificate revocation lists that istiod distributes into
-// store, if their file exists. It reloads them when the file changes.
+// watchCRL loads the certificate revocation lists from the file in which istiod
+// distributes them, if that file exists, and saves them in the given [Store].
+// It reloads them when the file changes.
 func watchCRL(root string, log *slog.Logger, store *Store) {
 	path := filepath.Join(root, istiodCRLFile)
 	load := func() {

@@ -34,7 +34,7 @@ func (e *secretEntry) certificate() (*tls.Certificate, error) {
 	return sec.certificate, nil
 }
 
-// A verifierSource provides the current settings for verifying peer
+// A peerVerifierProvider provides the current settings for verifying peer
 // certificates in a TLS context. If the context refers to an SDS secret, its
 // default validation context is merged with the secret's current version. As in
 // Envoy, the secret's scalar fields take precedence and lists are concatenated.
@@ -183,10 +183,10 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*peer
 	return ref, nil
 }
 
-// checkDefaultContext compiles the default validation context without its
-// secret, so that an invalid matcher is rejected when the configuration arrives
-// instead of at the first handshake. Only the trusted CA may be missing at this
-// point.
+// checkDefaultValidationContext validates the default_validation_context of a
+// TLS context before its SDS secret is available. An invalid matcher is thus
+// rejected when the configuration arrives, instead of at the first handshake. A
+// missing trusted CA is not an error, because the secret may provide it.
 func (r *peerVerifierProvider) checkDefaultValidationContext() error {
 	if r.defaultValidationContext == nil {
 		return nil
@@ -216,10 +216,10 @@ func (c *commonTLSContext) Ready() error {
 	return errors.Join(errs...)
 }
 
-// selectCertificate chooses the local certificate to present in a handshake. It
-// returns the first one that the peer supports, which the callback indicates by
-// returning nil. If the peer supports none, it returns the first configured
-// certificate.
+// selectCertificate chooses the local certificate to present in a TLS
+// handshake. It returns the first certificate for which the callback returns
+// nil, which means that the peer supports it. If the peer supports none, it
+// returns the first configured certificate.
 func (c *commonTLSContext) selectCertificate(
 	supports func(*tls.Certificate) error,
 ) (first *tls.Certificate, err error) {

@@ -19,9 +19,9 @@ import (
 // that does not have an expected subject alternative name.
 const FailedCheckSANMatch = "subject alternative names"
 
-// A VerifyError describes why a peer's certificate was rejected. Its stages
-// follow the steps of Envoy's validator, so that the logs of both proxies can
-// be compared.
+// A VerifyError describes why a peer's certificate was rejected. FailedCheck
+// names the verification step that failed. The steps are those of Envoy's
+// certificate validator, so that the logs of both proxies can be compared.
 type VerifyError struct {
 	// FailedCheck is the check that failed: "no certificate", "chain", "subject
 	// alternative names", "pinned certificate" or "identity". Revocation errors

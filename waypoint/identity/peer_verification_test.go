@@ -145,8 +145,8 @@ func TestDNSNameMatch(t *testing.T) {
 	}
 }
 
-// TestURISANsAreRaw verifies that identities keep their exact bytes, which can
-// differ from the form that net/url prints.
+// TestURISANsAreNotNormalized verifies that identities keep their exact bytes,
+// which can differ from the form that net/url prints.
 func TestURISANsAreNotNormalized(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const odd = "spiffe://cluster.local/ns/a%2Fb/sa/x%41"

@@ -81,9 +81,9 @@ func (s *csrSimulation) renew(ctx context.Context) error {
 	return err
 }
 
-// TestSlowCA simulates an external signer that waits for manual approval. It
-// verifies that the source keeps waiting, logs that it does, and sends only one
-// request.
+// TestSourceKeepsWaitingForSlowCA simulates an external signer that waits for
+// manual approval. It verifies that the source keeps waiting, logs that it
+// does, and sends only one request.
 func TestSourceKeepsWaitingForSlowCA(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.responseDelay = 70 * time.Second })

@@ -117,7 +117,7 @@ func TestSDSReconnectDelays(t *testing.T) {
 	})
 }
 
-// A scriptedStream is a fake SDS client and its only stream. The stream returns
+// A fakeSDSStream is a fake SDS client and its only stream. The stream returns
 // the scripted responses and then an error.
 type fakeSDSStream struct {
 	secretv3.SecretDiscoveryServiceClient
@@ -204,9 +204,9 @@ func TestSDSAckAndNack(t *testing.T) {
 	}
 }
 
-// TestSDSSocketTimeout verifies that the socket is polled ten times per second
-// until WORKLOAD_IDENTITY_SOCKET_TIMEOUT expires, and that the CA is used after
-// that. The check must leave no file behind.
+// TestMissingSDSSocketFallsBackToCA verifies that the socket is polled ten
+// times per second until WORKLOAD_IDENTITY_SOCKET_TIMEOUT expires, and that the
+// CA is used after that. The check must leave no file behind.
 func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 	for _, c := range []struct {
 		appearsAfter, waits time.Duration

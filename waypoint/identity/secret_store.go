@@ -86,9 +86,9 @@ func NewStore(o StoreOptions) *Store {
 func (s *Store) Close() { s.watcher.close() }
 
 // getOrCreateEntry returns the entry for the named secret, creating it if
-// necessary. The boolean argument marks the secret as needed by a TLS context.
-// A file-based secret is loaded and watched from the first time that it is
-// marked.
+// necessary. If the argument required is true, it also marks the secret as
+// needed by a TLS context. The first time that happens for a file-based secret,
+// the store loads its files and starts watching them.
 func (s *Store) getOrCreateEntry(name string, required bool) *secretEntry {
 	s.mu.Lock()
 	e := s.entryLocked(name)
@@ -185,9 +185,9 @@ func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 
 // MarkXDSSecretRemoved records that xDS has removed the named secret. As in
 // Envoy, the last version stays active until [Store.RetainXDSSecrets] shows
-// that the configuration no longer refers to it. istiod removes the secrets
-// that it is not authorized to read, which also happens when an access review
-// fails temporarily.
+// that the configuration no longer refers to it. A removal may be temporary,
+// because istiod also removes a secret when the authorization check for it
+// fails.
 func (s *Store) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return

@@ -25,9 +25,10 @@ func parseSecretJSON(t testing.TB, text string) *tlsv3.Secret {
 	return m
 }
 
-// recordNotifications subscribes to secret changes in s. The first returned
-// function verifies that the given secrets, by name, are those that have
-// changed since its previous call.
+// recordNotifications subscribes to changes of the secrets in s. It returns a
+// check function and a function that cancels the subscription. The check fails
+// the test unless exactly the named secrets have changed since the previous
+// check.
 func recordNotifications(t *testing.T, s *Store) (wantNotified func(names ...string), cancel func()) {
 	var got []string
 	cancel = s.Subscribe(func(name string) {
@@ -96,8 +97,8 @@ func TestSecretChangeDetection(t *testing.T) {
 	}
 }
 
-// TestSecretRemoval verifies that xDS can remove only xDS secrets, and that a
-// secret is listed only while it is present or required.
+// TestXDSRemovesOnlyXDSSecrets verifies that xDS can remove only xDS secrets,
+// and that a secret is listed only while it is present or required.
 func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	var log logBuffer
@@ -190,8 +191,8 @@ func TestContentVersionIsStable(t *testing.T) {
 	}
 }
 
-// TestTrustBundleComposition verifies the contents of ROOTCA after each update
-// of its inputs. A rejected update must have no effect.
+// TestTrustBundleFollowsInputUpdates verifies the contents of ROOTCA after each
+// update of its inputs. A rejected update must have no effect.
 func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	a, b, extra := newTestCA(t, "a", nil), newTestCA(t, "b", nil), newTestCA(t, "extra", nil)
 	s := NewStore(StoreOptions{})

@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestHBONEClientRequirements verifies which clients the HBONE port accepts,
-// based on their certificate, ALPN and SNI.
+// TestHBONEPortChecksCertificateALPNAndSNI verifies which clients the HBONE
+// port accepts, based on their certificate, ALPN and SNI.
 func TestHBONEPortChecksCertificateALPNAndSNI(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	s := newWorkloadStore(t, ca, waypointID)
@@ -58,9 +58,9 @@ func TestHBONEPortChecksCertificateALPNAndSNI(t *testing.T) {
 	}
 }
 
-// TestSecretExpiry verifies that a certificate expires with its leaf, and a
-// trust bundle with its earliest root. Readiness and metrics rely on these
-// times.
+// TestSecretExpiresWithLeafOrEarliestRoot verifies that a certificate expires
+// with its leaf, and a trust bundle with its earliest root. Readiness and
+// metrics rely on these times.
 func TestSecretExpiresWithLeafOrEarliestRoot(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	chain, _ := ca.issue(t, leafSpec{notAfter: time.Now().Add(time.Minute)})

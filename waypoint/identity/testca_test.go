@@ -121,9 +121,9 @@ func (l *logBuffer) String() string {
 
 func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
-// wantLines checks the lines logged since the previous call. There must be one
-// line for each element of texts. An element is split at "…", and the line must
-// contain all of the parts.
+// wantLines verifies the lines that were logged since the previous call. Each
+// element of texts is the pattern for one line. A pattern consists of fragments
+// separated by "…", and the line must contain all of them.
 func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 	t.Helper()
 	l.mu.Lock()
@@ -158,8 +158,8 @@ func advanceTime(d time.Duration) {
 	synctest.Wait()
 }
 
-// findListedSecretStatus returns the entry for name in s.Secrets, or the zero
-// value if the name is not listed.
+// findSecretStatus returns the entry for name in s.Secrets, or the zero value
+// if the name is not listed.
 func findSecretStatus(s *Store, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {

@@ -67,7 +67,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 // Compiling a context again takes less time than a handshake.
 const contextIdleTimeout = time.Hour
 
-// A keyedCache holds compiled TLS contexts of one type, by key.
+// A compiledContextCache holds compiled TLS contexts of one type, by key.
 type compiledContextCache[C any] struct {
 	mu      sync.Mutex
 	entries map[string]*cachedContext[C]

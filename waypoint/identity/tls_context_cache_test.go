@@ -18,8 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestContextCacheRetention verifies that a TLS context is compiled once per
-// cache key and is kept for an hour after its last use. Errors are not cached.
+// TestUnusedTLSContextExpiresAfterAnHour verifies that a TLS context is
+// compiled once per cache key and is kept for an hour after its last use.
+// Errors are not cached.
 func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &ContextCache{Store: NewStore(StoreOptions{})}
@@ -86,8 +87,8 @@ func TestWaitForSecrets(t *testing.T) {
 	}
 }
 
-// TestContextDefaults verifies that a context without tls_params uses Envoy's
-// TLS versions, no session resumption and full-size records.
+// TestTLSContextUsesEnvoyDefaults verifies that a context without tls_params
+// uses Envoy's TLS versions, no session resumption and full-size records.
 func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
@@ -327,8 +328,8 @@ func TestErrorListsAllUnsupportedFields(t *testing.T) {
 	}
 }
 
-// TestPeerIdentity verifies that a peer's identity is its first SPIFFE URI, or
-// its first URI if it has none.
+// TestPeerIdentityPrefersSPIFFEURI verifies that a peer's identity is its first
+// SPIFFE URI, or its first URI if it has none.
 func TestPeerIdentityPrefersSPIFFEURI(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for want, uris := range map[string][]string{

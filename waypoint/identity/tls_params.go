@@ -21,10 +21,11 @@ type tlsParams struct {
 	complianceAllowedSuites []uint16
 }
 
-// defaultCurves omits X25519MLKEM768, which Go prefers by default. ztunnel
-// supports that curve but sends no key share for it, so selecting it costs each
-// new connection a HelloRetryRequest round trip. Listing the curve in
-// ecdh_curves enables it.
+// defaultCurves lists the TLS key exchange curves that are used unless
+// ecdh_curves is set. It omits X25519MLKEM768, which Go prefers by default.
+// ztunnel supports that curve but sends no key share for it, so selecting it
+// would cost each new connection a HelloRetryRequest round trip. Listing the
+// curve in ecdh_curves enables it.
 var defaultCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
 
 var curvesByName = map[string]tls.CurveID{
@@ -103,9 +104,9 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	return out, nil
 }
 
-// lookupSupportedByName looks up each of the given cipher suite or curve names
-// in a map of supported values, and returns the values found. Unsupported names
-// are skipped, so they are not offered in handshakes.
+// resolveCipherOrCurveNames looks up each of the given cipher suite or curve
+// names in a map of supported values, and returns the values found. Unsupported
+// names are skipped, so they are not offered in handshakes.
 func resolveCipherOrCurveNames[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {

@@ -83,10 +83,11 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 	})
 }
 
-// SetExtraTrustAnchors replaces the roots that the mesh configuration adds
-// (ProxyConfig.caCertificatesPem). It validates them immediately. If an invalid
-// root were detected only when the issuer's roots arrive, it would cause those
-// to be rejected too.
+// SetExtraTrustAnchors replaces the root certificates that the mesh
+// configuration adds to the trust bundle (ProxyConfig.caCertificatesPem). It
+// validates them immediately. Otherwise an invalid root would be noticed only
+// when the workload CA's roots arrive, and would cause that update to be
+// rejected.
 func (s *Store) SetExtraTrustAnchors(pems []string) error {
 	for i, p := range pems {
 		if _, _, err := parseRoots([]byte(p)); err != nil {
@@ -107,11 +108,11 @@ func (s *Store) SetCRL(pem []byte) error {
 	return s.updateTrustBundle(func(t *trustBundleInputs) { t.crl = slices.Clone(pem) })
 }
 
-// updateTrustBundle modifies the inputs of the ROOTCA trust bundle with the
-// given callback, and rebuilds the bundle. If the result does not parse, it
-// discards the change and returns an error. The bundle is created only after
-// the roots of the workload's CA have arrived, because the additional roots
-// from the mesh configuration are not sufficient to trust the mesh.
+// updateTrustBundle calls the given function to modify the inputs of the ROOTCA
+// trust bundle, and then rebuilds the bundle. If the new bundle is invalid, it
+// discards the modification and returns an error. No bundle is built until the
+// roots of the workload's CA have arrived, because the extra roots from the
+// mesh configuration cannot verify mesh peers by themselves.
 func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	s.mu.Lock()
 	t := s.trustBundleInputs

@@ -27,7 +27,7 @@ func checkSupportedFields(m proto.Message) error {
 	return errors.Join(errs...)
 }
 
-// tlsMessagePrefix is the name prefix of the protobuf messages that
+// tlsProtoNamePrefix is the name prefix of the protobuf messages that
 // checkSupportedFields descends into. A field of such a message is rejected if
 // fields.txt does not list it, because an unknown field in a TLS context may be
 // a restriction that must not be ignored.

@@ -13,10 +13,10 @@ import (
 // chain. Workloads reconnect many times with a certificate that lives for a
 // day, and checking its signature was a sixth of the cost of a handshake.
 //
-// The cache holds facts about certificates, which are public, and none about
-// peers. Every handshake still proves that the peer has the private key, and
-// still checks names and pins. An entry is used only while all certificates of
-// its path are valid.
+// A cache hit skips only the verification of the chain, which is public data.
+// Every handshake still proves that the peer has the private key, and still
+// checks names and pins. An entry is used only while all certificates of its
+// path are valid.
 //
 // Only accepted chains are cached, so a client without a mesh certificate
 // cannot fill the cache. Nothing is cached if revocation lists are configured,

@@ -12,9 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestVerifyCache verifies when the cached result of verifying a certificate
-// chain is reused. The chain must be byte-for-byte identical, its certificates
-// must still be valid, and the trust settings and key usage must be the same.
+// TestVerificationIsCachedOnlyForIdenticalChain verifies when the cached result
+// of verifying a certificate chain is reused. The chain must be byte-for-byte
+// identical, its certificates must still be valid, and the trust settings and
+// key usage must be the same.
 func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
@@ -101,8 +102,8 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 	})
 }
 
-// TestChainKeysAreDistinct verifies that a chain's key depends on its bytes and
-// on the boundaries between its certificates.
+// TestDifferentChainsHaveDistinctCacheKeys verifies that a chain's key depends
+// on its bytes and on the boundaries between its certificates.
 func TestDifferentChainsHaveDistinctCacheKeys(t *testing.T) {
 	key := func(first, second string) chainKey {
 		return newChainKey([]*x509.Certificate{{Raw: []byte(first)}, {Raw: []byte(second)}}, x509.ExtKeyUsageClientAuth)
@@ -112,8 +113,8 @@ func TestDifferentChainsHaveDistinctCacheKeys(t *testing.T) {
 	}
 }
 
-// TestCommonValidityOfPath verifies that a path is valid from the latest
-// NotBefore to the earliest NotAfter, regardless of the order of its
+// TestChainValidityIsIntersectionOfCerts verifies that a path is valid from the
+// latest NotBefore to the earliest NotAfter, regardless of the order of its
 // certificates.
 func TestChainValidityIsIntersectionOfCerts(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }

@@ -116,13 +116,12 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 	l.client.busyStreams++
 }
 
-// isBelowFairShareLocked reports whether a connection that needs memory may
-// evict a tunnel of the busiest client. The first argument is the remote
-// address of the connection that needs memory, and the last is the connection
-// that would lose a tunnel. Eviction is allowed if the requesting client has
-// fewer than half as many busy tunnels as the busiest client. If both
-// connections belong to the same client, the two connections are compared
-// instead. The caller must hold s.mu.
+// isBelowFairShareLocked reports whether the connection from requesterAddr,
+// which needs memory, may evict a tunnel from the connection victim of the
+// busiest client. That is allowed if the requesting client has fewer than half
+// as many busy tunnels as the busiest client. If both connections belong to the
+// same client, their own tunnel counts are compared instead. The caller must
+// hold s.mu.
 func (s *FairShare) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := s.loadByConn[requesterAddr]; l != nil { // otherwise it has just connected
@@ -134,11 +133,12 @@ func (s *FairShare) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest
 }
 
 // EvictTunnelFor resets a tunnel of the busiest client to free memory for a new
-// request or session, and reports whether it did. The argument is the remote
-// address of the connection that needs the memory. A tunnel whose client has
-// stopped reading is reset if the busiest client has one. Otherwise, a tunnel
-// is evicted only from a client or connection with more than twice as many busy
-// tunnels as the requesting one.
+// request or session on the connection from requesterAddr. It reports whether
+// it reset a tunnel.
+//
+// It prefers a tunnel whose client has stopped reading. If the busiest client
+// has no such tunnel, it evicts one only if that client or connection has more
+// than twice as many busy tunnels as the requester.
 func (s *FairShare) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
@@ -189,10 +189,10 @@ func (s *FairShare) shedTunnels(n int64) {
 	}
 }
 
-// busiestClientLocked returns the client with the most busy tunnels, and the
-// connection from which to evict one, which is the client's connection with the
-// most stalled tunnels. It returns nil if no tunnel is busy. The caller must
-// hold s.mu.
+// busiestClientLocked returns the client with the most busy tunnels. It also
+// returns that client's connection with the most stalled tunnels, from which a
+// tunnel should be evicted. It returns nil if no tunnel is busy. The caller
+// must hold s.mu.
 func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad) {
 	for _, c := range s.loadByClient {
 		if busiest == nil || c.busyStreams > busiest.busyStreams {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestStacksCountBeforeTheNextCollection verifies that the goroutine stacks of
-// new tunnels reduce the memory available for new requests, even before the
+// TestGoroutineStacksAreCountedBeforeNextGC verifies that the goroutine stacks
+// of new tunnels reduce the memory available for new requests, even before the
 // next garbage collection.
 func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	const limit, cost, tunnels = 512 << 20, 32 << 10, 2000

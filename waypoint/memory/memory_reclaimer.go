@@ -29,9 +29,9 @@ type Reclaimer struct {
 }
 
 const (
-	// idleTunnelsBeforeRelease is the number of parked tunnels that triggers a
-	// release. Their stacks add up to several megabytes, which justifies a
-	// collection of a few milliseconds on one core.
+	// idleTunnelsBeforeMemoryRelease is the number of parked tunnels that
+	// triggers a release. Their stacks add up to several megabytes, which
+	// justifies a collection of a few milliseconds on one core.
 	idleTunnelsBeforeMemoryRelease = 500
 	// The time between two releases is releaseDelayToDurationRatio times the
 	// duration of the last one, but at most maxReleaseDelay. This limits the
@@ -55,9 +55,9 @@ const (
 	postUpdateGCDelay = 200 * time.Millisecond
 )
 
-// RecordParkedTunnels records that n tunnels have closed, or have released
-// their goroutines because they are idle. After enough such tunnels, it
-// schedules the return of free memory to the operating system.
+// RecordIdleOrClosedTunnels records that n tunnels have closed, or have
+// released their goroutines because they are idle. After enough such tunnels,
+// it schedules the return of free memory to the operating system.
 func (g *Reclaimer) RecordIdleOrClosedTunnels(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -84,9 +84,9 @@ const (
 	// If more memory is live anyway, the collector's limit is raised to the
 	// full memory limit.
 	maxLiveMemoryFraction = 0.72
-	// guaranteedBytesPerInFlightUnit determines the minimum concurrency. Up to
-	// Limit / guaranteedBytesPerInFlightUnit units of work are never rejected
-	// or shed, regardless of other memory use.
+	// bytesPerGuaranteedRequest determines the minimum concurrency. Up to Limit
+	// / bytesPerGuaranteedRequest units of work are never rejected or shed,
+	// regardless of other memory use.
 	bytesPerGuaranteedRequest = 96 << 10
 )
 
@@ -102,7 +102,7 @@ type WorkKind struct {
 	olderInFlightSample, newerInFlightSample int64
 	sampledAt                                time.Time
 	maxInFlight                              atomic.Int64 // the most that fits in memory
-	// inFlightCountToRemeasure is the in-flight count, halfway to maxInFlight,
+	// remeasureAtInFlightCount is the in-flight count, halfway to maxInFlight,
 	// at which memory is measured again. It is guarded by the Monitor's lock.
 	remeasureAtInFlightCount int64
 	// maxInFlightWithoutMeasuring is the in-flight count up to which work is
@@ -127,8 +127,9 @@ func NewMonitor(o Options) *Monitor {
 }
 
 // SetLimit changes [Options.LimitBytes], for example when the container is
-// resized. The garbage collector uses the new limit from now on. In-flight work
-// continues as far as it fits.
+// resized. The garbage collector uses the new limit from now on. In-flight
+// requests and sessions continue, unless some must be shed to meet the new
+// limit.
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -201,16 +202,18 @@ func (m *Monitor) measureMemoryLocked() {
 	m.reportInFlightCountLocked()
 }
 
-// minRemeasureHeadroom controls memory measurements between garbage
-// collections. If at least this many more requests or sessions fit in memory,
-// the Monitor measures again when half of them have started. That is necessary
-// because goroutine stacks grow without triggering a garbage collection. The
-// stacks of 2,000 new tunnels use a third of a small pod's memory.
+// minSpareRequestsToRemeasure decides whether memory is also measured between
+// garbage collections. If memory has space for at least this many more requests
+// or sessions, the Monitor measures again once half of that space is used. The
+// extra measurement is needed because goroutine stacks grow without triggering
+// a garbage collection. The stacks of 2,000 new tunnels use a third of a small
+// pod's memory.
 const minSpareRequestsToRemeasure = 64
 
 // memoryRampUpTime is how long a new request or session may take to reach its
-// full memory use. Until then, its maximum memory use is added to the measured
-// live memory.
+// full memory use. During that time, the Monitor assumes the worst case and
+// adds the maximum memory use of that request or session to the measured live
+// memory.
 const memoryRampUpTime = time.Second
 
 // recentlyStartedCount estimates how many of the given number of in-flight
@@ -262,9 +265,9 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}()
 }
 
-// inFlightRecheckInterval is how often Options.OnInFlightCountChange is called
-// while that callback is waiting for the number of in-flight requests and
-// sessions to fall.
+// inFlightRecheckInterval is how often the Monitor repeats its call of
+// Options.OnInFlightCountChange after that callback has requested updates on a
+// falling number of in-flight requests and sessions.
 const inFlightRecheckInterval = time.Second
 
 // reportInFlightCountLocked passes the total number of in-flight requests and
@@ -303,10 +306,11 @@ func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
 // as a multiple of the duration of the last one.
 const forcedGCDelayFactor = 20
 
-// admitSlow decides whether to admit a request or session when [WorkKind.Admit]
-// cannot decide from the in-flight count alone. If memory is exhausted, one
-// caller forces a garbage collection. Concurrent callers do not wait for it,
-// because they would accumulate more memory than it frees.
+// admitSlowPath reports whether there is enough memory for a new request or
+// session, when the in-flight count alone is not conclusive. If memory is
+// exhausted, one caller forces a garbage collection. Concurrent callers do not
+// wait for that collection, because waiting requests would use more memory than
+// it frees.
 func (k *WorkKind) admitSlowPath(client netip.AddrPort) bool {
 	m := k.monitor
 	if k.fitsInMemory() {

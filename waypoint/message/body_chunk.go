@@ -6,9 +6,10 @@ import (
 	"sync"
 )
 
-// A Chunk holds bytes in transit from one connection to another, either in the
-// [Block] that received them or in a pooled buffer. Its owner must call Send or
-// Free exactly once.
+// A Chunk holds a part of a body, or of a byte stream, on its way from one
+// connection to another. The bytes are either in the connection's own receive
+// buffer (a [Block]) or in a pooled buffer that they were copied to. The owner
+// of a Chunk must call Send or Free exactly once.
 type Chunk struct {
 	// Bytes is the data to send. Filters may replace it.
 	Bytes []byte
@@ -17,18 +18,19 @@ type Chunk struct {
 	pooledBuf     *[]byte
 }
 
-// The sizes of pooled buffers. A small buffer holds most response bodies. A
-// medium buffer holds the bytes that arrive with the headers of a large body
-// whose remainder is forwarded in blocks. A large buffer holds two TLS records
-// during a bulk transfer.
+// These are the sizes of the pooled buffers for body data, in bytes. A small
+// buffer fits most response bodies. A medium buffer fits the start of a large
+// body, which arrives with the headers; the rest of that body is forwarded
+// without copying. A large buffer fits two TLS records of a bulk transfer.
 const (
 	SmallChunkSize  = 2 << 10
 	MediumChunkSize = 8 << 10
 	LargeChunkSize  = 32 << 10
 )
 
-// chunkPools has one buffer pool for each size in chunkSizes. All connections
-// share the pools, which hold only memory and no state.
+// chunkSizes lists the sizes of the pooled buffers for body data. chunkPools
+// has one pool for each size. Buffers hold no state, so all connections share
+// the pools.
 var (
 	chunkSizes = [...]int{SmallChunkSize, MediumChunkSize, LargeChunkSize}
 	chunkPools [len(chunkSizes)]sync.Pool

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// A singleBlockReader is a BlockReader that returns itself as its only block,
-// and counts the calls to Free.
+// A singleBlockReader is a fake [BlockReader] that returns all its data in one
+// zero-copy buffer. It also serves as that buffer, and counts the calls to
+// Free.
 type singleBlockReader struct {
 	data      []byte
 	freeCount int
@@ -18,8 +19,8 @@ func (b *singleBlockReader) ReadBlock(int64) (Block, error) { return b, nil }
 func (b *singleBlockReader) Bytes() []byte                  { return b.data }
 func (b *singleBlockReader) Free()                          { b.freeCount++ }
 
-// A recordingBlockWriter records all written data, and puts brackets around the
-// data that arrives as a block.
+// A recordingBlockWriter records all written data. It puts brackets around the
+// data that is written without copying, through WriteBlock.
 type recordingBlockWriter struct{ bytes.Buffer }
 
 func (w *recordingBlockWriter) WriteBlock(b Block) error {
@@ -28,7 +29,7 @@ func (w *recordingBlockWriter) WriteBlock(b Block) error {
 	return nil
 }
 
-// TestChunkForwardsBlockWithoutCopy verifies that a received buffer is
+// TestChunkForwardsPooledBufferWithoutCopy verifies that a received buffer is
 // forwarded without copying unless a filter has replaced its bytes. In both
 // cases the buffer must be freed exactly once.
 func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {

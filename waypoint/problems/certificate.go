@@ -49,8 +49,9 @@ func (v *validityPeriod) podNotReadyTime() time.Time {
 
 // currentValidity returns the validity period of the workload certificate. If
 // there is no certificate yet, it returns nil and the cause, if known. For a
-// newly issued certificate, the period starts when it was received. Otherwise,
-// backdating would make a 30-second certificate look old immediately.
+// newly issued certificate, the period starts at the time of receipt instead of
+// at NotBefore. The CA backdates NotBefore, which would make a 30-second
+// certificate look nearly expired from the start.
 func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) {
 	secret := c.Store.Status(identity.WorkloadCertSecretName)
 	if secret.Warming {

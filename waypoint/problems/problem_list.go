@@ -87,8 +87,9 @@ type Problem struct {
 
 // A Source is a function that checks one component of the waypoint and returns
 // its current problems. It also returns conditions that will become problems if
-// they persist (see [Problem.BecomesProblemAt]). If any other event starts a
-// problem, the component must signal the [Notifier] of the [List].
+// they persist (see [Problem.BecomesProblemAt]). When a problem begins that was
+// not announced in this way, the component must signal the [Notifier] of the
+// [List].
 type Source func() []Problem
 
 // A List tracks the waypoint's ongoing problems, such as an unreachable istiod,
@@ -123,9 +124,9 @@ func (l *List) Current() []Problem {
 	return all
 }
 
-// pollSources calls all sources and returns the active problems, oldest first.
-// It also returns the time at which the next pending problem becomes active, or
-// zero if there is none.
+// pollSources calls every [Source] and returns the active problems, oldest
+// first. It also returns the earliest time at which a reported condition will
+// become a problem, or the zero time if there is no such condition.
 func (l *List) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {

@@ -85,8 +85,8 @@ type Updater struct {
 	// last activeConfigReport call while that Config was the newest.
 	unsupportedConfigReport *config.Report
 
-	// changedSinceActivation holds the clusters that may differ from the active
-	// Config or have been removed. Only Run uses it.
+	// clustersChangedSinceActivation holds the clusters that may differ from
+	// the active Config or have been removed. Only Run uses it.
 	clustersChangedSinceActivation map[string]bool
 	emptyConfigDelayer             emptyConfigDelayer
 	receivedBytes                  atomic.Int64 // since the last activation
@@ -230,8 +230,9 @@ func (u *Updater) compileLatest() *compiled.Config {
 	return p
 }
 
-// nextWarmingTimeout returns a channel that fires when a cluster or a chain
-// stops waiting for a resource. It returns nil if nothing is waiting.
+// nextWarmingTimeout returns a channel that fires at the next deadline of a
+// warming cluster or filter chain, which is one that is waiting for an xDS
+// resource. It returns nil if nothing is warming.
 func (u *Updater) nextWarmingTimeout() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -16,10 +16,10 @@ import (
 // two. If the Gateway was really deleted, its pods are deleted too.
 const emptyConfigDelay = 3 * time.Minute
 
-// An emptyConfigGuard delays a configuration that would leave the waypoint with
-// no listeners or no clusters. For a serving pod, such a configuration is not
-// intentional; it comes from an istiod that has lost its view of the cluster.
-// Envoy would close its port immediately.
+// An emptyConfigDelayer delays a configuration that would leave the waypoint
+// with no listeners or no clusters. For a serving pod, such a configuration is
+// not intentional; it comes from an istiod that has lost its view of the
+// cluster. Envoy would close its port immediately.
 //
 // The empty configuration is applied after a delay, or as soon as istiod
 // repeats it on another xDS stream.
@@ -75,11 +75,11 @@ func (w *emptyConfigDelayer) remainingDelay(activeConfig, nextConfig *compiled.C
 	return max(time.Until(w.deadline), time.Millisecond)
 }
 
-// confirmEmptyConfig reports whether an xDS response is the first confirmation
-// of an empty configuration that is being delayed. istiod confirms it by
-// sending it again on a different xDS stream. The arguments are the response's
-// type URL, the active configuration, the configuration that results from the
-// response, and the number of the stream.
+// confirmEmptyConfig checks an xDS response while an empty configuration is
+// being delayed. It reports whether this response is the first to confirm that
+// configuration, which istiod does by sending it again on a new xDS stream.
+// nextConfig is the configuration that results from the response, and stream is
+// the sequence number of the xDS stream.
 func (w *emptyConfigDelayer) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {

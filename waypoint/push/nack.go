@@ -111,10 +111,11 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	return all
 }
 
-// troubleshootingHint returns a sentence that names the Istio resources to
-// check for b, or "" if its Service is unknown. istiod does not identify the
-// resource that set a field, but its chain and cluster names end with the
-// Service's host.
+// troubleshootingHint returns a sentence that tells the operator which Istio
+// resources to check for the unapplied resource b. It returns "" if the
+// affected Service is unknown. istiod does not report which Istio resource set
+// a field, so the hint uses the Service's host at the end of the filter chain
+// or cluster name.
 func troubleshootingHint(b *config.UnappliedResource) string {
 	_, host, ok := strings.Cut(b.Resource[max(strings.LastIndexByte(b.Resource, '|'), 0):], "|")
 	switch {
@@ -127,10 +128,11 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 		"HTTPRoute for " + host + "."
 }
 
-// activeConfigReport returns the unsupported-configuration report of the active
-// Config. If a newer Config has been compiled but is not active yet, it returns
-// the report that it returned last time. That report was computed at most a
-// second before the new Config, because this method is polled every second.
+// activeConfigReport returns the unsupported-configuration report for the
+// active configuration. While a newer configuration is compiled but not yet
+// active, it returns the result of its previous call. That result is at most a
+// second older than the newer configuration, because this method is polled
+// every second.
 func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()

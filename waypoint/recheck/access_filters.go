@@ -10,9 +10,11 @@ import (
 // equal keys behave alike.
 type FilterConfigKey [16]byte
 
-// A FilterPlan lists those HTTP filters or network filters of a filter chain
-// that determine whether a request or connection is allowed. It is immutable
-// once built. A nil FilterPlan has no such filters.
+// AccessFilters lists the HTTP filters or network filters of a filter chain
+// that affect whether a request or connection is allowed. After a configuration
+// push, the old and the new list are compared to decide whether open requests
+// may continue. The list is immutable once built. A nil *AccessFilters is an
+// empty list.
 type AccessFilters struct {
 	nonRBACFilters []nonRBACFilter
 	rbacFilters    []rbacPolicy
@@ -35,7 +37,8 @@ type rbacPolicy struct {
 	precedingFilterCount int
 }
 
-// AddRejectingFilter appends to the plan a filter that can reject a request.
+// AddRejectingFilter appends a filter that can reject a request, such as
+// ext_authz, to the list.
 func (p *AccessFilters) AddRejectingFilter(key FilterConfigKey) {
 	p.AddMutatingFilter(key)
 	for i := range p.nonRBACFilters {
@@ -43,7 +46,7 @@ func (p *AccessFilters) AddRejectingFilter(key FilterConfigKey) {
 	}
 }
 
-// AddMutatingFilter appends to the plan a filter that changes a request's
+// AddMutatingFilter appends a filter to the list that changes a request's
 // attributes but never rejects the request.
 func (p *AccessFilters) AddMutatingFilter(key FilterConfigKey) {
 	p.nonRBACFilters = append(p.nonRBACFilters, nonRBACFilter{configKey: key})
@@ -54,8 +57,8 @@ func (p *AccessFilters) AddPolicy(key FilterConfigKey, f filter.Policy) {
 	p.rbacFilters = append(p.rbacFilters, rbacPolicy{key, f, len(p.nonRBACFilters)})
 }
 
-// HaveSameNonRBACFilters reports whether two plans have the same rejecting and
-// mutating filters in the same order. It ignores RBAC filters.
+// HaveSameNonRBACFilters reports whether the lists a and b have the same
+// filters in the same order, ignoring RBAC filters.
 func HaveSameNonRBACFilters(a, b *AccessFilters) bool {
 	return slices.Equal(a.orEmpty().nonRBACFilters, b.orEmpty().nonRBACFilters)
 }
@@ -77,15 +80,16 @@ func CheckConnection(old, current *AccessFilters, c *filter.Conn) Result {
 }
 
 // A policyEvaluator evaluates the RBAC filter p again for an in-flight request.
-// It uses the attributes that the request had after passing the given number of
-// non-RBAC filters in the old configuration. The boolean argument is true if
-// the new configuration's filters might have produced other attributes.
+// The integer argument selects which saved attributes of the request to use:
+// those after that many non-RBAC filters of the old configuration had run. The
+// argument stale is true if the new configuration's filters might have produced
+// different attributes.
 type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
-// recheckAgainstNewFilters decides whether a request or connection that the old
-// filters allowed is kept, drained or denied under the current filters. It
-// matches each non-RBAC filter of the current plan with one of the old plan, in
-// order, and uses the callback to evaluate RBAC filters.
+// recheckAgainstNewFilters decides whether a request or connection is kept,
+// drained or denied after its filters have changed. It looks for each current
+// non-RBAC filter among the old filters, in order. It evaluates the current
+// RBAC filters with the callback.
 func recheckAgainstNewFilters(old, current *AccessFilters, evaluate policyEvaluator) (result Result) {
 	if old == current {
 		return result

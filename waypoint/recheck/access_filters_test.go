@@ -34,11 +34,11 @@ func denyIf(denied bool) *filter.Denial {
 	return nil
 }
 
-// buildPlanAndRunRequest builds the [FilterPlan] for a list of filters, and
-// passes a request for /a with "x-user: ann" through them. In the list,
-// guard:NAME is a filter that can reject requests, user:VALUE and path:VALUE
-// modify the request, and deny-user:VALUE and deny-path:VALUE are RBAC
-// policies.
+// buildFiltersAndRunRequest builds the [AccessFilters] that the given string
+// describes, and passes a request for /a with "x-user: ann" through them. In
+// the string, guard:NAME is a filter that can reject requests, user:VALUE and
+// path:VALUE modify the request, and deny-user:VALUE and deny-path:VALUE are
+// RBAC policies.
 func buildFiltersAndRunRequest(filters string) (*AccessFilters, *RequestSnapshots) {
 	plan, snapshots := new(AccessFilters), new(RequestSnapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}

@@ -2,13 +2,14 @@
 // connections after a configuration push.
 //
 // A filter sees a request exactly once, so a recheck never runs a filter, calls
-// a service, matches a route or changes a counter. It compares the [FilterPlan]
-// of the filter chain that admitted the request with the plan of the new chain:
+// a service, matches a route or changes a counter. It compares the
+// [AccessFilters] of the filter chain that admitted the request with those of
+// the new chain:
 //
 //   - An RBAC policy is a pure function, so it is evaluated again, on the
 //     attributes that the request had at the policy's position in the chain. If
 //     it denies the request, the result is [Deny].
-//   - Any other filter that can reject a request is a guard. If a guard was
-//     added or changed, its decision is unknown, and the result is [Drain].
+//   - If any other filter that can reject a request was added or changed, its
+//     decision is unknown, and the result is [Drain].
 //   - In all other cases the result is [Keep].
 package recheck

@@ -11,10 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// RequestSnapshots holds copies of a request's attributes, taken before its
-// first filter and after each non-RBAC filter of its [FilterPlan]. They are
-// needed to evaluate a policy that a later push inserts at any of these
-// positions. The zero value is empty. It is not safe for concurrent use.
+// RequestSnapshots holds copies of a request's attributes, taken before the
+// first filter and after each non-RBAC filter in [AccessFilters]. If a
+// configuration push adds an RBAC policy while the request is in flight, the
+// policy is evaluated on the copy for its position in the filter chain. The
+// zero value is empty. It is not safe for concurrent use.
 type RequestSnapshots struct{ snapshots []requestSnapshot }
 
 type requestSnapshot struct {
@@ -47,8 +48,9 @@ func (s *RequestSnapshots) Reset() {
 	s.snapshots = s.snapshots[:0]
 }
 
-// Clone returns a compact copy for a tunnel, which outlives the pooled memory
-// of its CONNECT request. Save and Reset must not be called on the copy.
+// Clone returns a compact copy of the snapshots. A tunnel needs such a copy
+// because it outlives the pooled memory of its CONNECT request. Save and Reset
+// must not be called on the copy.
 func (s *RequestSnapshots) Clone() RequestSnapshots {
 	list := make([]requestSnapshot, len(s.snapshots))
 	for i := range list {
@@ -74,8 +76,9 @@ type SnapshotCache struct {
 	latestSnapshotsByConn [64]atomic.Pointer[RequestSnapshots]
 }
 
-// Clone is like [RequestSnapshots.Clone], but may return an earlier copy that
-// is equal.
+// Clone returns a compact, read-only copy of the request snapshots s. If the
+// cache holds an equal copy for the given connection, it returns that one
+// instead of allocating.
 func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *RequestSnapshots {
 	slot := &c.latestSnapshotsByConn[connectionID%uint64(len(c.latestSnapshotsByConn))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, sameSnapshot) {

@@ -73,9 +73,9 @@ func newCompiler(o Options) *compiler {
 	return &compiler{opt: o, seenWarnings: map[string]bool{}}
 }
 
-// failRouteClosed makes the route being compiled fail closed with err. At the
-// level of a virtual host or route configuration, it affects all routes in it.
-// The rest of the configuration is still compiled.
+// failRouteClosed makes the route that is being compiled fail closed with err.
+// If a virtual host or route configuration is being compiled, all its routes
+// fail closed. Compilation then continues.
 func (c *compiler) failRouteClosed(err error) {
 	c.routeFailClosedErr = errors.Join(c.routeFailClosedErr, err)
 }
@@ -93,8 +93,9 @@ func (c *compiler) warnIgnoredField(field, reason string) {
 // lacks. Such an error fails a route rather than the whole configuration.
 var errUnsupported = errors.New("is not supported")
 
-// failRouteIfUnsupported makes the current routes fail closed and returns nil
-// if err wraps errUnsupported. It returns any other error unchanged.
+// failRouteIfUnsupported handles an error from compiling a route. If err wraps
+// errUnsupported, the affected routes fail closed and the result is nil. Any
+// other error is returned unchanged.
 func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err
@@ -264,7 +265,8 @@ func (c *compiler) compileRoute(
 }
 
 // compileFraction returns the default value of a RuntimeFractionalPercent.
-// Envoy's runtime is not supported, so a runtime key only produces a note.
+// Envoy's runtime overrides are not supported, so a runtime_key is ignored with
+// a warning.
 func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path string) *Fraction {
 	if key := f.GetRuntimeKey(); key != "" {
 		c.warnIgnoredField(path+".runtime_key",

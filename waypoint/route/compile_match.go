@@ -14,9 +14,10 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// compileMatch compiles the RouteMatch m into out. An unsupported condition is
-// omitted and makes the route fail closed, so that the route catches every
-// request that it might have been meant for.
+// compileMatch compiles the RouteMatch m into out. If m has an unsupported
+// condition, that condition is dropped and the route fails closed. The route
+// then matches, and rejects, every request that the full condition could have
+// matched.
 func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) error {
 	*out = Match{
 		IgnoreCase:    !xdsvalue.ValueOr(m.GetCaseSensitive(), true),

@@ -195,8 +195,8 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 
 // newValueMatchAction returns a rate limit action that produces the descriptor
 // entry key=value for requests that match all the given conditions. If the
-// expect_match argument is set to false, the action produces the entry for all
-// other requests instead.
+// argument expect, the action's expect_match field, is false, the entry is
+// produced for the requests that do not match instead.
 func newValueMatchAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) rateLimitAction {

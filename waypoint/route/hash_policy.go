@@ -102,8 +102,8 @@ func CookieValue(remote, local netip.AddrPort) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(remote.String()+local.String()))
 }
 
-// SetCookie returns the Set-Cookie header value that sets the policy's cookie
-// to value.
+// SetCookie returns the value of the Set-Cookie header that gives the client
+// this policy's session affinity cookie with the given value.
 func (p *HashPolicy) SetCookie(value string) string {
 	var b strings.Builder
 	b.WriteString(p.Cookie + `="` + value + `"`)

@@ -59,8 +59,8 @@ type Match struct {
 // A Fraction is a compiled FractionalPercent.
 type Fraction struct{ Numerator, Denominator uint32 }
 
-// Includes reports whether a request with the given random number falls within
-// the fraction.
+// Includes reports whether a request is in the sampled fraction f of all
+// requests, given a random number that was drawn for the request.
 func (f Fraction) Includes(random uint64) bool {
 	return random%uint64(f.Denominator) < uint64(f.Numerator)
 }

@@ -30,11 +30,13 @@ func newHeaderMatch(name string) HeaderMatch {
 	return HeaderMatch{Name: name, matchesJoinedValues: authz.OneLine(name)}
 }
 
-// Match reports whether any value of the header matches in h or, if Invert is
-// set, whether none does. For headers that Envoy stores on one line, the values
-// are first joined with commas, which is the only case that allocates. As in
-// Envoy, a missing header fails a value match even if it is inverted, unless
-// TreatMissingAsEmpty is set.
+// Match reports whether the headers h satisfy the matcher. That is the case if
+// any value of the header matches or, with Invert, if none does.
+//
+// For headers that Envoy stores on one line, the values are first joined with
+// commas; only this case allocates. As in Envoy, a missing header never
+// satisfies a value match, even an inverted one, unless TreatMissingAsEmpty is
+// set.
 func (m *HeaderMatch) Match(h *message.Head) bool {
 	v, ok := m.nthValue(h, 0)
 	if m.wantPresent != nil {
@@ -141,9 +143,9 @@ type MetadataMatch struct {
 // missing value, and then returns false.
 type valuePredicate func(*structpb.Value) bool
 
-// Match reports whether the value that lookup returns for the matcher's
-// namespace and path matches. The value is treated as missing if lookup is nil
-// or returns nil.
+// Match reports whether a request's dynamic metadata satisfies the matcher. It
+// calls the function lookup to get the value at the matcher's namespace and
+// path. The value counts as missing if that function is nil or returns nil.
 func (m *MetadataMatch) Match(lookup func(namespace string, path ...string) *structpb.Value) bool {
 	var v *structpb.Value
 	if lookup != nil {

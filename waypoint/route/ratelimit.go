@@ -59,8 +59,8 @@ type Descriptor struct {
 // A DescriptorEntry is one key-value pair of a [Descriptor].
 type DescriptorEntry struct{ Key, Value string }
 
-// A LimitOverride is a limit that is sent with a descriptor to replace the rate
-// limit service's own.
+// A LimitOverride is a rate limit that the proxy sends with a descriptor. The
+// rate limit service applies it instead of the limit in its own configuration.
 type LimitOverride struct {
 	Requests uint32
 	Unit     typev3.RateLimitUnit

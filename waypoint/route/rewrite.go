@@ -38,9 +38,10 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 	}
 }
 
-// ApplyResponse applies the route's response header operations to h, which may
-// also be a redirect or a direct response. Format operators read rec, except
-// that %RESP(...)% and %RESPONSE_CODE% read h.
+// ApplyResponse adds and removes the response headers that the route
+// configures. h holds the headers of an upstream response, a redirect or a
+// direct response. %OPERATOR% values are read from the telemetry record rec,
+// except that %RESP(...)% and %RESPONSE_CODE% are read from h.
 func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
 	if rec != nil {
 		headers, code := rec.ResponseHeaders, rec.ResponseCode
@@ -135,9 +136,9 @@ func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (stri
 	return ensureLeadingSlash(prefix + path[matched:]), true
 }
 
-// applyPathFormat replaces the part of path before the query with the value of
-// f. It returns false if path is empty, or if the value is empty or unsafe to
-// send.
+// applyPathFormat rewrites a request path with the format string f, which is
+// evaluated on the telemetry record rec. The query is kept. It returns false if
+// path is empty, or if the formatted value is empty or unsafe to send.
 func applyPathFormat(path string, f *format.Format, rec *telemetry.Record) (string, bool) {
 	v, _ := f.Value(rec)
 	if path == "" || v == "" || !isSafeHeaderValue(v) || strings.Contains(v, " ") {

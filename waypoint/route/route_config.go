@@ -119,8 +119,8 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 
 // FilterConfigs returns all per-route configurations of the named filter for
 // the request x, for filters that merge them. The order is route configuration,
-// virtual host, route, weighted cluster. Like [filter.Callbacks.PerRoute], it
-// routes the request.
+// virtual host, route, weighted cluster. If the request has no route yet, this
+// call selects one.
 func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	nearest := x.PerRoute(name)
 	if nearest == nil {

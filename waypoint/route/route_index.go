@@ -50,9 +50,9 @@ type indexKey struct {
 	literal           string
 }
 
-// An attributeIndex holds the routes that require a literal in one request
-// attribute, such as the path or a particular header. Routes are found by a
-// case-insensitive hash of the literal, so a collision only causes an extra
+// An attributeIndex indexes routes by a fixed string that they require in one
+// request attribute, such as the path or a particular header. The key is a
+// case-insensitive hash of the string. A hash collision only causes an extra
 // route to be tried.
 type attributeIndex struct {
 	kind              attributeKind
@@ -62,9 +62,9 @@ type attributeIndex struct {
 	routesByExactValue, routesByPrefix routesByLiteral
 }
 
-// A literalTable finds routes by a fixed string that they match on. It maps the
-// hash of each string to positions in the route list, and records which string
-// lengths occur.
+// A routesByLiteral finds routes by a fixed string that they match on. It maps
+// the hash of each string to positions in the route list, and records which
+// string lengths occur.
 type routesByLiteral struct {
 	sortedLiteralLengths []int // ascending
 	routesByHash         map[uint64][]int32
@@ -144,8 +144,8 @@ func (m *Match) indexKeys() (all []indexKey) {
 	return all
 }
 
-// The index uses 64-bit FNV-1a, which yields the hash of every prefix while
-// hashing a value.
+// These are the parameters of the 64-bit FNV-1a hash. The route index uses
+// FNV-1a because hashing a value also yields the hash of each of its prefixes.
 const (
 	fnvOffset = 14695981039346656037
 	fnvPrime  = 1099511628211

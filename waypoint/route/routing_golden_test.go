@@ -274,8 +274,8 @@ func formatHeaders(h *message.Head) (out []string) {
 	return out
 }
 
-// TestSamples compiles route configurations captured from a real istiod, and
-// routes a request through each.
+// TestRecordedIstiodRoutesServeRequests compiles route configurations captured
+// from a real istiod, and routes a request through each.
 func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 	data, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {

@@ -25,7 +25,7 @@ type virtualHostTable struct {
 	vhostHeader string
 }
 
-// A wildcardGroup holds the wildcard domains whose fixed part has a given
+// A sameLengthWildcards holds the wildcard domains whose fixed part has a given
 // length.
 type sameLengthWildcards struct {
 	fixedPartLength  int

@@ -197,9 +197,10 @@ func LowerServerName(name string) string {
 	return string(b)
 }
 
-// A tlsCursor consumes the fields of a TLS structure in order. It becomes nil,
-// and stays nil, if a read exceeds its length. A cursor that is merely
-// exhausted is empty but not nil.
+// A tlsFieldReader is the unread part of a TLS message, from which fields are
+// consumed in order. A read past the end sets it to nil permanently, which
+// signals an error. After all bytes have been read successfully, it is empty
+// but not nil.
 type tlsFieldReader []byte
 
 func (f *tlsFieldReader) take(n int) tlsFieldReader {

@@ -85,10 +85,10 @@ func inspectHello(in []byte, readSize int) (Hello, []byte, error) {
 	return h, o.BufferedBytes(), err
 }
 
-// TestHelloMatchesEnvoy uses inputs that were also sent to the tls_inspector of
-// Envoy 1.40. Where Envoy finds a name, this package must find the same name.
-// Where Envoy treats an unparsable ClientHello as plaintext or closes the
-// connection, the result must be UnreadableHello.
+// TestClientHelloParsingMatchesEnvoy uses inputs that were also sent to the
+// tls_inspector of Envoy 1.40. Where Envoy finds a name, this package must find
+// the same name. Where Envoy treats an unparsable ClientHello as plaintext or
+// closes the connection, the result must be UnreadableHello.
 func TestClientHelloParsingMatchesEnvoy(t *testing.T) {
 	edit := func(f func(*helloBuilder), extensions ...[]byte) []byte {
 		h := newValidHello(extensions...)

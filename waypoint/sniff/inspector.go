@@ -59,8 +59,8 @@ func (o *Inspector) WaitForData() error {
 // because idle tunnels block in that read.
 const firstReadSize = 64
 
-// A timedWaiter is a connection that can wait for data with a timeout, and
-// stays usable if the timeout expires.
+// A timeoutWaitingConn is a connection that can wait for data with a timeout,
+// and stays usable if the timeout expires.
 type timeoutWaitingConn interface {
 	// AwaitFor waits until Read would not block, and returns false after d.
 	AwaitFor(d time.Duration) bool

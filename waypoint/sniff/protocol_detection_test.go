@@ -29,8 +29,8 @@ func detectProtocol(in string, readSize int) (compiled.SniffedProtocol, []byte, 
 	return p, o.BufferedBytes(), err
 }
 
-// TestProtocolMatchesEnvoy verifies that the detected protocol matches the
-// result of Envoy 1.40's http_inspector, except where a comment notes a
+// TestProtocolDetectionMatchesEnvoy verifies that the detected protocol matches
+// the result of Envoy 1.40's http_inspector, except where a comment notes a
 // difference.
 func TestProtocolDetectionMatchesEnvoy(t *testing.T) {
 	long := func(version string) string { return "GET /" + strings.Repeat("a", 60_000) + " " + version + "\r\n" }

@@ -25,8 +25,8 @@ const (
 	// minBufferSize is the smallest size to which a buffer is shrunk. It holds
 	// about ten Ethernet segments.
 	minBufferSize = 16 << 10
-	// minTCPSegments is the minimum number of TCP segments that a buffer must
-	// hold, which matters on links with large segments. If the window is
+	// minSegmentsPerBuffer is the minimum number of TCP segments that a buffer
+	// must hold, which matters on links with large segments. If the window is
 	// smaller than a segment, the sender pauses for 200 ms before each one.
 	minSegmentsPerBuffer = 4
 	// idleSweepInterval is the minimum time between scans for idle buffers,
@@ -137,10 +137,10 @@ func (f *Buffer) resizeIfNeeded() {
 	f.bytesUntilSizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck), maxBytesBetweenSizeChecks))
 }
 
-// accountBufferSize counts the socket buffer f, with its current size, against
-// the budget. It returns the size that the buffer may have, and whether the
-// caller must enforce that size. An enforced size is never below the minimum
-// given as the last argument.
+// accountBufferSize records the current size of the socket buffer f in the
+// budget, and returns the size that the buffer may have. The second result is
+// true if memory is scarce, in which case the caller must resize the buffer.
+// The allowed size is then at least the argument floor.
 func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,10 +8,12 @@ import (
 )
 
 // EnableHelloInspection makes the session inspect the client's TLS ClientHello
-// as it passes through. The timeout starts at the first byte of the
-// ClientHello, and a ClientHello that is still incomplete when it expires
-// counts as unreadable; 0 means no limit. The method must be called before
-// Serve, which then requires a non-nil [sniff.Inspector].
+// while forwarding it. The timeout starts at the first byte of the ClientHello,
+// and 0 means no limit. A ClientHello that is incomplete when the timeout
+// expires counts as unreadable.
+//
+// It must be called before Serve, which then requires a non-nil
+// [sniff.Inspector].
 func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = unlimitedHelloTimeout
@@ -19,7 +21,8 @@ func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	s.clientHelloTimeout = timeout
 }
 
-// unlimitedHelloTimeout is used if listener_filters_timeout is 0.
+// unlimitedHelloTimeout is the timeout for reading a TLS ClientHello if
+// listener_filters_timeout is 0, which means no limit.
 const unlimitedHelloTimeout = 24 * time.Hour
 
 // inspectClientHello reads the server name from the client's TLS ClientHello

@@ -11,9 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// These are the reasons for which the proxy ends a session, other than a denial
-// by a filter. Each holds the details and flag for access logs, and the cause
-// if it is a failure.
+// These are the reasons for which the proxy ends a TCP session, other than a
+// denial by a filter. Each holds the termination details and the response flag
+// for access logs. A reason that counts as a failure also holds a cause for the
+// failure log.
 var (
 	reasonNoFilterChain = filter.Denial{
 		TerminationDetails: "filter_chain_not_found", ResponseFlag: telemetry.FlagNoRouteFound,

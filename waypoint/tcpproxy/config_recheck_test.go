@@ -19,7 +19,7 @@ type chainResolverFunc func() *compiled.Chain
 
 func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
 
-// fixedPolicy is an RBAC filter with a constant decision.
+// fixedDecisionPolicy is an RBAC filter with a constant decision.
 type fixedDecisionPolicy struct{ telemetry.Verdict }
 
 func (p *fixedDecisionPolicy) Name() string                { return p.Policy }
@@ -40,7 +40,7 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 	}, true
 }
 
-// recheckPlanFor returns the [recheck.FilterPlan] for the given network
+// accessFiltersFor returns the [recheck.AccessFilters] for the given network
 // filters. It treats every non-RBAC filter as one that can reject a connection.
 // Two filters count as having the same configuration if they have the same
 // memory address.

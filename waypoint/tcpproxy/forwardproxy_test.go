@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// TestForwardProxy verifies that the client's bytes do not reach a forward
-// proxy before it has accepted the tunnel.
+// TestClientDataWaitsForForwardProxyTunnel verifies that the client's bytes do
+// not reach a forward proxy before it has accepted the tunnel.
 func TestClientDataWaitsForForwardProxyTunnel(t *testing.T) {
 	const connect = "CONNECT partner.example:443 HTTP/1.1\r\nhost: partner.example:443\r\n\r\n"
 	for name, do := range map[string]func(m *testMesh){

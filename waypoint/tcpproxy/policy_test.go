@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// newFixedPolicy returns a policy that makes the same decision for every
-// connection.
+// newFixedDecisionPolicy returns a policy that makes the same decision for
+// every connection.
 func newFixedDecisionPolicy(name string, allowed bool) *fixedDecisionPolicy {
 	return &fixedDecisionPolicy{telemetry.Verdict{Policy: name, Allowed: allowed}}
 }
@@ -43,7 +43,7 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 	}
 }
 
-// TestFiltersRunOnce verifies that a filter sees a session only once,
+// TestFiltersRunOncePerSession verifies that a filter sees a session only once,
 // regardless of later pushes.
 func TestFiltersRunOncePerSession(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
@@ -82,9 +82,9 @@ func TestDenialDelaysReset(t *testing.T) {
 	})
 }
 
-// TestPushDuringDeferredCheck verifies that a TCP session does not start if a
-// newly pushed policy denies it while the proxy is waiting for an external
-// service, such as ext_authz.
+// TestConfigUpdateDuringDeferredAuthzCheck verifies that a TCP session does not
+// start if a newly pushed policy denies it while the proxy is waiting for an
+// external service, such as ext_authz.
 func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {

@@ -70,7 +70,7 @@ type Env struct {
 	DrainTime time.Duration
 }
 
-// Stats holds session counters. Active is a gauge.
+// Stats holds the counters for TCP sessions. ActiveSessions is a gauge.
 type Stats struct {
 	TotalSessions  atomic.Uint64
 	ActiveSessions atomic.Int64
@@ -94,8 +94,8 @@ type Session struct {
 	// recheckMu guards info and the fields in this group. It is taken before
 	// mu.
 	recheckMu sync.Mutex
-	// admittedChain is the chain whose filters allowed the session. It is nil
-	// until they have.
+	// admittingFilterChain is the chain whose filters allowed the session. It
+	// is nil until they have.
 	admittingFilterChain *compiled.Chain
 	lastRecheckedChain   *compiled.Chain // the chain that result applies to
 	recheckResult        recheck.Result

@@ -321,10 +321,10 @@ func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
 	return nil
 }
 
-// TestDeferredChecksGateSession verifies that a TCP session starts only after
-// every external authorization service has allowed it. If the SNI arrives after
-// the session has started and requires another service's decision, the session
-// is closed.
+// TestSessionWaitsForDeferredAuthzChecks verifies that a TCP session starts
+// only after every external authorization service has allowed it. If the SNI
+// arrives after the session has started and requires another service's
+// decision, the session is closed.
 func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 	for _, result := range []*filter.Denial{nil, {TerminationDetails: "said no"}} {
 		env := (&echoServerFixture{}).newEnv()

@@ -122,9 +122,10 @@ func (c *tunneledConn) recheckAgainstChainsLocked(v *tunnelConfigView) {
 	}
 }
 
-// mustRecheckNetworkFilters reports whether the tunnel is responsible for
-// rechecking the network filters of v.destinationChain. A TCP session rechecks
-// them itself.
+// mustRecheckNetworkFilters reports whether the tunnel itself must check the
+// network filters in v again after a configuration push. That is the case for a
+// tunnel that carries HTTP. For other tunnels, the TCP session performs the
+// check.
 func (c *tunneledConn) mustRecheckNetworkFilters(v *tunnelConfigView) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
@@ -172,10 +173,10 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 	}
 }
 
-// runFiltersOnConnCopy runs the network filters of chain on a copy of conn, and
-// reports whether they allow the connection. The second argument lists the
-// filters that conn has already passed. If chain has the same filters that can
-// reject a connection, nothing is run.
+// runFiltersOnConnCopy runs the network filters of chain on a copy of conn. It
+// returns the copy and reports whether the filters allow the connection. The
+// second argument lists the filters that have already allowed conn. If chain
+// has the same non-RBAC filters, it runs nothing and returns conn itself.
 func runFiltersOnConnCopy(
 	conn *filter.Conn, passed *recheck.AccessFilters, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
@@ -187,10 +188,10 @@ func runFiltersOnConnCopy(
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
-// drainDeadline returns the time at which a tunnel stops accepting requests if
-// it was opened before a change to the filters in chain that can reject a
-// CONNECT request. An idle tunnel is not checked until its next request, so the
-// port remembers the time of the change.
+// drainDeadline returns the time at which older tunnels stop accepting requests
+// after a change to the non-RBAC filters for CONNECT requests. That is the time
+// of the change plus the drain time. The port remembers the time of the change,
+// because an idle tunnel is not checked until its next request.
 func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

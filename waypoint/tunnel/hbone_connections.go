@@ -150,9 +150,10 @@ func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
 	return p.ChainForNewRequest(), recheck.Result{}
 }
 
-// shouldRejectTunnel reports whether to reject a new tunnel on c while the
-// proxy has reached its memory limit for data that was received but not yet
-// read. It is the waypoint's closest equivalent to Envoy's overload manager.
+// shouldRejectTunnel reports whether to reject a new tunnel on the HBONE
+// connection c. It is called when the received but unread data has reached its
+// memory limit. It is the waypoint's closest equivalent to Envoy's overload
+// manager.
 //
 // If the client has few tunnels, a tunnel of another client is evicted instead.
 // A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that

@@ -6,9 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// awaitOrPark waits for the client's first bytes. If the tunnel stays idle, it
-// returns true, and the caller must return to release its goroutine. A new
-// goroutine then continues to serve the tunnel when data arrives.
+// awaitDataOrSuspend waits for the client's first bytes. If the tunnel stays
+// idle, it returns true, and the caller must return to release its goroutine. A
+// new goroutine then continues to serve the tunnel when data arrives.
 func (c *tunneledConn) awaitDataOrSuspend() bool {
 	waits, ok := c.httpConn.Conn.(interface {
 		AwaitDataOrSuspend(h2.SuspendableHandler) bool
@@ -16,7 +16,9 @@ func (c *tunneledConn) awaitDataOrSuspend() bool {
 	return ok && waits.AwaitDataOrSuspend(c)
 }
 
-// Park implements [h2.Parkable].
+// Suspend implements [h2.SuspendableHandler]. It is called before an idle
+// tunnel releases its goroutine, and returns the function that continues to
+// serve the tunnel.
 func (c *tunneledConn) Suspend() (resume func()) {
 	return func() { c.server.serveWithHTTPCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A listenerPort is one bound address. Its listener configuration is looked up
-// for each connection, so that a push applies to new connections without a gap
-// in listening.
+// A listenerPort is one address on which the server listens. It looks up the
+// listener's configuration for each new connection, so a configuration push
+// takes effect without reopening the socket.
 type listenerPort struct {
 	server   *Server
 	addr     netip.AddrPort
@@ -31,15 +31,16 @@ type listenerPort struct {
 
 	mu                      sync.Mutex
 	connectAccessFilters    *recheck.AccessFilters // of the HTTP filters for CONNECT requests
-	connectFiltersChangedAt time.Time              // when the stages of plan last changed
+	connectFiltersChangedAt time.Time              // when the non-RBAC filters last changed
 }
 
-// Bind opens and closes sockets to match the listeners of prog. It returns an
-// error if an address could not be bound.
+// Bind opens and closes listening sockets to match the listeners in the given
+// configuration. It returns an error if an address could not be bound.
 //
-// A listener whose certificate has not arrived is skipped until the next call,
-// which the certificate's arrival triggers. A client whose connection is
-// refused tries another endpoint, whereas a failed handshake loses a request.
+// A listener whose certificate has not arrived is not bound yet; Bind is called
+// again when it arrives. Keeping the port closed is safer, because a client
+// tries another endpoint after a refused connection, but loses a request after
+// a failed handshake.
 func (s *Server) Bind(prog *compiled.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

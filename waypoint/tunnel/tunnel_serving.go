@@ -8,7 +8,7 @@
 //	tunnel_serving.go       selects the service, protocol and filter chain of a tunnel,
 //	                and passes it to package exchange or package tcpproxy
 //	config_recheck.go      applies a configuration push to open tunnels and connections
-//	idle_parking.go       parks a tunnel whose client has not sent data yet
+//	idle_tunnel_suspension.go       parks a tunnel whose client has not sent data yet
 //	server_first_protocol.go  detects that such a client is waiting for the server
 package tunnel
 
@@ -186,12 +186,13 @@ type tunneledConn struct {
 	// involve calling a service. It is taken before mu.
 	networkFiltersMu sync.Mutex
 	// mu is held while a view is computed. It guards admission and
-	// networkFilterPlan.
+	// passedNetworkFilters.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
 	passedNetworkFilters *recheck.AccessFilters
 	configView           atomic.Pointer[tunnelConfigView] // nil until it is first needed
-	initialConfigView    tunnelConfigView                 // saves an allocation while no push arrives
+	// Saves an allocation while no push arrives.
+	initialConfigView tunnelConfigView
 }
 
 // Serve implements [exchange.TunnelHandler].
@@ -255,8 +256,9 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	}
 }
 
-// canServeAfterSniffError reports whether a connection is still served after
-// its inspection failed with err. It is then treated as neither HTTP nor TLS.
+// canServeAfterSniffError reports whether a connection can still be served
+// after protocol detection has failed with err. If so, the connection is
+// treated as opaque TCP, which is neither HTTP nor TLS.
 func canServeAfterSniffError(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
@@ -396,16 +398,16 @@ func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error
 	}
 }
 
-// newConnRecord returns a telemetry record for a connection that ended before
-// any request or TCP session started.
+// newConnTelemetryRecord returns a telemetry record for a connection that ended
+// before any request or TCP session started.
 func newConnTelemetryRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
 	in.FillTelemetryRecord(r)
 	return r
 }
 
-// logNoChain reports a tunnel without a matching filter chain to the listener's
-// access logs and to the failure log. log may be nil.
+// logMissingFilterChain reports a tunnel without a matching filter chain to the
+// listener's access logs and to the failure log. log may be nil.
 func logMissingFilterChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
 	r := newConnTelemetryRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true

@@ -40,8 +40,9 @@ type readerConn struct {
 
 func (c readerConn) Read(p []byte) (int, error) { return c.r.Read(p) }
 
-// TestSniffPreface verifies that the protocol is detected from data that
-// arrives byte by byte, as soon as the data is unambiguous.
+// TestProtocolIsDetectedFromPartialPreface verifies that the protocol is
+// detected from data that arrives byte by byte, as soon as the data is
+// unambiguous.
 func TestProtocolIsDetectedFromPartialPreface(t *testing.T) {
 	for _, c := range []struct {
 		input, read string
@@ -77,9 +78,9 @@ func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 	return nil
 }
 
-// TestAddedGuardChecksOpenTunnel verifies that a network filter that a push
-// adds runs once before the next request of an open tunnel, and that its denial
-// closes the tunnel.
+// TestAddedNetworkFilterChecksOpenTunnel verifies that a network filter that a
+// push adds runs once before the next request of an open tunnel, and that its
+// denial closes the tunnel.
 func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 	for name, denial := range map[string]*filter.Denial{"allowed": nil, "denied": {}} {
 		t.Run(name, func(t *testing.T) {

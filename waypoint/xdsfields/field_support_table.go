@@ -219,8 +219,9 @@ func (t *Table) addRule(r *Rule) error {
 	return nil
 }
 
-// DefaultRuleForUnlistedField returns the default rule for a path that
-// fields.txt does not list. Its class is FailClosed if message is security
+// DefaultRuleForUnlistedField returns the rule for an xDS field that fields.txt
+// does not list. The field has the given path and belongs to the given protobuf
+// message type. The rule's class is FailClosed if that type is security
 // sensitive, and IgnoredAndReported otherwise.
 func (t *Table) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.failClosedPrefixes {

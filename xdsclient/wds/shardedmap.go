@@ -50,8 +50,8 @@ func (s *shardedMap[K, V]) beginEdit() *mapTransaction[K, V] {
 	return &mapTransaction[K, V]{base: s, copiedShards: make(map[int]map[K]V)}
 }
 
-// A mapEdit is a set of changes to a shardedMap that is invisible to readers
-// until commit is called.
+// A mapTransaction is a set of changes to a shardedMap that is invisible to
+// readers until commit is called.
 type mapTransaction[K comparable, V any] struct {
 	base         *shardedMap[K, V]
 	copiedShards map[int]map[K]V

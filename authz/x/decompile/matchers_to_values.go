@@ -15,15 +15,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A valueByConditionKey lists the AuthorizationPolicy values from which istiod
-// could have generated one RBAC matcher. It maps a condition key, such as
-// source.principal, to the value in policy notation. There are several entries
-// if istiod generates the same matcher for different fields.
+// A policyValuesByAttribute lists the AuthorizationPolicy values from which
+// istiod could have generated one RBAC matcher. It maps an attribute name, such
+// as source.principal, to the value as written in a policy. There are several
+// entries if istiod generates the same matcher for different attributes.
 type policyValuesByAttribute map[string]string
 
-// These constants hold the keys of the operation fields and other fixed strings
-// in istiod's output. The keys for hosts, methods and paths are not valid
-// condition keys.
+// These constants are attribute names and other fixed strings that are needed
+// to recover policies from istiod's RBAC output. The names "hosts", "methods"
+// and "paths" are fields of an operation and cannot be used as keys of a "when"
+// condition.
 const (
 	hostsFieldKey           = "hosts"
 	methodsFieldKey         = "methods"

@@ -115,8 +115,9 @@ func policyAction(a rbacv3.RBAC_Action) securityv1beta1.AuthorizationPolicy_Acti
 	return securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// recoverRules fills in p.Spec.Rules from p.RBAC and verifies the result. It
-// returns a description of the problem, or "" on success.
+// recoverRules reconstructs p.Spec.Rules from p.OriginalRBACPolicies, and
+// verifies that they compile to the same RBAC. It returns a description of the
+// problem, or "" on success.
 func (p *Policy) recoverRules() string {
 	rules := map[int]*rbacv3.Policy{}
 	for name, r := range p.OriginalRBACPolicies {
@@ -147,9 +148,9 @@ func isNeverMatchRule(r *rbacv3.Policy) bool {
 		r.GetPrincipals()[0].GetNotId().GetAny()
 }
 
-// verifyRoundTrip compiles p as each of the istiodVersions would and compares
-// the result with p.RBAC. It returns "" if any version matches, and a
-// description of the problem otherwise.
+// verifyRoundTrip compiles the recovered policy p as each of the istiodVersions
+// would, and compares the result with p.OriginalRBACPolicies. It returns "" if
+// any version matches, and a description of the problem otherwise.
 func (p *Policy) verifyRoundTrip() string {
 	problem := ""
 	for _, v := range istiodVersions {

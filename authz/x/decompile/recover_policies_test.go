@@ -60,9 +60,9 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 	return out
 }
 
-// TestDecompileRoundTrip verifies that the RBAC of every fixture, on both HTTP
-// and TCP chains, is recovered as a policy. Policies itself checks that the
-// policy compiles to the same RBAC.
+// TestDecompileRoundTrip verifies that an AuthorizationPolicy is recovered from
+// the RBAC of every fixture, on both HTTP and TCP filter chains.
+// RecoverPolicies itself checks that the policy compiles to the same RBAC.
 func TestDecompileRoundTrip(t *testing.T) {
 	policies := 0
 	for name, list := range loadIstioFixtures(t) {

@@ -14,9 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A rbacAndOperand is one operand of an RBAC "and". It requires an attribute to
-// match one of several values or, if negated, none of them. The values are
-// stored per policy key, because different keys can produce the same RBAC.
+// An attributeConstraint is one operand of an RBAC "and". It requires a request
+// attribute to match one of several values or, if negated, none of them.
+// Different AuthorizationPolicy attributes can produce the same RBAC, so the
+// values are stored for each attribute that is possible.
 type attributeConstraint struct {
 	valuesByConditionKey map[string][]string
 	negated              bool
@@ -156,9 +157,10 @@ func parsePrincipal(p *rbacv3.Principal) (attributeConstraint, bool, error) {
 	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
-// parsePeerAddress parses a condition on the address of the tunnel's client,
-// which uses one matcher for all ranges. ALLOW policies use the matcher
-// directly, and other policies use the negation of the inverted matcher.
+// parsePeerAddress converts m, a matcher on the client address of the HBONE
+// tunnel, to a constraint on source.ip. One matcher holds all IP ranges. For
+// actions other than ALLOW, istiod both inverts the matcher and negates it, and
+// the two cancel out.
 func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (attributeConstraint, error) {
 	var matcherValues []policyValuesByAttribute
 	for _, r := range m.GetRanges() {
@@ -169,10 +171,10 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (attributeConstrain
 	return it, err
 }
 
-// mergeOrValuesIntoOperand combines the values recovered from the alternatives
-// of one RBAC "or" into a single rbacAndOperand. It keeps only the
-// AuthorizationPolicy attributes (condition keys) that could have produced
-// every alternative. It returns an error if there is no such attribute.
+// mergeValuesIntoConstraint combines the values that were recovered from the
+// operands of one RBAC "or" into a single constraint, such as "the path is /a
+// or /b". It keeps only the AuthorizationPolicy attributes that could have
+// produced every operand. It returns an error if there is no such attribute.
 func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool) (attributeConstraint, bool, error) {
 	out := attributeConstraint{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
@@ -194,12 +196,14 @@ func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool
 	return out, false, nil
 }
 
-// splitFieldsAndConditions determines which operands of each alternative were
-// written in a rule's "to" or "from" section, and which in "when". istiod
-// appends the conditions to every alternative, so they form a common suffix.
-// The function picks the shortest suffix that leaves the remaining operands in
-// the order of fieldKeys. For a rule without "to" or "from", the result fields
-// is nil.
+// splitFieldsAndConditions separates the constraints of an RBAC policy into the
+// fields of "to" or "from" entries and the rule's "when" conditions. Each
+// element of alternatives holds the constraints of one entry. For a rule
+// without such entries, the result fields is nil.
+//
+// istiod appends the conditions to every entry, so they form a common suffix.
+// The function picks the shortest suffix that leaves the remaining constraints
+// in the order of fieldKeys.
 func splitFieldsAndConditions(
 	alternatives [][]attributeConstraint, fieldKeys []string,
 ) (fields []map[string]attributeConstraint, when []attributeConstraint, err error) {
@@ -234,9 +238,9 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// assignOperandsToFields maps the operands of an RBAC "and", in order, to the
-// AuthorizationPolicy fields that fieldKeys lists in istiod's order. The result
-// is keyed by field, with the prefix "not " for negative fields such as
+// assignConstraintsToFields maps the operands of an RBAC "and", in order, to
+// the AuthorizationPolicy fields that fieldKeys lists in istiod's order. The
+// result is keyed by field, with the prefix "not " for negative fields such as
 // notPaths. It returns false if the operands do not fit that order.
 func assignConstraintsToFields(items []attributeConstraint, fieldKeys []string) (map[string]attributeConstraint, bool) {
 	out, at := map[string]attributeConstraint{}, 0
@@ -258,8 +262,9 @@ func assignConstraintsToFields(items []attributeConstraint, fieldKeys []string) 
 	return out, true
 }
 
-// conditionKey returns the key under which the operand can be written as a
-// "when" condition, or "" if there is none.
+// conditionKey returns the key, such as source.principal, with which the given
+// constraint can be written as a "when" condition. It returns "" if there is
+// none.
 func conditionKey(it *attributeConstraint) string {
 	for _, key := range slices.Sorted(maps.Keys(it.valuesByConditionKey)) {
 		if key != hostsFieldKey && key != methodsFieldKey && key != pathsFieldKey {
@@ -269,9 +274,9 @@ func conditionKey(it *attributeConstraint) string {
 	return ""
 }
 
-// appendCondition appends the operand to list as a "when" condition. A negated
-// operand is merged into the previous condition if that condition has the same
-// key and no notValues.
+// appendCondition appends the given constraint to list as a "when" condition. A
+// negated constraint becomes the notValues of the previous condition if that
+// condition has the same key and no notValues yet.
 func appendCondition(list []*securityv1beta1.Condition, it *attributeConstraint) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {

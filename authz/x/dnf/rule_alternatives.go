@@ -61,8 +61,9 @@ type Constraint struct {
 	HTTPOnly bool
 }
 
-// ExpandRules returns the alternatives of all rules of policies, in order. A
-// policy without rules has no alternatives.
+// ExpandRules expands every rule of policies into one [RuleAlternative] for
+// each combination of its "from" and "to" entries, and returns them in order. A
+// policy without rules yields none.
 func ExpandRules(policies []istio.Policy) []RuleAlternative {
 	var out []RuleAlternative
 	for i := range policies {
@@ -116,8 +117,9 @@ func (a *RuleAlternative) Action() securityv1beta1.AuthorizationPolicy_Action {
 // Policy returns the policy that contains the alternative.
 func (a *RuleAlternative) Policy() *istio.Policy { return a.policy }
 
-// Location returns the name of the alternative's policy and its position in
-// that policy, such as "shop/readers rules[0] from[1] to[0]".
+// Location returns the name of the policy that a belongs to, followed by the
+// indexes of its rule and of its "from" and "to" entries, such as "shop/readers
+// rules[0] from[1] to[0]".
 func (a *RuleAlternative) Location() string {
 	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
 }
@@ -135,8 +137,9 @@ func (a *RuleAlternative) LocationInPolicy() string {
 	return s
 }
 
-// EquivalenceKey returns a string that is equal for alternatives with the same
-// action, namespace and constraints.
+// EquivalenceKey returns a key for detecting duplicate rules. Two
+// RuleAlternative values have the same key if they have the same action,
+// namespace and constraints.
 func (a *RuleAlternative) EquivalenceKey() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
@@ -165,10 +168,10 @@ type Matcher struct{ policySet *authz.PolicySet }
 // Match reports whether r matches the compiled rule.
 func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Policy != "" }
 
-// CompileMatcher returns a Matcher that tests requests against only this
-// combination of a rule's "from" and "to" entries, as compiled for the proxy t.
-// An ambiguous request attribute, such as an unknown client address, does not
-// match if the policy's action is ALLOW. It matches for every other action.
+// CompileMatcher compiles a, which is one "from" and one "to" entry of a rule,
+// into a Matcher for the proxy t. If a request attribute is ambiguous, such as
+// an unknown client address, it does not match in an ALLOW policy, but does
+// match for every other action.
 func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
 	return compileRule(a.policy.Namespace, a.ruleWithSingleFromAndTo, a.Action(), t)
 }

@@ -43,7 +43,7 @@ func ExampleExpandRules() {
 	//   header x-team: [a], not [] (spec.rules[0].when[0].values)
 }
 
-// TestDimensionOfConditionKeys verifies that the different ways in which a
+// TestConditionKeysMapToAttributes verifies that the different ways in which a
 // policy can refer to one request attribute all map to the same
 // RequestAttribute.
 func TestConditionKeysMapToAttributes(t *testing.T) {

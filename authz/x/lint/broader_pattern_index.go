@@ -7,16 +7,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A coveringPatternIndex finds, among thousands of policy values, those that
-// may match everything that a given value matches. For example, "/api/*" covers
-// "/api/v1".
+// A broaderPatternIndex finds, among thousands of policy values, the patterns
+// that may match everything that a given value matches. For example, "/api/*"
+// is broader than "/api/v1".
 //
 // Each value is keyed by its literal part: the whole string, the part before or
-// after its wildcard, or its address range. A covering value can then have only
-// a few possible keys: a prefix, suffix or wider range of the covered value,
-// with a length that occurs in the index.
+// after its wildcard, or its address range. A lookup therefore needs to try
+// only the prefixes, suffixes or wider ranges of the given value, and only with
+// the lengths that occur in the index.
 type broaderPatternIndex struct {
-	// seenKeysWithoutLiteral holds each key that was added, with its literal
+	// seenKeyKindsAndLengths holds each key that was added, with its literal
 	// field cleared so that only the length remains.
 	seenKeyKindsAndLengths map[policyValueIndexKey]bool
 }

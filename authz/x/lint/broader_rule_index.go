@@ -8,15 +8,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A coveringRuleIndex speeds up the search for policy rules that make another
-// rule redundant by matching every request that it matches. It indexes rule
-// alternatives, each of which combines one "from" and one "to" entry of a rule.
+// A broaderRuleIndex speeds up the search for policy rules that make another
+// rule redundant by matching every request that it matches. Rules are indexed
+// separately for each combination of their "from" and "to" entries.
 //
-// A covering alternative must match each value of the covered one, so it can be
-// looked up by those values (see coveringPatternIndex). Each alternative is
-// stored under the values of its most distinctive constraint. Even with
-// thousands of alternatives for one target, each is then compared with only a
-// few others.
+// Each combination is stored under the values of its most distinctive field,
+// such as its paths. A broader rule must match every value of the narrower one,
+// so it can be looked up by those values (see broaderPatternIndex). Even with
+// thousands of rules for one target, each is then compared with only a few
+// others.
 type broaderRuleIndex struct {
 	broaderPatternIndex
 	candidatesByKey     map[policyValueIndexKey][]broaderRuleCandidate
@@ -72,9 +72,10 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleIndex {
 	return c
 }
 
-// indexKeysPerConstraint returns the keys under which the rule alternative a
-// can be indexed, with one list for each request attribute that a restricts. It
-// omits a restriction that contains a value without a key; see keyForValue.
+// indexKeysPerConstraint returns the keys under which the policy rule a can be
+// stored in the index, with one list for each of its fields, such as paths or
+// principals. It omits a field if one of its values has no key; see
+// keyForValue.
 func (c *broaderRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]policyValueIndexKey {
 	var out [][]policyValueIndexKey
 	for i := range a.Constraints {
@@ -95,8 +96,9 @@ func (c *broaderRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]po
 	return out
 }
 
-// candidatesCovering returns, in input order, the indexed alternatives that may
-// match every request that the alternative a matches.
+// rulesThatMaySubsume returns, in input order, the indexed policy rules that
+// may match every request that the rule a matches. Each rule is given as one
+// combination of its "from" and "to" entries.
 func (c *broaderRuleIndex) rulesThatMaySubsume(a *dnf.RuleAlternative) []broaderRuleCandidate {
 	out := slices.Clone(c.unindexedCandidates)
 	for i := range a.Constraints {

@@ -11,9 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// TestCoverIndexFindsAllCoveringRules verifies that the index's candidates
-// include every covering alternative that an exhaustive pairwise comparison
-// finds.
+// TestIndexFindsAllBroaderRules verifies that the index's candidates include
+// every covering alternative that an exhaustive pairwise comparison finds.
 func TestIndexFindsAllBroaderRules(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(values ...string) []string {

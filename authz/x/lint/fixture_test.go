@@ -83,9 +83,9 @@ func TestEveryPitfallHasRule(t *testing.T) {
 	}
 }
 
-// TestGoodPolicies lints a corpus of correct policies. The only findings
-// allowed are those listed in a fixture's "findings" section, which the fixture
-// explains.
+// TestCorrectPoliciesHaveNoUnexpectedFindings lints a corpus of correct
+// policies. The only findings allowed are those listed in a fixture's
+// "findings" section, which the fixture explains.
 func TestCorrectPoliciesHaveNoUnexpectedFindings(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.ParseSections(text)

@@ -163,7 +163,7 @@ func (l *linter) checkHost(x policyFieldValue) {
 	}
 }
 
-// checkFieldValuesTogether runs the lint checks that inspect all values of the
+// checkWholeValueList runs the lint checks that inspect all values of the
 // policy field t together, as opposed to one value at a time.
 func (l *linter) checkWholeValueList(p *lintedPolicy, t dnf.Constraint) {
 	switch t.Attribute.Kind {

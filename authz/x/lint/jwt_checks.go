@@ -134,10 +134,11 @@ func isTokenConstraint(t dnf.Constraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
-// pairPoliciesWithAuthentications pairs the policies that depend on a JWT with
-// the RequestAuthentications for the same target. It returns the policies whose
-// tokens some RequestAuthentication verifies, and the RequestAuthentications
-// whose tokens some enforced policy depends on.
+// pairPoliciesWithAuthentications matches the AuthorizationPolicies that test
+// JWTs with the RequestAuthentications for the same target. The first result is
+// the set of policies for which a RequestAuthentication verifies tokens. The
+// second is the set of RequestAuthentications that an enforced policy depends
+// on.
 func (l *linter) pairPoliciesWithAuthentications() (
 	policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool,
 ) {

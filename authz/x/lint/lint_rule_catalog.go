@@ -1,8 +1,8 @@
 package lint
 
-// Rules returns all lint rules. Their IDs are stable. The rules that are listed
-// after the ID "custom-field" concern which proxies enforce a policy, and
-// correspond to the values of istio.Pitfall.ID.
+// Rules returns all lint rules. Their IDs are stable. The last rules in the
+// list, after "custom-field", check which proxies enforce a policy and have the
+// same IDs as the corresponding istio.Pitfall values.
 func Rules() []Rule {
 	return []Rule{
 		{"invalid", Error, "istiod would reject the policy"},

@@ -32,7 +32,7 @@ type linter struct {
 	// indexes of their policies. An entry is nil if no sample can be generated
 	// for the policies.
 	requestSampleCache  map[string]*requestSample
-	requestSampleCount  int // samples requested; see maxRequestSampleSearches
+	requestSampleCount  int // samples requested; see maxGeneratedRequestSamples
 	proposedEdits       []proposedEdit
 	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
 	// Last argument of policyConstraints.
@@ -53,8 +53,8 @@ type lintedPolicy struct {
 	hasErrorFinding   bool // an Error finding was reported
 	dryRun            bool
 	actionGroupKey    string
-	// guaranteedTargets lists the targets that the policy is certain to apply
-	// to, regardless of the rest of the mesh.
+	// targetsAlwaysAppliedTo lists the targets that the policy is certain to
+	// apply to, regardless of the rest of the mesh.
 	targetsAlwaysAppliedTo []manifest.Target
 }
 

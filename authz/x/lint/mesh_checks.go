@@ -112,9 +112,10 @@ func (l *linter) hasGatewayPods(namespace string) bool {
 		slices.ContainsFunc(l.manifests.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
-// isEnforcingProxyUnknown reports whether waypoints ignore p and the input does
-// not show which proxies enforce it. It returns false if p selects on a gateway
-// label, because the policy is then evidently meant for a gateway.
+// isEnforcingProxyUnknown reports whether p is a policy without targetRefs,
+// which waypoints ignore, and the manifests do not show which other proxies
+// enforce it. It returns false if p selects on a gateway label, because the
+// policy is then evidently meant for a gateway.
 func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) bool {
 	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
 		slices.Contains(p.disabledLintRules, "not-at-waypoint") {
@@ -258,10 +259,10 @@ func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string
 	}
 }
 
-// targetMayBeOutsideInput reports whether o, a targetRef target that is missing
-// from the manifests, is probably defined in another repository rather than
-// misspelled. That is the case if the manifests describe only part of a mesh
-// and no name in the list existing resembles the name of o.
+// targetMayBeOutsideInput reports whether o, an object that a targetRef names
+// but the manifests lack, is probably defined in another repository rather than
+// misspelled. That is assumed if the manifests describe only part of a mesh and
+// none of the existing names is similar to o's.
 func (l *linter) targetMayBeOutsideInput(o istio.Object, existing []string) bool {
 	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")

@@ -18,11 +18,12 @@ type policyGroupKey struct {
 	actionGroupKey string
 }
 
-// policyGroupsCoveringTargets returns groups of policies that together contain
-// every policy that applies to all targets of p and has the action, dry-run
-// flag and provider encoded in actionKey (see actionDryRunProviderKeyOf). That
-// includes p itself if its key matches. The groups can contain other policies
-// too; use isWithinScopeOf to filter them.
+// policyGroupsCoveringTargets returns, in groups, the policies that may apply
+// wherever the policy p does. It considers only policies with the action,
+// dry-run flag and provider that actionKey encodes (see
+// groupKeyForPolicyAction), which may include p itself. The result can contain
+// policies that apply to only some of p's targets; use isWithinScopeOf to
+// filter them out.
 func (l *linter) policyGroupsCoveringTargets(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
 	if len(p.targetsAlwaysAppliedTo) == 0 {
 		return nil
@@ -62,14 +63,14 @@ func (p *lintedPolicy) isWithinScopeOf(o *lintedPolicy) bool {
 	return len(p.targetsAlwaysAppliedTo) > 0
 }
 
-// actionDryRunProviderKeyOf returns a key made of p's action, dry-run flag and
+// groupKeyForPolicyAction returns a key made of p's action, dry-run flag and
 // provider. A policy can make another one redundant only if their keys are
 // equal.
 func groupKeyForPolicyAction(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
-// enforcedDenyGroupKey is the value that actionDryRunProviderKeyOf returns for
-// a DENY policy that is not a dry run. Such policies take precedence over ALLOW
+// enforcedDenyGroupKey is the value that groupKeyForPolicyAction returns for a
+// DENY policy that is not a dry run. Such policies take precedence over ALLOW
 // policies.
 const enforcedDenyGroupKey = "DENY false "

@@ -22,17 +22,18 @@ type ruleOverlapAnalyzer struct {
 	matcherCache map[string]dnf.Matcher // compiled constraints
 }
 
-// maxCachedMatchers limits the size of a prover's cache. A small cache is
-// enough because policies that are compared with each other are adjacent in the
-// input.
+// maxCachedMatchers limits the number of compiled matchers that a
+// ruleOverlapAnalyzer caches. A small cache is enough because policies that are
+// compared with each other are adjacent in the input.
 const maxCachedMatchers = 2000
 
 func newRuleOverlapAnalyzer(t istio.Target) ruleOverlapAnalyzer {
 	return ruleOverlapAnalyzer{t, map[string]dnf.Matcher{}}
 }
 
-// ruleSubsumes reports whether every request that matches the alternative b
-// also matches the alternative a.
+// ruleSubsumes reports whether the policy rule a matches every request that the
+// rule b matches. Each rule is given as one combination of its "from" and "to"
+// entries.
 func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
 	for i := range a.Constraints {
 		if !pr.isConstraintImplied(&a.Constraints[i], a, b) {
@@ -42,9 +43,8 @@ func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
 	return true
 }
 
-// isConstraintImplied reports whether every request that matches the
-// alternative b satisfies the constraint t. The constraint belongs to the
-// alternative a.
+// isConstraintImplied reports whether every request that matches the policy
+// rule b also satisfies t, which is one field of the rule a, such as its paths.
 func (pr ruleOverlapAnalyzer) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	if len(t.Values) > 0 && !pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 &&
@@ -77,9 +77,10 @@ func (pr ruleOverlapAnalyzer) anyConstraintOnAttribute(
 	return false
 }
 
-// anyValueSubsumes reports whether the values of the policy field t match every
-// request that the single value v matches. The field t belongs to the rule
-// alternative a. The value v is from the field o of the rule alternative b.
+// anyValueSubsumes reports whether the values of t, a field of the policy rule
+// a, match every request that the single value v matches. For example, the
+// paths ["/api/*"] subsume "/api/v1". The value v is from the field o of the
+// rule b.
 func (pr ruleOverlapAnalyzer) anyValueSubsumes(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, v string,
 ) bool {
@@ -122,10 +123,10 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 	return a.Policy().Namespace
 }
 
-// isDisjointFromNotValue reports whether the policy values v and n provably
-// have no matching request in common. The value n is excluded by the field t of
-// the rule alternative a, as in notPaths. The value v is required by the field
-// o of the rule alternative b.
+// isDisjointFromExcludedValue reports whether it is certain that no request
+// matches both the value v that one rule requires and the value n that another
+// rule excludes, such as an entry of notPaths. The value n is from the field t
+// of the rule a, and v is from the field o of the rule b.
 func (pr ruleOverlapAnalyzer) isDisjointFromExcludedValue(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
 ) bool {
@@ -137,9 +138,8 @@ func (pr ruleOverlapAnalyzer) isDisjointFromExcludedValue(
 	return fieldsShareValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
-// countMatchingRequests returns the number of requests that satisfy the
-// constraint t, which belongs to the alternative a. It returns -1 if t does not
-// compile.
+// countMatchingRequests returns how many of the given requests satisfy t, which
+// is one field of the policy rule a. It returns -1 if t does not compile.
 func (pr ruleOverlapAnalyzer) countMatchingRequests(
 	t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request,
 ) int {
@@ -182,9 +182,9 @@ func canonicalFieldName(t *dnf.Constraint) string {
 	return t.FieldOrConditionName
 }
 
-// fieldsShareValueSyntax reports whether the same string would match the same
-// requests in the policy fields t and o, so that their values can be compared
-// as text. The fields belong to the rule alternatives a and b, respectively.
+// fieldsShareValueSyntax reports whether a string has the same meaning in the
+// policy fields t and o, so that their values can be compared as text. The
+// field t belongs to the rule a, and o to the rule b.
 func fieldsShareValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -207,10 +207,11 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 	return true
 }
 
-// requestsForExactValue returns one request for each attribute value that the
-// wildcard-free policy value v matches in the field t. A principal yields
-// several requests because it is expanded to all of the mesh's trust domains.
-// The result is nil if the matching values cannot be enumerated.
+// requestsForExactValue returns example requests that match v, a value without
+// wildcards in the policy field t. There is one request for each attribute
+// value that v matches. For example, a principal yields one for each of the
+// mesh's trust domains. The result is nil if the matching values cannot be
+// enumerated.
 func (pr ruleOverlapAnalyzer) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
@@ -267,8 +268,10 @@ func (pr ruleOverlapAnalyzer) principalInEachTrustDomain(v string) []string {
 	return out
 }
 
-// fullyQualifiedPolicyValues returns the fully qualified values that v, a value
-// of t, represents in a policy in namespace.
+// fullyQualifiedPolicyValues expands v, a value of the policy field t, as
+// istiod would. A principal is repeated for each trust domain of the mesh, and
+// a service account without a namespace gets the given one. Other values are
+// returned unchanged.
 func (pr ruleOverlapAnalyzer) fullyQualifiedPolicyValues(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
 	case "principals":

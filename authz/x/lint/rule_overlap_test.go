@@ -14,11 +14,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// TestProverIsSound verifies that ruleOverlapAnalyzer never claims a false
-// relation between two random policy rules. It evaluates requests that are
-// generated from the values in the rules. If one rule is said to cover another,
-// it must match every request that the other matches. A rule that is said to be
-// contradictory must match no request.
+// TestRuleOverlapAnalysisHasNoFalsePositives verifies that ruleOverlapAnalyzer
+// never claims a false relation between two random policy rules. It evaluates
+// requests that are generated from the values in the rules. If one rule is said
+// to cover another, it must match every request that the other matches. A rule
+// that is said to be contradictory must match no request.
 func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
 	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})

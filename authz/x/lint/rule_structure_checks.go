@@ -110,9 +110,11 @@ var publicPathPattern = regexp.MustCompile(
 // usual ports of Prometheus exporters. Their clients are rarely in the mesh.
 const metricsAndProbePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
 
-// isPublicEndpointRule reports whether r has only to entries, each of which
-// covers mostly public paths, only scrape ports, or CORS preflight requests.
-// Browsers send preflight requests without a token.
+// isPublicEndpointRule reports whether the rule r looks as if it were meant to
+// be open to all clients. Such a rule has only "to" entries. Each entry lists
+// mostly public paths such as /healthz, only metrics and probe ports, or only
+// the OPTIONS method. Browsers use that method for CORS preflight requests,
+// which carry no token.
 func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 || len(r.GetWhen()) > 0 || len(r.GetTo()) == 0 {
 		return false
@@ -210,7 +212,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	}
 }
 
-// notValuesAppearInPositiveField reports whether every value that the field t
+// excludedValuesAreListedElsewhere reports whether every value that the field t
 // excludes, such as an entry of notPaths, is also listed in a positive field
 // elsewhere in the policy p. If so, the author has considered both cases.
 func (p *lintedPolicy) excludedValuesAreListedElsewhere(t *dnf.Constraint) bool {
@@ -223,8 +225,8 @@ func (p *lintedPolicy) excludedValuesAreListedElsewhere(t *dnf.Constraint) bool 
 	})
 }
 
-// checkUnmatchableRules reports the rule alternatives of policy p that no
-// request can match.
+// checkUnmatchableRules adds a finding for each combination of "from" and "to"
+// entries in the rules of p that no request can match.
 func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
 	for i := range p.expandedRules {
@@ -237,7 +239,7 @@ func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 	}
 }
 
-// findContradiction returns the reason why no request can match the alternative
+// findContradiction returns the reason why no request can match the policy rule
 // a, and the field that causes the contradiction. It returns empty strings if
 // it finds none.
 func (pr ruleOverlapAnalyzer) findContradiction(a *dnf.RuleAlternative) (reason, field string) {
@@ -276,9 +278,10 @@ func negativeFieldName(t *dnf.Constraint) string {
 	return t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
 }
 
-// isValueExcluded reports whether the exact value v of t is excluded by the
-// negated value n of o, which may be a different field. For example,
-// notNamespaces can exclude a principal.
+// isValueExcluded reports whether v, an exact value that the policy field t
+// requires, is ruled out by n, a value that the field o excludes. The two
+// fields may differ. For example, an entry of notNamespaces can rule out a
+// principal.
 func (pr ruleOverlapAnalyzer) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleAlternative, n, v string) bool {
 	r := pr.requestsForExactValue(t, v)
 	if r == nil {
@@ -289,8 +292,9 @@ func (pr ruleOverlapAnalyzer) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleA
 	return pr.countMatchingRequests(only, a, r) == len(r)
 }
 
-// constraintsDisjoint reports whether no attribute value matches the positive
-// values of both t and o.
+// constraintsDisjoint reports whether the policy fields t and o require values
+// that no request can have at the same time. Negative lists such as notPaths
+// are ignored.
 func (pr ruleOverlapAnalyzer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.RuleAlternative) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {

@@ -65,11 +65,11 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
 	return out
 }
 
-// checkShadowedRule adds a finding if a policy rule is redundant, and reports
-// whether it is. A rule is redundant if, for each of ownAlternatives (its
-// combinations of "from" and "to" entries), another rule matches all of the
-// same requests. If two rules make each other redundant, only the later one
-// gets a finding.
+// checkShadowedRule adds a finding if a policy rule is redundant because other
+// rules match all of its requests, and reports whether it is. The argument
+// ownAlternatives lists the rule's combinations of "from" and "to" entries,
+// each of which another rule must match completely. If two rules make each
+// other redundant, only the later one gets a finding.
 func (l *linter) checkShadowedRule(
 	pr ruleOverlapAnalyzer, index, rule int, ownAlternatives []*dnf.RuleAlternative,
 ) bool {
@@ -121,7 +121,7 @@ func (l *linter) checkShadowedRule(
 	return true
 }
 
-// ifBothAppliedMessagePrefix starts the message of a finding about two policies
+// conditionalFindingPrefix starts the message of a finding about two policies
 // that are not necessarily applied together.
 const conditionalFindingPrefix = "If both policies are applied: "
 
@@ -174,7 +174,7 @@ const (
 	quickRequestSampleSize      = 60   // requests; enough for most rules
 	fullRequestSampleSize       = 3000 // requests
 	maxComparedRuleAlternatives = 300  // per group of compared policies
-	// maxRequestSampleSearches limits the number of request samples that are
+	// maxGeneratedRequestSamples limits the number of request samples that are
 	// generated, at tens of milliseconds each. Rules that would need further
 	// samples are not checked.
 	maxGeneratedRequestSamples = 150
@@ -192,10 +192,10 @@ type requestSample struct {
 	ruleMatchers []ruleMatcher
 }
 
-// findRulesThatMayShadow returns, in input order, the rule alternatives that
-// may match every request that the alternative a of policy p matches. It
-// considers the policies that apply wherever p does and whose action key (see
-// actionDryRunProviderKeyOf) equals the argument kind.
+// findRulesThatMayShadow returns, in input order, the rules that may match
+// every request that the rule a of policy p matches. It searches the policies
+// that apply wherever p does. The argument kind limits the search to policies
+// with one action; see groupKeyForPolicyAction.
 func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []broaderRuleCandidate {
 	var out []broaderRuleCandidate
 	for _, peers := range l.policyGroupsCoveringTargets(p, kind) {
@@ -282,9 +282,10 @@ func (c *requestSample) findRequestMatchingOnlyRule(
 	return false, matched
 }
 
-// isDisjointFromOtherRules reports whether the given rule of p provably has a
-// combination of "from" and "to" entries whose requests no other rule matches.
-// It compares the rule with those of the policies in the slice members.
+// isDisjointFromOtherRules reports whether the given rule of p is certainly
+// needed, because one of its combinations of "from" and "to" entries shares no
+// request with any other rule. The argument members lists the policies whose
+// rules are compared with it.
 func (pr ruleOverlapAnalyzer) isDisjointFromOtherRules(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
@@ -331,8 +332,9 @@ func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bo
 }
 
 // policiesWithSameActionAndScope returns the policies that have the same action
-// as p and apply wherever p does, including p. It returns nil if they have
-// fewer than two alternatives in total, or too many to compare.
+// as p and apply wherever p does, including p. It returns nil if there is
+// nothing to compare or too much: their rules must have between 2 and
+// maxComparedRuleAlternatives combinations of "from" and "to" entries in total.
 func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
@@ -360,7 +362,7 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 // paths and principals, in the given policies. It also compiles a matcher for
 // each rule alternative of those policies. It returns nil if the policies do
 // not compile or if the linter has already requested more than
-// maxRequestSampleSearches samples.
+// maxGeneratedRequestSamples samples.
 func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSample {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy

@@ -35,8 +35,9 @@ metadata: {name: direct, namespace: shop, labels: {istio.io/use-waypoint: none}}
 spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 `
 
-// TestSeparateExamplesDoNotShadow verifies that, in a repository of examples,
-// lint does not advise removing a rule because of a policy in another example.
+// TestRulesInSeparateExamplesAreNotRedundant verifies that, in a repository of
+// examples, lint does not advise removing a rule because of a policy in another
+// example.
 func TestRulesInSeparateExamplesAreNotRedundant(t *testing.T) {
 	policy := func(name string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
@@ -57,8 +58,9 @@ func TestRulesInSeparateExamplesAreNotRedundant(t *testing.T) {
 	}
 }
 
-// TestShadowedAcrossScopes verifies that a rule is shadowed by a rule of
-// another policy only if that policy applies to all targets of the first.
+// TestShadowingPolicyMustApplyToAllTargets verifies that a rule is shadowed by
+// a rule of another policy only if that policy applies to all targets of the
+// first.
 func TestShadowingPolicyMustApplyToAllTargets(t *testing.T) {
 	service := func(name string) string { return `targetRefs: [{kind: Service, group: "", name: ` + name + `}]` }
 	gateway := func(name string) string {

@@ -120,7 +120,7 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 	return after[rule] < before[rule]
 }
 
-// countFindingsForPolicyAlone lints p by itself, with spec in place of its own,
+// countFindingsInIsolation lints p by itself, with spec in place of its own,
 // and returns the number of findings per lint rule. Findings of severity Info
 // are not counted, except those of duplicate-value.
 func (l *linter) countFindingsInIsolation(
@@ -220,9 +220,9 @@ var neverMatchingRule = &securityv1beta1.Rule{
 	},
 }
 
-// isRuleRedundant reports whether removing the given rule of o's policy changes
-// no decision for a sample of requests, considering the other policies that
-// apply together with it.
+// isRuleRedundant reports whether the suggested fix o can remove the given rule
+// from its policy without changing any decision. It tests a sample of generated
+// requests, and takes the other policies for the same target into account.
 func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	members := l.policiesWithSameActionAndScope(o.policy)
 	if members == nil {
@@ -236,8 +236,9 @@ func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	return !matters
 }
 
-// oldAndNewValueMatchers returns matchers for the value that o corrects and for
-// its replacement. It returns false if they cannot be built.
+// oldAndNewValueMatchers returns two request matchers for the suggested fix o:
+// one for the policy value that the fix replaces, and one for the replacement.
+// It returns false if they cannot be built.
 func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutTrailingIndex(o.FieldPath)
 	for _, t := range l.policyConstraints(o.policy) {
@@ -269,8 +270,9 @@ func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Mat
 	return old, corrected, false
 }
 
-// retargetToService returns a copy of s that targets the named Service, where
-// all fields of a policy are enforced.
+// retargetToService returns a copy of the policy spec s whose only target is
+// the named Service. A policy on a Service is enforced by a waypoint, which
+// supports all policy fields.
 func retargetToService(s *securityv1beta1.AuthorizationPolicy, name string) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules(), TargetRefs: serviceRefs(name),
@@ -297,10 +299,10 @@ func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1
 	}
 }
 
-// specWithOnlyValue returns a copy of the policy spec s that is reduced to the
-// value at the given field path. Each list on that path keeps only the entry
-// that leads to the value. The exception is "when", which keeps all its
-// conditions because all of them must match. The second result is the value's
+// reduceSpecToSingleValue returns a copy of the policy spec s with only the
+// rule, the entry and the value that the field path names, such as
+// spec.rules[1].to[0].operation.paths[2]. The rule keeps all its "when"
+// conditions, because all of them must match. The second result is the value's
 // field path in the copy.
 func reduceSpecToSingleValue(
 	s *securityv1beta1.AuthorizationPolicy, field string,

@@ -5,13 +5,15 @@ import (
 	"slices"
 )
 
-// Clone returns a copy of s for modeling a change to the mesh. The caller may
-// replace elements of the copy's Policies, Authentications and Mesh lists, but
-// only before it calls any other method of the copy.
+// Clone returns a copy of s that the caller can modify to simulate a change to
+// the mesh. The caller may replace elements of the copy's Policies,
+// Authentications and Mesh lists, but only before it calls any other method of
+// the copy.
 //
-// In the copy, the given namespace has the given labels. The labels affect only
-// properties that the input leaves unspecified, because Mesh is not computed
-// again.
+// In the copy, the labels of the given namespace are replaced with
+// namespaceLabels. The Services and workloads in Mesh are not computed again,
+// so the new labels affect only properties that the manifests leave
+// unspecified.
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),

@@ -24,8 +24,9 @@ type invalidObject struct {
 	objectText []byte
 }
 
-// maySkipCurrentFile reports whether the current file was found in a directory
-// whose unreadable parts may be skipped. See [Options.SkipUnreadableInput].
+// maySkipCurrentFile reports whether the file being read may be skipped if it
+// is invalid. That is the case if [Options.SkipUnreadableInput] is set and the
+// file was found by walking a directory, rather than named by the caller.
 func (r *manifestReader) maySkipCurrentFile() bool {
 	return r.fileFoundByDirectoryWalk && r.options.SkipUnreadableInput
 }
@@ -69,9 +70,10 @@ func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 			(n.memberValue("data").memberValue("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
 
-// resolveInvalidObjects reinstates the errors of invalid waypoints and of the
-// invalid objects that policies depend on, and omits all other invalid objects.
-// It is called after all policies have been read.
+// resolveInvalidObjects decides what happens to the Kubernetes objects that
+// failed to decode, once all policies have been read. It reports the errors of
+// waypoints and of objects that a policy depends on. All other invalid objects
+// are omitted.
 func (r *manifestReader) resolveInvalidObjects() {
 	if len(r.invalidObjects) == 0 {
 		return

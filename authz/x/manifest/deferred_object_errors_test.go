@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestSkippingRequiresRepositoryOption covers unreadable manifests that could
-// affect authorization decisions. It verifies that Load skips them only if the
-// caller sets Options.SkipUnreadableInput.
+// TestUnreadableInputSkippedOnlyWithOption covers unreadable manifests that
+// could affect authorization decisions. It verifies that Load skips them only
+// if the caller sets Options.SkipUnreadableInput.
 func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec: {}\n"

@@ -21,7 +21,7 @@ type documentNode struct { // 80 bytes; large inputs have millions
 
 // originalText returns the number or boolean n as it was spelled in the
 // manifest. If that spelling differs from the JSON form, the parser keeps it in
-// n.members[0].name.
+// n.objectMembers[0].name.
 func (n *documentNode) originalText() string {
 	if (n.kind == kindNumber || n.kind == kindBool) && len(n.objectMembers) > 0 {
 		return n.objectMembers[0].name

@@ -30,7 +30,7 @@ type DefinitionConflict struct {
 	// Pod or pod controller has the kind Workload.
 	Object                            istio.Object
 	FirstDefinition, SecondDefinition SourceLocation
-	// HandlingDescription describes how the conflict is handled.
+	// ResolutionMessage describes how the conflict is handled.
 	ResolutionMessage string
 }
 

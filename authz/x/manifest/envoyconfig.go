@@ -36,7 +36,7 @@ type FilterChain struct {
 	Location SourceLocation
 }
 
-// A Filter is a network or HTTP filter of a [Chain].
+// A Filter is a network or HTTP filter of a [FilterChain].
 type Filter struct {
 	// Name is the filter's name. TypeName is its type URL without the part up
 	// to the last slash, or "" if the filter has no configuration.

@@ -128,11 +128,14 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 	}
 }
 
-// resolveFluxPath resolves path, which is relative to the unknown root of the
-// repository. It tries dir and its parents, up to the directory that contains
-// .git. Within the input path root, the outermost match wins, because a
-// cluster's directory often repeats the names of top-level directories. It
-// returns "" if there is no match.
+// resolveFluxPath finds the directory that path, the spec.path of a Flux
+// Kustomization, refers to. The path is relative to the repository's top level,
+// which is unknown, so the function tries dir and its parents, up to the
+// directory that contains .git. It returns "" if there is no match.
+//
+// If there are several matches under root, the path passed to Load, the
+// outermost one wins. A cluster's directory often repeats the names of
+// top-level directories.
 func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 	path = filepath.Clean(strings.TrimLeft(path, "/"))
 	if !filepath.IsLocal(path) || path == "." {
@@ -234,7 +237,7 @@ func withNamespace(n *documentNode, namespace string) *documentNode {
 		copyNodeWithField(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
 }
 
-// copyWithMember returns a copy of the object n in which the named member is
+// copyNodeWithField returns a copy of the object n in which the named member is
 // set to value.
 func copyNodeWithField(n *documentNode, name string, value *documentNode) *documentNode {
 	out := *n
@@ -276,10 +279,11 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 	return found
 }
 
-// recordUnavailableResources handles a kustomization k that was not built. It
-// adds the resources that k refers to outside the repository to
-// Set.SkippedInputs. They are assumed to possibly contain policies if dir was
-// passed to Load, or if k patches policies or sets a namespace.
+// recordUnavailableResources adds to Set.SkippedInputs the resources that the
+// kustomization k refers to outside the repository. It is used when kustomize
+// was not run on k, so that those resources were never fetched. They are
+// assumed to possibly contain policies if dir was passed to Load, or if k
+// patches policies or sets a namespace.
 func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
 	if !w.reader.options.SkipUnreadableInput || w.isExcluded(file) {
 		return

@@ -59,9 +59,9 @@ func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []skippedPolicy
 	return scopes
 }
 
-// chartHelpersAndValues returns the helpers and values of a Helm chart that the
-// given template can use. It returns nil if file is not in a templates
-// directory.
+// chartHelpersAndValues returns, concatenated, the other parts of a Helm chart
+// that the given template depends on: the helper templates and the values that
+// it can use. It returns nil if file is not in a templates directory.
 func chartHelpersAndValues(file string, template []byte) []byte {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {

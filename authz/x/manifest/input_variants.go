@@ -13,9 +13,9 @@ import (
 // loaded into a separate Set, together with all objects that do not conflict
 // with it.
 
-// A ManifestVariant is a subset of the input manifests that has only one
-// definition of each object, such as one overlay or environment of a
-// repository.
+// An OverlayManifests holds the manifests of one kustomize overlay or
+// environment in a repository. Unlike the repository as a whole, it has only
+// one definition of each object.
 type OverlayManifests struct {
 	// OverlayPath is the directory or file that identifies the variant. It is
 	// empty if the input has no conflicting definitions.
@@ -27,14 +27,15 @@ type OverlayManifests struct {
 }
 
 // maxLoadedOverlays limits how many overlays or environments of a repository
-// LoadVariants loads. Each of them requires reading the manifests again.
+// LoadPerOverlay loads. Each of them requires reading the manifests again.
 const maxLoadedOverlays = 30
 
-// LoadVariants is like [Load] but accepts an input with conflicting definitions
-// of policies, Gateways or MeshConfigs. It returns one Set per variant, such
-// that every definition is in at least one of them. If dir is not empty, it
-// returns only the variant in that directory. It is an error if there are more
-// than 30 variants or if one file has conflicting definitions.
+// LoadPerOverlay is like [Load], but accepts a repository that defines the same
+// policies, Gateways or MeshConfigs differently in several overlays or
+// environments. It returns the manifests of each overlay separately, so that
+// every definition is in at least one result. If dir is not empty, it returns
+// only the overlay in that directory. It is an error if there are more than 30
+// overlays or if one file has conflicting definitions.
 func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, error) {
 	if overlay := findOverlay(paths, dir); overlay != "" && o.BuildKustomization != nil {
 		set, err := loadOverlay(paths, o, overlay)
@@ -76,9 +77,10 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	return all, nil
 }
 
-// findOverlay returns the directory within paths that dir identifies, either by
-// its full path or relative to one of paths. It returns "" unless that
-// directory has a kustomization that patches policies.
+// findOverlay returns the path of the kustomize overlay dir, which must be
+// inside one of the input paths. The argument dir may be a full path or
+// relative to an input path. The result is "" unless the directory has a
+// kustomization that patches policies.
 func findOverlay(paths []string, dir string) string {
 	for _, path := range paths {
 		for _, overlay := range []string{filepath.Join(path, dir), dir} {
@@ -156,8 +158,8 @@ func loadConflictingDirsSeparately(paths []string, o Options, dir string) ([]Ove
 	}
 }
 
-// An UnknownVariantError reports that the directory passed to [LoadVariants] is
-// not one of the overlays or environments in the manifests.
+// An UnknownOverlayError reports that the directory passed to [LoadPerOverlay]
+// is not one of the overlays or environments in the manifests.
 type UnknownOverlayError struct {
 	Dir string
 	// KnownDirs lists the directories that can be chosen.
@@ -169,8 +171,9 @@ func (e *UnknownOverlayError) Error() string {
 		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
 }
 
-// A variantLoader tracks which directories have conflicting definitions and
-// loads compatible combinations of them.
+// A conflictingDirLoader loads a repository in which several directories define
+// the same objects differently. It tracks which directories conflict, and loads
+// combinations of directories that do not.
 type conflictingDirLoader struct {
 	conflictingDirs     []string // in input order
 	conflictingDirPairs map[[2]string]bool

@@ -16,7 +16,7 @@ import (
 type kustomizeSources struct {
 	objectsByKindAndName map[string][]*parsedDocument // by kind/name
 	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
-	// nonMergePatchLocations holds the locations of policy patches that are
+	// inlineOrJSONPatchLocations holds the locations of policy patches that are
 	// inline in a kustomization or are lists of JSON patch operations.
 	inlineOrJSONPatchLocations []SourceLocation
 	visitedDirs                map[string]bool
@@ -148,10 +148,9 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 }
 
 // locationToEdit returns the file and line that a user must edit to change the
-// given field of a policy that kustomize built. That is the last source
-// document, base or patch, with the same value for the field as the built
-// policy. If no document has that value, it returns the location of the patch
-// that most likely set it.
+// given field of a policy that kustomize built. It searches the base manifest
+// and its patches for the last one that sets the field to its final value. If
+// none does, it returns the location of the patch that most likely set it.
 func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
 	built, by := w.builtPolicy.valueAtPath(field), w.baseAndPatches[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")

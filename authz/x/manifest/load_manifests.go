@@ -40,7 +40,7 @@ type Options struct {
 	// SkipUnreadableInput is false, it is an error. SkipUnreadableInput also
 	// makes Load follow the paths of Flux Kustomizations.
 	SkipUnreadableInput bool
-	// BuildOverlays makes [LoadVariants] build each kustomization in a
+	// BuildOverlays makes [LoadPerOverlay] build each kustomization in a
 	// subdirectory that patches policies, and return it as an additional
 	// variant.
 	BuildOverlays bool
@@ -124,8 +124,9 @@ type inputFileWalker struct {
 	fluxTargets                    map[fluxKustomizationDir]bool // applied by Flux Kustomizations
 }
 
-// A foundFile is a file that is read only after all kustomizations under the
-// input path are known, because any of them may list it as a patch.
+// A foundFile is an input file that has been found but not read yet. Reading
+// waits until all kustomizations are known, because one of them may list the
+// file as a patch rather than a complete manifest.
 type foundFile struct {
 	name string
 	size int64
@@ -578,9 +579,9 @@ func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind strin
 	}
 }
 
-// collectErrors adds the errors of the decoder p to r.errors. It sets their
-// file and document from the location at, and their object name from the
-// argument object.
+// collectErrors appends the errors of the decoder p to r.errors. Each error is
+// labeled with the file and document of the given location, and with the given
+// object name.
 func (r *manifestReader) collectErrors(at SourceLocation, object string, p *objectDecoder) {
 	for _, e := range p.errs {
 		e.File, e.DocumentNumber, e.Object = at.File, at.DocumentNumber, object

@@ -233,8 +233,8 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	}
 }
 
-// TestConflictingMeshConfigsBecomeVariants verifies that LoadVariants returns a
-// separate ManifestVariant for each of the conflicting MeshConfigs in a
+// TestConflictingMeshConfigsLoadSeparately verifies that LoadPerOverlay returns
+// a separate OverlayManifests for each of the conflicting MeshConfigs in a
 // repository. It also verifies that unknown MeshConfig fields from other Istio
 // releases are ignored unless they affect authorization.
 func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
@@ -280,8 +280,8 @@ func TestKustomizationIsBuilt(t *testing.T) {
 	}
 }
 
-// TestServiceWithoutNamespace verifies that choosing a Service whose manifest
-// has no namespace gives an error that explains how to set one.
+// TestServiceWithoutNamespaceGivesError verifies that choosing a Service whose
+// manifest has no namespace gives an error that explains how to set one.
 func TestServiceWithoutNamespaceGivesError(t *testing.T) {
 	sources := []SourceFile{
 		{

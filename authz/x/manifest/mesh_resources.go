@@ -51,8 +51,8 @@ type parsedMeshResources struct {
 }
 
 // An objectPortKey identifies a named container port of a workload or a
-// numbered port of a Service. In parsedMeshResources.portMappings it maps to a
-// port number or, for a Service, possibly to the name of a container port.
+// numbered port of a Service. In parsedMeshResources.targetPortMappings it maps
+// to a port number or, for a Service, possibly to the name of a container port.
 type objectPortKey struct {
 	workloadOrService istio.Object
 	portNameOrNumber  string

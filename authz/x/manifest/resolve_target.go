@@ -207,8 +207,8 @@ func (s *Set) checkTargetKinds() error {
 // for an object in the namespace "default".
 func ParseObject(name string) (istio.Object, error) { return ParseObjectInNamespace(name, "") }
 
-// ParseObjectIn is like [ParseObject] but uses namespace as the default
-// namespace.
+// ParseObjectInNamespace is like [ParseObject] but uses namespace as the
+// default namespace.
 func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	parts := strings.Split(name, "/")
 	if len(parts) == 2 {
@@ -233,9 +233,10 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	return o, nil
 }
 
-// didYouMeanTargetSuffix returns a message suffix that suggests a valid target
-// for the invalid name. It interprets name as a Service's namespace and name,
-// its host name, or only its name.
+// didYouMeanTargetSuffix returns the end of an error message about an invalid
+// target name, with an example of the valid form, such as ", such as
+// Service/shop/cart". To build the example, it interprets name as a Service's
+// namespace and name, its host name, or only its name.
 func didYouMeanTargetSuffix(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
@@ -324,8 +325,9 @@ func (t *Target) IsTargetedBy(namespace string, spec PolicyAttachmentSpec) bool 
 // TargetRefs returns the objects that p's targetRefs refer to.
 func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsInNamespace(p.Namespace, p.Spec) }
 
-// TargetRefsIn returns the objects that the targetRefs of spec refer to in
-// namespace. The older targetRef field is used only if targetRefs is empty.
+// TargetRefsInNamespace returns the objects that the targetRefs of spec refer
+// to in namespace. The older targetRef field is used only if targetRefs is
+// empty.
 func TargetRefsInNamespace(namespace string, spec PolicyAttachmentSpec) []istio.Object {
 	all := spec.GetTargetRefs()
 	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {

@@ -99,10 +99,10 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 	}
 }
 
-// virtualServiceMatches converts the match conditions of one VirtualService
-// rule and assigns their precedence. The first match that applies wins, so they
-// rank after those of the earlier rules. precedingCount is the number of
-// matches in the earlier rules.
+// virtualServiceMatches converts the "match" entries of one VirtualService rule
+// and assigns each a precedence. In a VirtualService the first matching entry
+// wins, so the entries rank after the precedingCount entries of the earlier
+// rules.
 func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*documentNode{{}}
@@ -140,9 +140,10 @@ func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch
 // backreferencePattern matches an RE2 backreference such as \1.
 var backreferencePattern = regexp.MustCompile(`\\(\d)`)
 
-// addRoute stores a route under each of its destinations, unless the route
-// rewrites nothing. If mesh is true and the route also has gateways, a separate
-// copy is stored for traffic within the mesh.
+// addRoute stores a route that rewrites the host or path under each of its
+// destination Services. It ignores a route that rewrites nothing. The argument
+// mesh is true if the route applies to traffic within the mesh. If such a route
+// also has gateways, a second copy without them is stored for that traffic.
 func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
 	if len(one.Destinations) == 0 || one.rewrittenHost == "" && one.rewrite == (pathRewrite{}) {
 		return

@@ -102,8 +102,8 @@ func (t *stringMatch) matches(s string) bool {
 	return true
 }
 
-// A pathRewrite describes how a route rewrites the path. At most one of prefix,
-// fullPathReplacement and pattern is used.
+// A pathRewrite describes how a route rewrites the path. At most one of
+// prefixReplacement, fullPathReplacement and pattern is used.
 type pathRewrite struct {
 	// prefixReplacement replaces the matched part of the path.
 	// fullPathReplacement replaces the whole path.
@@ -198,8 +198,8 @@ func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
 	return out
 }
 
-// BehaviorKey returns a string that is equal for routes with the same behavior,
-// regardless of where they are defined.
+// DeduplicationKey returns a string that is equal for routes with the same
+// behavior, regardless of where they are defined.
 func (r *RewriteRoute) DeduplicationKey() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, r.Gateways, r.hosts, r.rewrittenHost, r.rewrite.prefixReplacement, r.rewrite.fullPathReplacement,
@@ -234,8 +234,8 @@ func (s *Set) RewriteRoutesTo(service istio.Object) []*RewriteRoute {
 	return s.meshDetails.rewriteRoutesByService[service]
 }
 
-// HasGatewayRoutes reports whether some route rewrites requests at a gateway
-// that is not a Gateway in the input.
+// HasGatewayRoutes reports whether a route that rewrites requests is attached
+// to a gateway for which the manifests contain no Gateway API Gateway.
 func (s *Set) HasGatewayRoutes() bool {
 	for _, all := range s.meshDetails.rewriteRoutesByService {
 		for _, r := range all {

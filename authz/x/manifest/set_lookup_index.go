@@ -30,9 +30,10 @@ type manifestSetIndex struct {
 // A labelKey identifies a label name and value within a namespace.
 type labelKey struct{ namespace, name, value string }
 
-// shortestIndexListForLabels looks up each of the given labels in
-// indexesByLabel and returns the shortest resulting list of object indexes.
-// Every object that has all of the labels is in that list.
+// candidateIndexesForLabels returns the indexes of the objects in namespace
+// that may have all of the given labels. It looks up each label in
+// indexesByLabel and returns the shortest list. The caller must still check the
+// other labels.
 func candidateIndexesForLabels(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
@@ -235,9 +236,10 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	return slices.Compact(indexes)
 }
 
-// An AttachmentScope is a point to which policies can be attached. It is either
-// an object named in targetRefs or the pods of a namespace. The pods are
-// represented as a Workload without a name, optionally restricted by a label.
+// An AttachmentScope identifies what a policy is attached to: either an object
+// that targetRefs names, or a group of pods. A group of pods is represented as
+// an Object of kind Workload without a name. It contains the pods of a
+// namespace, optionally only those with one label.
 type AttachmentScope struct {
 	istio.Object
 	// SelectorLabel is the selector's last label in sort order, such as

@@ -20,8 +20,8 @@ type SkippedInputImpact uint8
 const (
 	// ImpactNone means that the input shows no sign of affecting a decision.
 	ImpactNone SkippedInputImpact = iota
-	// ImpactTopology means that the input can change which proxies enforce
-	// which policies.
+	// ImpactEnforcingProxies means that the input can change which proxies
+	// enforce which policies.
 	ImpactEnforcingProxies
 	// ImpactUnknown means that the input is applied but not available, such as
 	// a remote base. It may contain policies.
@@ -69,8 +69,9 @@ type skippedPolicyScope struct {
 // Location returns the location of the skipped input.
 func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k.File, Line: k.Line} }
 
-// CanOnlyDenyMore reports whether the manifest that could not be evaluated can
-// only cause more requests to be denied, and never more to be allowed.
+// CanOnlyDenyMore reports whether applying k, a manifest that could not be
+// evaluated, could only cause additional requests to be denied, and could not
+// allow any.
 func (k *SkippedInput) CanOnlyDenyMore() bool {
 	return len(k.policyScopes) > 0 && !slices.ContainsFunc(k.policyScopes, func(s skippedPolicyScope) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
@@ -156,8 +157,8 @@ var (
 	// securityKindPattern matches the kinds of security.istio.io in unparsed
 	// text.
 	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
-	// meshTopologyPattern matches the settings that select which proxies
-	// enforce policies.
+	// enforcingProxySettingsPattern matches the settings that select which
+	// proxies enforce policies.
 	enforcingProxySettingsPattern = regexp.MustCompile(
 		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
 	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
@@ -224,7 +225,8 @@ func objectsInUnparsedText(text []byte) []istio.Object {
 	return objects
 }
 
-// skipPolicy records a parsed policy that has an unresolved placeholder.
+// skipPolicy adds the policy o to Set.SkippedInputs instead of evaluating it,
+// because it contains an unresolved template placeholder.
 func (r *manifestReader) skipPolicy(o *kubeObject, problem string) {
 	r.recordNonManifestInput(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")

@@ -75,8 +75,8 @@ func isEmptyDocument(text []byte) bool {
 	return true
 }
 
-// isSimpleStream reports whether documents in data are separated only by a
-// "---" line, and all lines end in a line feed.
+// hasOnlyPlainDocumentSeparators reports whether documents in data are
+// separated only by a "---" line, and all lines end in a line feed.
 func hasOnlyPlainDocumentSeparators(data []byte) bool {
 	has := func(s string) bool { return bytes.Contains(data, []byte(s)) }
 	return bytes.Count(data, []byte("\r")) == bytes.Count(data, []byte("\r\n")) &&

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// fastParserAcceptanceByYAML maps YAML streams to whether parseStreamFast
-// accepts them. For an accepted stream, its result must equal that of
+// fastParserTestCases maps YAML streams to whether parseStreamFast accepts
+// them. For an accepted stream, its result must equal that of
 // parseEachDocument.
 var fastParserTestCases = map[string]bool{
 	"a: 1\n---\nb: [x, y]\n":                        true,

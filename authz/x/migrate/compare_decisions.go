@@ -86,9 +86,9 @@ type DecisionDifference struct {
 	SearchLimitReached bool `json:"truncated,omitempty"`
 }
 
-// CompareDecisions returns the decisions that differ between the mesh with
-// sidecars and the fully migrated mesh. It omits the waypoint's own newly
-// allowed access to the pods.
+// CompareDecisions returns the authorization decisions that differ between the
+// mesh with sidecars and the fully migrated mesh. It omits one expected
+// difference: after the migration, the waypoint itself may connect to the pods.
 func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 	after, err := p.meshAtMigrationState(migrationState{
 		appliedFileCount: len(p.Files), servicesUseWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,

@@ -147,9 +147,10 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 	}
 }
 
-// addZtunnelPolicy adds to the migration plan an L4 policy that protects the
-// pods from direct connections once the sidecar policy s is gone. The new
-// policy never allows a connection on which s could have denied a request.
+// addZtunnelPolicy adds to the migration plan an L4 policy that replaces the
+// sidecar policy s for clients that connect to the pods directly, bypassing the
+// waypoint. If s could have denied any request on such a connection, the new
+// policy denies the connection.
 func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.

@@ -41,9 +41,9 @@ func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
 		slices.ContainsFunc(r.GetWhen(), conditionNeedsHTTP)
 }
 
-// stripL7Conditions removes the conditions of a DENY rule that ztunnel cannot
-// evaluate, so that it matches every connection on which it could have matched
-// a request.
+// stripL7Conditions removes from the DENY rule r the HTTP conditions, which
+// ztunnel cannot evaluate. The remaining rule is broader: it matches every
+// connection that could carry a request that the original rule denies.
 func stripL7Conditions(r *securityv1beta1.Rule) {
 	for _, f := range r.From {
 		f.Source = l4Source(f.GetSource())
@@ -55,8 +55,9 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 	dropEmptySourcesAndOperations(r)
 }
 
-// dropMatchAllFromAndTo removes from r a "from" or "to" list that has an empty
-// entry. Such a list is meant to match everything, but Istio rejects it.
+// dropEmptySourcesAndOperations removes from r a "from" or "to" list that has
+// an empty entry. Such a list is meant to match everything, but Istio rejects
+// it.
 func dropEmptySourcesAndOperations(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil

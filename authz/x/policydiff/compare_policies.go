@@ -33,8 +33,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// A PolicyRevision is one of the two policy sets to compare, together with the
-// target to compare them for. Both sides must have the same target.
+// A PolicyRevision holds the manifests from either before or after a change,
+// together with the destination for which [Compare] evaluates them. Both
+// revisions must have the same destination.
 type PolicyRevision struct {
 	Manifests   *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
@@ -87,10 +88,10 @@ type DecisionChange struct {
 // A Decision is the outcome of a request under either the old or the new
 // policies.
 type Decision struct {
-	// Result is one of [Allowed], [Denied], [Delegated] and [Depends].
-	// Delegated means that the request passes if an extension provider allows
-	// it. Depends means that the outcome depends on which proxies enforce the
-	// policies, which the input does not show.
+	// Result is one of [Allowed], [Denied], [DelegatedToProvider] and
+	// [DependsOnProxyPath]. Delegated means that the request passes if an
+	// extension provider allows it. Depends means that the outcome depends on
+	// which proxies enforce the policies, which the input does not show.
 	Result string `json:"verdict"`
 	// DecidedBy names the deciding policy and rule, such as "shop/readers
 	// rules[0]", or explains that no policy matched.
@@ -108,7 +109,8 @@ const (
 	DependsOnProxyPath  = "DEPENDS"
 )
 
-// A PolicyEdit describes a policy that differs between the two sides.
+// A PolicyEdit describes a policy that differs between the old and the new
+// manifests.
 type PolicyEdit struct {
 	Namespace  string `json:"namespace"`
 	Name       string `json:"name"`
@@ -123,9 +125,9 @@ func (c DecisionChange) String() string {
 		c.After.DecidedBy, &c.ExampleRequest)
 }
 
-// Compare evaluates generated requests against both sides and reports the
-// decisions that differ. It returns an error if the policies of either side are
-// invalid.
+// Compare generates test requests, evaluates them against the policies from
+// before and after a change, and reports the decisions that differ. It returns
+// an error if either set of policies is invalid.
 func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	was, err := newRevisionEvaluator(before)
 	if err != nil {
@@ -222,9 +224,10 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	return report, nil
 }
 
-// requestsBeforeRouteRewrite returns client requests that routes would rewrite
-// to the given requests. They are needed because the constants in policies
-// describe a request as the proxy sees it, not as the client sends it.
+// requestsBeforeRouteRewrite returns the requests that a client would have to
+// send so that route rewrites turn them into the given requests. They are
+// needed because test requests are generated from the paths and hosts in
+// policies, which a proxy matches after the rewrite.
 func requestsBeforeRouteRewrite(all []query.Query, sides ...*revisionEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
@@ -260,10 +263,11 @@ const maxSamplesPerChange = 50
 // limit.
 const maxRequestsPerClient = 5000
 
-// markIfEditChangesDecisions sets e.HasEffect if the policy edit e contributes
-// to a reported decision change. It applies only this edit to the old policies,
-// and reverts only this edit in the new ones. The edit has an effect if either
-// step alters the decision for one of the sampled requests.
+// markIfEditChangesDecisions sets e.ChangesDecisions if the policy edit e
+// causes one of the decision changes in the report. It tests the edit in
+// isolation, by applying it to the old policies and by reverting it in the new
+// ones. The edit is a cause if either step alters the decision for one of the
+// sampled requests.
 func (r *Report) markIfEditChangesDecisions(e *PolicyEdit, was, is *revisionEvaluator) error {
 	for _, side := range [][2]*revisionEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)
@@ -288,8 +292,8 @@ func (v Decision) permissiveness() int {
 }
 
 // diffPolicies matches the old and new policies by name and returns the edits
-// between them. It also returns all policies of both sides, starting with those
-// that differ.
+// between them. It also returns all old and new policies in one list, starting
+// with those that differ.
 func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio.Policy) {
 	var same []istio.Policy
 	byName := func(list []istio.Policy) map[[2]string]*istio.Policy {

@@ -62,12 +62,14 @@ func (j *revisionEvaluator) proxiesOnRequestPaths() []*proxypath.Proxy {
 	return out
 }
 
-// ComparisonKey lets a caller avoid redundant calls to [Compare]. It returns a
-// key that is equal for all destinations for which Compare gives the same
-// result. The second result is true if no decision can differ, because the same
-// proxies enforce the same policies before and after and none of those policies
-// has changed. The callback isPolicyChanged reports whether the policy with the
-// given namespace/name has changed.
+// ComparisonKey helps a caller that compares many destinations to avoid
+// redundant calls to [Compare]. Destinations with equal keys have equal
+// results.
+//
+// The second result is true if Compare can be skipped entirely, because the
+// same proxies enforce the same, unchanged policies before and after. The
+// callback isPolicyChanged reports whether the policy with the given
+// namespace/name has changed.
 func ComparisonKey(
 	before, after PolicyRevision, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
@@ -132,9 +134,9 @@ func (j *revisionEvaluator) cacheKeyForProxyPaths(plan *proxypath.Plan) string {
 	return b.String()
 }
 
-// clientProxyPathCacheKey returns a string that is equal for clients whose
-// requests are evaluated by the same proxies. It returns "" if client takes the
-// same path as an unknown client.
+// cacheKeyForClient returns a string that is equal for clients whose requests
+// are evaluated by the same proxies. It returns "" if client takes the same
+// path as an unknown client.
 func (j *revisionEvaluator) cacheKeyForClient(client string) string {
 	o := j.options
 	o.Client = client
@@ -149,8 +151,9 @@ func (j *revisionEvaluator) cacheKeyForClient(client string) string {
 	return j.cacheKeyForProxyPaths(plan)
 }
 
-// requestGenerationTarget returns the target for which test requests are
-// generated. The generated requests are described as the client sends them,
+// requestGenerationTarget returns the settings for generating test requests:
+// the Istio version, the trust domains, the root namespace and the protocol. It
+// names no proxy, because the requests are generated as the client sends them,
 // regardless of which proxies enforce the policies.
 func (j *revisionEvaluator) requestGenerationTarget() istio.Target {
 	t := istio.Target{

@@ -120,8 +120,9 @@ type testTableParser struct {
 	yamlMergeKeyCount    int
 }
 
-// A fromOrToEntry is a client or an operation of a case, together with the name
-// that it has in reports.
+// A namedClientOrOperation is one entry of a test case's "from" list (a client)
+// or "to" list (an operation), together with the name under which test reports
+// show it.
 type namedClientOrOperation struct {
 	name                string
 	requestFieldSetters requestFieldSetters
@@ -233,9 +234,11 @@ func joinNonEmpty(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ", ")
 }
 
-// parseDecisionMatrix parses the expect field n into the expected decision for
-// each client and operation. If n is an object, its keys name the clients and
-// replace *clients.
+// parseDecisionMatrix parses n, the "expect" field of a test case, and returns
+// the expected decisions with one row per client and one column per operation.
+// The field is either a single decision for all requests or a map from client
+// names to decisions. In the latter case, *clients is replaced with the clients
+// of the map.
 func (p *testTableParser) parseDecisionMatrix(
 	n *yaml.Node, at string, clients *[]namedClientOrOperation, operations int, hasFrom bool,
 ) [][]Decision {
@@ -292,9 +295,9 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 	return v, ok
 }
 
-// parseFromOrToEntries parses the "from" or "to" value n of a test case, which
-// is a single entry or a list. It calls the function read for each entry. If n
-// is nil, it returns one entry without fields.
+// parseClientsOrOperations parses the "from" or "to" value n of a test case,
+// which is a single entry or a list. It calls the function read for each entry.
+// If n is nil, it returns one entry without fields.
 func (p *testTableParser) parseClientsOrOperations(
 	n *yaml.Node, at string, read func(*yaml.Node, string) namedClientOrOperation,
 ) []namedClientOrOperation {
@@ -387,8 +390,8 @@ func (f *requestFieldSetters) apply(c *Case) {
 	}
 }
 
-// describe returns a name for an entry, built from the request fields that it
-// sets.
+// describe returns a display name for a test case's client or operation, made
+// of the request fields that f sets.
 func (f *requestFieldSetters) describe() string {
 	var c Case
 	f.apply(&c)

@@ -8,10 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// Coverage describes which parts of the policies the cases exercise. An
-// alternative, which is a pair of a from and a to entry of a rule, is hit by a
-// request that matches it and reaches its action. For example, a request that a
-// DENY policy denies never reaches an ALLOW policy.
+// Coverage describes which parts of the policies the test cases exercise. It
+// counts each combination of a rule's "from" and "to" entries separately. A
+// combination is covered if a test request matches it and is not stopped by a
+// policy that is evaluated earlier. For example, a request that a DENY policy
+// denies covers no ALLOW rule.
 type Coverage struct {
 	// RuleAlternativeCount is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
@@ -24,7 +25,7 @@ type Coverage struct {
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
 }
 
-// A UncoveredRuleAlternative is a combination of a policy rule's "from" and
+// An UncoveredRuleAlternative is a combination of a policy rule's "from" and
 // "to" entries that no test case exercises.
 type UncoveredRuleAlternative struct {
 	Policy           string `json:"policy"` // namespace/name
@@ -50,7 +51,7 @@ func (c Coverage) Percent() float64 {
 type coverageTracker struct {
 	ruleAlternatives         []dnf.RuleAlternative
 	isRuleAlternativeCovered []bool
-	// appliedByPolicyIndex records, for each policy, whether some case has a
+	// policyAppliesToSomeCase records, for each policy, whether some case has a
 	// target that the policy applies to or hits the policy at a later proxy.
 	policyAppliesToSomeCase  []bool
 	policies                 []istio.Policy
@@ -174,8 +175,10 @@ func hasTargetRefs(p *istio.Policy) bool {
 	return p.Spec.GetTargetRef() != nil || len(p.Spec.GetTargetRefs()) > 0
 }
 
-// alternativeFieldPath returns the path of the most specific field that
-// distinguishes the alternative a from the other alternatives of its policy.
+// ruleAlternativeFieldPath returns the policy field to point to in a report
+// about a, which is one combination of a rule's "from" and "to" entries. It is
+// the most specific field that distinguishes a from the policy's other
+// combinations.
 func ruleAlternativeFieldPath(a *dnf.RuleAlternative) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {

@@ -149,8 +149,9 @@ func (r *policyTestRunner) recordCoverage(a *proxypath.Result) error {
 	return nil
 }
 
-// describeDecisionSource describes how d was reached. If a policy decided, the
-// result has the format of [Expectation.DecidedBy].
+// describeDecisionSource returns the name of the policy rule that made the
+// decision d, in the format of [Expectation.DecidedBy]. If no rule matched, it
+// returns a text such as "none: no ALLOW policy matches".
 func describeDecisionSource(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():

@@ -149,10 +149,11 @@ func (f *pathFinder) guessPodsByName() []destinationPodCandidate {
 	})
 }
 
-// withHypotheticalPodLabels returns the pods described by base, followed by
-// hypothetical versions of them with additional labels. There is one version
-// for each policy selector that the pods could then match. The function
-// canHaveLabels reports whether the pods can have the labels of a selector.
+// withHypotheticalPodLabels lists the possibilities for destination pods whose
+// labels are only partly known. It returns base, followed by one copy for each
+// policy selector that the pods could match, with that selector's labels added.
+// The callback canHaveLabels reports whether the pods can have the labels of a
+// selector.
 func (f *pathFinder) withHypotheticalPodLabels(
 	base destinationPodCandidate, canHaveLabels func(labels map[string]string) bool,
 ) []destinationPodCandidate {

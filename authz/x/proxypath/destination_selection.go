@@ -138,7 +138,7 @@ func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 }
 
 // A selectorPolicyTarget is a destination to which policies without targetRefs
-// apply. Its enforcementKey identifies the data plane mode and the policies
+// apply. Its modeAndPoliciesKey identifies the data plane mode and the policies
 // that are enforced there.
 type selectorPolicyTarget struct {
 	istio.Object
@@ -211,10 +211,10 @@ func Targets(set *manifest.Set) []istio.Object {
 	return out
 }
 
-// gatewayClassTargets returns the destinations to which a policy for the
-// waypoint GatewayClass may apply even though no label shows it. These are, in
-// order, the Services with an unknown waypoint, the waypoints, and a
-// placeholder that represents any waypoint.
+// gatewayClassTargets returns the destinations that a policy on the waypoint
+// GatewayClass may apply to, other than Services that are labeled to use a
+// waypoint. These are, in order, the Services whose waypoint is unknown, the
+// waypoints, and a placeholder that represents any waypoint.
 func (f *pathFinder) gatewayClassTargets() []istio.Object {
 	var out []istio.Object
 	for i := range f.manifests.Mesh.Services {

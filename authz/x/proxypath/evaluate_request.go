@@ -240,11 +240,17 @@ func (p *Proxy) compiledRulesCacheKey() string {
 	return key
 }
 
-// DecidingProxy returns the result of the proxy that determines the decision on
-// a path. In order of preference, this is the first proxy that denies or
-// rejects the request, that delegates it to an extension provider, that has a
-// matching policy, or that has any policy. Otherwise it is the first proxy, or
-// nil if results is empty.
+// DecidingProxy returns the result of the proxy that determines a request's
+// outcome, given the results of all proxies that the request passes through. It
+// returns the first of these that exists:
+//
+//   - a proxy that denies or rejects the request
+//   - a proxy that delegates the request to an extension provider
+//   - a proxy with a matching policy
+//   - a proxy with any policy
+//   - the first proxy
+//
+// It returns nil if results is empty.
 func DecidingProxy(results []ProxyResult) *ProxyResult {
 	for _, qualifies := range []func(*ProxyResult) bool{
 		func(s *ProxyResult) bool { return !s.isAllowed() },
@@ -298,8 +304,10 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 	return out, by
 }
 
-// DescribeOutcomes explains a [DependsOnProxyPath] decision by listing the
-// decision on each path together with the path's condition.
+// DescribeOutcomes explains a [DependsOnProxyPath] decision. It lists the
+// decision for each sequence of proxies that the request may pass through,
+// together with the condition under which that happens, such as "the pods have
+// sidecars".
 func (a *Result) DescribeOutcomes() string {
 	var parts []string
 	for i, results := range a.ProxyResults {

@@ -117,8 +117,9 @@ type Proxy struct {
 }
 
 // RequestAsSeenByProxy returns the client's request q as the proxy p sees it.
-// Earlier hops may have changed it, for example by rewriting the path or
-// because a waypoint has become the client.
+// Earlier proxies may have changed the request. For example, a route may have
+// rewritten the path, and behind a waypoint the client identity is that of the
+// waypoint.
 func (p *Proxy) RequestAsSeenByProxy(q query.Query) query.Query {
 	q.TCP = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port

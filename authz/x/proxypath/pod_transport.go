@@ -28,8 +28,8 @@ const (
 	mtlsModeConditionPrefix    = "the mTLS mode is "
 )
 
-// IsPortCondition reports whether condition, the ConditionDescription of a
-// [Path], concerns the mutual TLS mode of a port or whether a sidecar
+// IsPortCondition reports whether a [Path] with the given ConditionDescription
+// depends on a per-port setting: the mutual TLS mode, or whether the sidecar
 // intercepts the port.
 func IsPortCondition(condition string) bool {
 	return strings.Contains(condition, sidecarBypassConditionText) ||

@@ -56,7 +56,7 @@ func TargetsPolicyAlwaysAppliesTo(
 	return out
 }
 
-// guaranteedSelectorTargets implements [TargetsPolicyAlwaysAppliesTo] for a
+// targetsSelectorAlwaysMatches implements [TargetsPolicyAlwaysAppliesTo] for a
 // spec without targetRefs. The target is a pod in ambient mode, or a pod with a
 // sidecar if ztunnel would not enforce the policy. Sidecars enforce every
 // policy that ztunnel does.

@@ -51,9 +51,9 @@ func Explain(w authz.Why) string {
 		explainedRuleName(p), describeMismatch(p.Reasons))
 }
 
-// neverMatches reports whether the reasons for a rule's mismatch show that the
-// rule can never match. That is the case if the only reason is a negated "any"
-// clause.
+// neverMatches reports whether a rule can never match any request, given the
+// reasons why it did not match. Such a rule is a negation of Envoy's "any"
+// matcher, which is then the only reason.
 func neverMatches(reasons []authz.Reason) bool {
 	return len(reasons) == 1 && reasons[0].Attribute == "any"
 }
@@ -103,8 +103,8 @@ func describeMatch(reasons []authz.Reason) string {
 }
 
 // describeMismatch describes the conditions that prevented a rule from
-// matching. If the rule has several alternatives, it describes the one with the
-// fewest failed conditions.
+// matching. If the rule has several OR branches, it describes the branch with
+// the fewest failed conditions.
 func describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for i := range reasons {

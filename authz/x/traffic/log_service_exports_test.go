@@ -303,9 +303,9 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 	}
 }
 
-// TestCollectorHostIsIgnored verifies that a "host" key outside of the
-// request's object is not used as the request's host. It names the machine on
-// which the log was collected.
+// TestLogCollectorHostIsNotRequestHost verifies that a "host" key outside of
+// the request's object is not used as the request's host. It names the machine
+// on which the log was collected.
 func TestLogCollectorHostIsNotRequestHost(t *testing.T) {
 	if all, _ := readLog(t, traffic.LogReaderOptions{},
 		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||

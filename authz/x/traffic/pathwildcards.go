@@ -34,10 +34,11 @@ func replaceIDsWithWildcards(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// replaceIDsWithWildcardsStrictly is a stricter form of replaceIDsWithWildcards
-// for generated policies, in which a wildcard allows any other value of the
-// segment. It does not replace page names, or the only segment of a path,
-// because /{*} would allow every top-level page of the server.
+// replaceIDsWithWildcardsStrictly replaces the segments of path that look like
+// identifiers with wildcards, for use in a generated policy. A wildcard there
+// allows any other value, so the function is more cautious than
+// replaceIDsWithWildcards. It keeps page names, and it keeps a path with only
+// one segment, because /{*} would allow every top-level page of the server.
 func replaceIDsWithWildcardsStrictly(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {

@@ -37,8 +37,8 @@ type PolicyGenerator struct {
 	portsByDestination map[policyDestination]map[string][]uint16
 }
 
-// A policyDestination is the subject of one generated policy: either a Service
-// at its waypoint, or the Service's pods.
+// A policyDestination identifies what one generated policy protects: either a
+// Service, for which the waypoint enforces the policy, or the Service's pods.
 type policyDestination struct {
 	istio.Object
 	enforcedAtPods bool
@@ -56,7 +56,7 @@ type observedRequestKey struct {
 // maxRequestKeys limits the number of distinct combinations of destination,
 // client, method and path that a PolicyGenerator counts. At the limit, the
 // generator replaces path segments with wildcards more aggressively; see
-// maxSegmentValuesAtKeyLimit.
+// wildcardThresholdWhenFull.
 const maxRequestKeys = 200_000
 
 // The reasons for generating no rule for an entry.
@@ -165,11 +165,12 @@ func isLiteralPolicyPath(path string) bool {
 	})
 }
 
-// These thresholds determine how many sibling values a path segment must exceed
-// to be treated as a resource identifier instead of a page name. The threshold
-// is higher for the first segment, which must also be followed by another, as
-// in /{*}/orders. A path with only one segment is always a page, however many
-// there are, unless the segment is a number or a similar identifier.
+// These thresholds determine when a generated policy uses a wildcard for a path
+// segment. A segment with more distinct values than the threshold is treated as
+// a resource ID, as in /orders/{*}. The first segment has a higher threshold
+// and must be followed by another segment, as in /{*}/orders. A path with only
+// one segment never gets a wildcard, unless that segment is a number or a
+// similar identifier.
 const (
 	maxSegmentValuesBeforeWildcard      = 20
 	wildcardThresholdWhenFull           = 5
@@ -435,9 +436,11 @@ func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string 
 
 // buildOperations converts the observed requests of one client to the "to"
 // operations of a policy rule. Paths that were requested with the same methods
-// share one operation. A wildcard path excludes any literal path that it
-// matches but that the client did not request with those methods. The second
-// argument lists the literal paths for each wildcard path.
+// share one operation.
+//
+// The second argument maps each wildcard path to the literal paths that it also
+// matches. Such a literal path is excluded from the operation unless the client
+// requested it with the operation's methods.
 func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []Operation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []Operation

@@ -322,8 +322,8 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	}
 }
 
-// TestIndentedJSON verifies that multi-line JSON objects, as jq and editors
-// write them, are read both by themselves and in arrays.
+// TestReadIndentedJSONLog verifies that multi-line JSON objects, as jq and
+// editors write them, are read both by themselves and in arrays.
 func TestReadIndentedJSONLog(t *testing.T) {
 	one := "{\n  \"method\": \"GET\",\n  \"path\": \"/cart\"\n}"
 	for name, c := range map[string]struct {

@@ -55,10 +55,10 @@ type Replayer struct {
 	evaluatorsByLoggedAttributes map[AttributeSet]*strictAndPermissiveEvaluators
 }
 
-// A strictAndPermissiveEvaluators is a pair of policy evaluators for access log
-// entries that lack some request attributes. The strict evaluator assumes that
-// conditions on the missing attributes work against the request. The permissive
-// evaluator assumes that they work in its favor.
+// A strictAndPermissiveEvaluators holds two policy evaluators for access log
+// entries that lack some request attributes. Where a policy tests a missing
+// attribute, the strict evaluator assumes the result that favors denying the
+// request, and the permissive evaluator the result that favors allowing it.
 type strictAndPermissiveEvaluators struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
@@ -182,10 +182,10 @@ func (p *Replayer) addNote(text string) {
 	}
 }
 
-// evaluatorsFor returns the two policy evaluators for log entries that contain
-// only the request attributes in loggedFields. One assumes that the missing
-// attributes work against the request, and the other assumes that they work in
-// its favor.
+// evaluatorsFor returns two policy evaluators for log entries that contain only
+// the request attributes in loggedFields. Where a policy tests a missing
+// attribute, one evaluator assumes the result that favors denying the request,
+// and the other the result that favors allowing it.
 func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissiveEvaluators {
 	if j := p.evaluatorsByLoggedAttributes[loggedFields]; j != nil {
 		return j
@@ -218,8 +218,10 @@ func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissive
 	return j
 }
 
-// knownFieldsAtProxy returns the request attributes that are treated as known
-// at the proxy p if the log contains the attributes in loggedFields.
+// attributesKnownAtProxy returns the request attributes for which replaying a
+// log entry at the proxy p needs no assumptions. They are the attributes in
+// loggedFields, plus those that p cannot see anyway, such as HTTP attributes at
+// a ztunnel. The port is included only if p.Port is set.
 func attributesKnownAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) AttributeSet {
 	if p.Port != 0 {
 		loggedFields |= Port

@@ -42,9 +42,10 @@ func rewritePoliciesForUnloggedAttributes(
 	return out, missing
 }
 
-// permissiveUnknownMatches resolves unknown conditions in favor of allowing a
-// request: they match only in ALLOW policies. strictUnknownMatches does the
-// opposite.
+// unloggedMatchesWhenPermissive reports whether a condition on an attribute
+// that the log lacks should be assumed to match, if the goal is to favor
+// allowing the request. That is true only in an ALLOW policy.
+// unloggedMatchesWhenStrict returns the opposite.
 func unloggedMatchesWhenPermissive(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
@@ -81,9 +82,9 @@ type unloggedAttributeRuleRewriter struct {
 	assumptionFavorsDenial                   bool
 }
 
-// shouldDropCondition reports whether a condition on the attribute f must be
-// removed because the log does not contain f. It also records an unknown f in
-// a.missingFields.
+// shouldDropCondition reports whether a policy condition on the attribute f
+// must be removed because the log does not contain f. It also adds a missing
+// attribute to a.unloggedAttributesUsed.
 func (a *unloggedAttributeRuleRewriter) shouldDropCondition(f AttributeSet) bool {
 	if a.loggedAttributes&f != 0 {
 		return false

@@ -106,8 +106,9 @@ func matchingAndNearMissValues(constraints []dnf.Constraint, extraVariants func(
 	return stringCandidates(append(plain, edges...)...)
 }
 
-// maxPrefixesAndSuffixes limits the number of prefixes and of suffixes that are
-// combined with each other.
+// maxPrefixesAndSuffixes limits how many prefix patterns (a*) and how many
+// suffix patterns (*b) of the policies are combined into test values that match
+// both.
 const maxPrefixesAndSuffixes = 20
 
 // literalPrefixesAndSuffixes returns the literal parts of the prefix patterns

@@ -11,7 +11,7 @@ import (
 )
 
 // A candidateValue is a value that the test request generator tries for one
-// request attribute, such as a path. Most attributes use the text field.
+// request attribute, such as a path. Most attributes use only stringValue.
 // Tokens, claims and metadata can use the other fields.
 type candidateValue struct {
 	stringValue         string

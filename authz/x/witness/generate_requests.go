@@ -7,12 +7,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxAllowRulesCombinedPerRule limits how many ALLOW rules the request
-// generator combines with each rule of another action before it tries near-miss
-// values. The combination is needed because a DENY rule has a visible effect
-// only on requests that are otherwise allowed. All pairs are combined later,
-// without near-miss values. The limit counts each "from" and "to" combination
-// of a rule separately.
+// maxAllowRulesCombinedPerRule limits the search for test requests that match
+// both a DENY rule and an ALLOW rule. Such requests are needed because a DENY
+// rule has a visible effect only on requests that are otherwise allowed. For
+// each rule that is not an ALLOW rule, the generator tries this many ALLOW
+// rules and then varies the resulting requests. The remaining pairs of rules
+// are tried later, without variations. Each combination of "from" and "to"
+// entries counts as one rule.
 const maxAllowRulesCombinedPerRule = 8
 
 // maxRuleEvaluations limits how often the request generator evaluates a
@@ -20,9 +21,9 @@ const maxAllowRulesCombinedPerRule = 8
 // thousands of rules.
 const maxRuleEvaluations = 1_500_000
 
-// evaluationCostPerRulePair is the amount that is charged against
-// maxRuleEvaluations for building one request that matches two rule
-// alternatives.
+// evaluationCostPerRulePair is how much of the generator's work budget,
+// maxRuleEvaluations, is spent on building one test request that matches two
+// rules at the same time.
 const evaluationCostPerRulePair = 10
 
 // generateQueries generates the test requests that exercise the policies and
@@ -66,8 +67,8 @@ func (s *requestGenerator) generateQueries() {
 	s.addRequestsMixingRuleValues(baseQueries)
 }
 
-// requestMatchingAllRules returns a query that matches all of the given rule
-// alternatives. It returns false if it cannot find such a query.
+// requestMatchingAllRules returns a test request that matches all of the given
+// policy rules. It returns false if it cannot find one.
 func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledRuleAlternative) (query.Query, bool) {
 	q := s.defaultQuery
 	for _, p := range alternatives {
@@ -82,9 +83,9 @@ func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledRule
 	return q, true
 }
 
-// valuesMatchingAllRules returns the candidate values of the request attribute
-// d that all of the given rule alternatives accept. It returns nil if there are
-// no such values or if no alternative constrains d.
+// valuesMatchingAllRules returns the test values of the request attribute d
+// that all of the given policy rules accept. It returns nil if there are no
+// such values or if no rule tests d.
 func (s *requestGenerator) valuesMatchingAllRules(
 	d dnf.RequestAttribute, alternatives []*compiledRuleAlternative,
 ) []candidateValue {
@@ -109,14 +110,14 @@ func (s *requestGenerator) valuesMatchingAllRules(
 	return out
 }
 
-// baseRequestsForRule returns requests that match the rule alternative p. The
-// generator later varies them, one attribute at a time. The last result is
-// always the argument base.
+// baseRequestsForRule returns test requests that match the policy rule p, as
+// starting points that the generator later varies one attribute at a time. The
+// last result is always the argument base.
 //
-// If p belongs to an ALLOW policy, the result also has a request that no other
-// alternative matches and one that no alternative of another action matches, if
-// these can be found. For other actions, it has requests that an ALLOW
-// alternative matches as well.
+// The other results are chosen so that p affects their decision, if such
+// requests can be found. For an ALLOW rule, one request matches no other rule,
+// and one matches only ALLOW rules. For other actions, there are requests that
+// an ALLOW rule matches as well.
 func (s *requestGenerator) baseRequestsForRule(p *compiledRuleAlternative, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
@@ -151,10 +152,10 @@ func (p *compiledRuleAlternative) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// mutateToAvoidRules modifies the request q so that it matches no rule
-// alternative for which shouldAvoid returns true, but still matches those in
-// mustMatch. Each change can make another alternative match, so
-// mutateToAvoidRules returns false if it has not succeeded after a few rounds.
+// mutateToAvoidRules modifies the test request q so that it still matches the
+// rules in mustMatch, but matches no other rule for which shouldAvoid returns
+// true. Each modification can make another rule match, so the function returns
+// false if it has not succeeded after a few rounds.
 func (s *requestGenerator) mutateToAvoidRules(
 	q query.Query, mustMatch []*compiledRuleAlternative, shouldAvoid func(*compiledRuleAlternative) bool,
 ) (query.Query, bool) {
@@ -189,9 +190,9 @@ func (s *requestGenerator) countRuleEvaluation() bool {
 	return true
 }
 
-// mutateToAvoidMatch changes one attribute of the request q so that q no longer
-// matches the rule alternative o, but still matches those in mustMatch. It does
-// nothing if no single change achieves that.
+// mutateToAvoidMatch changes one attribute of the test request q so that q no
+// longer matches the policy rule o, but still matches the rules in mustMatch.
+// It does nothing if no single change achieves that.
 func (s *requestGenerator) mutateToAvoidMatch(
 	q *query.Query, o *compiledRuleAlternative, mustMatch []*compiledRuleAlternative,
 ) {
@@ -230,9 +231,9 @@ func containsRuleAlternative(p *compiledRuleAlternative, list []*compiledRuleAlt
 	return false
 }
 
-// addNearMissRequests generates requests that narrowly miss the rule
-// alternative p. For each list of values in p, such as paths or notPaths, it
-// adds copies of baseQueries that violate only that list.
+// addNearMissRequests generates test requests that almost match the policy rule
+// p. For each list of values in the rule, such as paths or notPaths, it adds
+// copies of baseQueries that violate only that list.
 func (s *requestGenerator) addNearMissRequests(p *compiledRuleAlternative, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
@@ -259,9 +260,9 @@ func (s *requestGenerator) valueFailsOnlyGivenClause(x *attributeMatcher, clause
 	return true
 }
 
-// addQueryVariations adds one query to the result for each combination of a
-// given query and a given value. The added query is a copy whose request
-// attribute d is set to the value.
+// addQueryVariations generates test requests by varying one attribute. For each
+// of queries and each of values, it adds a copy of the query to the result in
+// which the attribute d has that value.
 func (s *requestGenerator) addQueryVariations(queries []query.Query, d dnf.RequestAttribute, values []candidateValue) {
 	for _, q := range queries {
 		for _, v := range values {
@@ -274,9 +275,9 @@ func (s *requestGenerator) addQueryVariations(queries []query.Query, d dnf.Reque
 	}
 }
 
-// addOverlappingRuleRequests generates test requests for overlapping rules. For
-// every two rule alternatives that the same request can match, it adds such a
-// request.
+// addOverlappingRuleRequests generates one test request for every two policy
+// rules that can match the same request. The generated request matches both
+// rules.
 func (s *requestGenerator) addOverlappingRuleRequests() {
 	for i, p := range s.ruleAlternatives {
 		for _, o := range s.ruleAlternatives[:i] {
@@ -298,10 +299,10 @@ func (s *requestGenerator) addOverlappingRuleRequests() {
 	}
 }
 
-// addCrossRuleQueries generates test requests that mix values from different
-// rules. It starts from the first request in baseQueries for each rule
-// alternative, and substitutes the attribute values that appear in any
-// alternative.
+// addRequestsMixingRuleValues generates test requests that combine values from
+// different policy rules, such as the client of one rule with the path of
+// another. For each rule, it starts from the rule's first request in
+// baseQueries and substitutes the attribute values that appear in any rule.
 func (s *requestGenerator) addRequestsMixingRuleValues(baseQueries [][]query.Query) {
 	for _, d := range s.constrainedAttributes {
 		if len(s.result.Queries) >= s.options.MaxRequests {

@@ -107,9 +107,9 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	t.Log(c)
 }
 
-// TestUnmatchableAlternativesAreListed verifies that
-// Coverage.UnmatchedAlternatives lists contradictory alternatives, and those
-// that use HTTP attributes on a TCP port.
+// TestUnmatchableRulesAreListed verifies that Coverage.UnmatchedAlternatives
+// lists contradictory alternatives, and those that use HTTP attributes on a TCP
+// port.
 func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
@@ -142,9 +142,9 @@ func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 	}
 }
 
-// TestWitnessesDetectPolicyChanges verifies that each change to a policy alters
-// the decision for at least one generated test request, even if other ALLOW and
-// DENY policies apply as well.
+// TestGeneratedRequestsDetectPolicyChanges verifies that each change to a
+// policy alters the decision for at least one generated test request, even if
+// other ALLOW and DENY policies apply as well.
 func TestGeneratedRequestsDetectPolicyChanges(t *testing.T) {
 	around := []string{
 		`{action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}, {from: [{source: {namespaces: [evil]}}], to: [{operation: {methods: [POST]}}]}]}`,

@@ -105,9 +105,9 @@ func (c Coverage) String() string {
 	return s
 }
 
-// Generate returns test requests, called witnesses, that exercise the given
-// policies. They include requests that match each rule and requests that
-// narrowly miss it. Generate returns an error if a policy cannot be compiled.
+// Generate returns test requests that exercise the given policies. They include
+// requests that match each rule and requests that narrowly miss it. Generate
+// returns an error if a policy cannot be compiled.
 func Generate(policies []istio.Policy, o Options) (*Result, error) {
 	if o.MaxRequests == 0 {
 		o.MaxRequests = DefaultMaxRequests

@@ -35,16 +35,17 @@ type requestGenerator struct {
 // repeatedly.
 const maxAttemptsPerQuery = 3
 
-// A compiledRuleAlternative is one alternative of a policy rule in disjunctive
-// normal form, together with its compiled matchers.
+// A compiledRuleAlternative is one combination of a policy rule's "from" and
+// "to" entries, together with the compiled matchers that test requests against
+// it.
 type compiledRuleAlternative struct {
 	dnf.RuleAlternative
 	matcher           dnf.Matcher
 	attributeMatchers []*attributeMatcher
 }
 
-// An attributeMatcher holds the compiled constraints that one rule alternative
-// places on one request attribute (a [dnf.RequestAttribute]).
+// An attributeMatcher holds the compiled conditions that one policy rule places
+// on one request attribute, such as its paths and notPaths.
 type attributeMatcher struct {
 	attribute          dnf.RequestAttribute
 	matcher            dnf.Matcher
@@ -228,8 +229,8 @@ func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v
 	return s.queryMatches(m, &q)
 }
 
-// acceptsCandidate reports whether v satisfies all constraints of x. The result
-// is cached.
+// acceptsCandidate reports whether the test value v satisfies x, the conditions
+// that one rule places on a request attribute. The result is cached.
 func (s *requestGenerator) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
 	ok, known := x.matchResultCache[v.dedupeKey]
 	if !known {

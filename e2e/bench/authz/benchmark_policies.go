@@ -36,8 +36,8 @@ func GenerateRules(n int) []Rule {
 // A Request is the input to a decision, in a form common to all engines.
 type Request struct{ Method, Path, Principal string }
 
-// RequestMatchingLastPolicy is a request that is allowed only by the last
-// policy of [Rules] in name order.
+// RequestMatchingLastPolicy is a request that only one of the policies from
+// [GenerateRules] allows: the last one in name order.
 var RequestMatchingLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // ExpectedDecisions returns a set of requests and, for each, whether every

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestEnvoyAgrees verifies that a real Envoy returns the expected decisions and
-// that its cost can be measured.
+// TestEnvoyReturnsExpectedDecisions verifies that a real Envoy returns the
+// expected decisions and that its cost can be measured.
 func TestEnvoyReturnsExpectedDecisions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

@@ -2,8 +2,8 @@ package authzbench
 
 import "testing"
 
-// TestEnginesAgree verifies that all engines return the same decisions.
-// Otherwise, comparing their speed would be meaningless.
+// TestPolicyEnginesReturnSameDecisions verifies that all engines return the
+// same decisions. Otherwise, comparing their speed would be meaningless.
 func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 	for name, make := range EngineConstructors {
 		t.Run(name, func(t *testing.T) {
@@ -23,7 +23,7 @@ func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 	}
 }
 
-// TestMatchingPolicyIsLast verifies that the policy that allows
+// TestMatchingPolicyIsEvaluatedLast verifies that the policy that allows
 // RequestMatchingLastPolicy is the last one that Envoy evaluates.
 func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 	o, err := newAuthzEngine(GenerateRules(300))

@@ -76,8 +76,8 @@ type TargetResult struct {
 	TargetMet     bool
 }
 
-// MedianBenchmarkResults returns the median over all runs in r.EngineOutput, by
-// benchmark name and unit.
+// MedianBenchmarkResults returns the median over all runs in
+// r.EngineBenchmarkOutput, by benchmark name and unit.
 func (r *Report) MedianBenchmarkResults() (map[string]map[string]float64, error) {
 	all := map[string]map[string][]float64{}
 	reader := benchfmt.NewReader(bytes.NewReader(r.EngineBenchmarkOutput), "own")

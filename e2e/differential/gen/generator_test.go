@@ -11,8 +11,8 @@ import (
 
 const generatedSetCount = 400
 
-// TestSetsCompile verifies that every randomly generated policy set compiles,
-// and that the sets have at least one RBAC filter on average.
+// TestGeneratedPolicySetsCompile verifies that every randomly generated policy
+// set compiles, and that the sets have at least one RBAC filter on average.
 func TestGeneratedPolicySetsCompile(t *testing.T) {
 	filters := 0
 	for i := range uint64(generatedSetCount) {
@@ -38,8 +38,8 @@ func TestGeneratedPolicySetsCompile(t *testing.T) {
 	}
 }
 
-// TestSameSeedSamePairs verifies that the same seed generates the same policy
-// sets and requests, so that a failed comparison can be reproduced.
+// TestSameSeedGeneratesSameCases verifies that the same seed generates the same
+// policy sets and requests, so that a failed comparison can be reproduced.
 func TestSameSeedGeneratesSameCases(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {

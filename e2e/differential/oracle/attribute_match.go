@@ -72,8 +72,9 @@ func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 
 const privateUseRuneBase = 0xe000
 
-// privateUseEscapeReplacer rewrites the escapes that package gen uses for
-// non-ASCII characters to the private-use range.
+// privateUseEscapeReplacer rewrites the non-ASCII escapes in generated regular
+// expressions, such as \x{e9}, to Unicode private-use characters. Those have no
+// upper or lower case, so Go's (?i) then folds only ASCII, as Envoy's RE2 does.
 var privateUseEscapeReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
@@ -108,8 +109,9 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 }
 
 // matchUnknownAddr reports whether a condition on an address or port matches a
-// request for which that value is unknown. The parameter certain is true if the
-// condition must match whatever the value is; see evaluator.
+// request for which that value is unknown. In Envoy it never matches. With
+// DeviationUnknownAddress enabled, it matches unless the argument certain
+// requires a match for every possible value.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
 	return w.enabledDeviations&DeviationUnknownAddress != 0 && !certain
 }

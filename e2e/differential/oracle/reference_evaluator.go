@@ -130,11 +130,13 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviati
 	return "", resultAllowed
 }
 
-// An evaluator matches one request against RBAC rules, with a set of deviations
-// from Envoy enabled. Its methods have a boolean parameter named certain, which
-// selects how a deviation resolves an ambiguous condition. If the parameter is
-// true, the condition must certainly match; otherwise a possible match is
-// sufficient. Without deviations, the parameter has no effect.
+// An evaluator matches one request against RBAC rules as Envoy does, except for
+// the enabled deviations, which are deliberate differences of package authz.
+//
+// Some deviations treat an attribute as ambiguous, such as a repeated header.
+// The methods therefore have a parameter named certain. If it is true, the
+// condition must match under every interpretation of the attribute; otherwise
+// one is sufficient. Without deviations, the parameter has no effect.
 type evaluator struct {
 	*authz.Request
 	enabledDeviations EnvoyDeviation

@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// TestOracleWithExceptionsMatchesAuthz verifies that this package's reference
+// TestReferenceEvaluatorMatchesAuthz verifies that this package's reference
 // evaluator agrees with package authz if all deviations from Envoy are enabled.
 // It also verifies that each deviation changes at least one outcome. The test
 // needs no Envoy.

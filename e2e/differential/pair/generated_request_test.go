@@ -18,8 +18,8 @@ func listenerByName(t *testing.T, name string) *pair.EnvoyListener {
 	return &pair.EnvoyListeners[i]
 }
 
-// TestRemoteAddress verifies the client address that is derived from
-// x-forwarded-for under each listener's trust settings.
+// TestRemoteAddressIsDerivedFromXFF verifies the client address that is derived
+// from x-forwarded-for under each listener's trust settings.
 func TestRemoteAddressIsDerivedFromXFF(t *testing.T) {
 	peer := netip.MustParseAddr("127.0.0.2")
 	for _, c := range []struct {

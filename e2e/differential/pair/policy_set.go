@@ -64,7 +64,8 @@ type CompiledPolicySet struct {
 	isNetworkFilter bool
 }
 
-// Compile compiles s for authz, using the same front end as the proxy.
+// Compile compiles the RBAC filters of s with package rbac, as the proxy does,
+// so that package authz can evaluate them.
 func (s *PolicySet) Compile() (*CompiledPolicySet, error) {
 	c := &CompiledPolicySet{isNetworkFilter: s.IsNetworkFilter}
 	for i := range s.Filters {
@@ -118,9 +119,10 @@ func (a *ChainOutcome) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) 
 	}
 }
 
-// Decide returns authz's outcome for r. It returns an error if the decision of
-// the whole chain differs from that of its stages or, if explain is true, from
-// the decision in the chain's explanation.
+// Decide evaluates the request r with package authz, one RBAC filter at a time,
+// and returns the outcome. As a consistency check, it returns an error if
+// authz.Chain.Decide gives a different decision. If explain is true, it checks
+// the decision of authz.Chain.Explain as well.
 func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainOutcome, error) {
 	a := ChainOutcome{Allowed: true}
 	lastFilterIndex := 0

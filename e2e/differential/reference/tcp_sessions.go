@@ -31,9 +31,10 @@ type TCPSession struct {
 	Request *pair.Request
 }
 
-// policySetSourcePortBase is the source port in the PROXY header that selects
-// the first policy set. The source port can be used to select a policy set
-// because no policy can match on it.
+// policySetSourcePortBase is the first of the source ports with which a TCP
+// test session selects its policy set. Envoy chooses the filter chain by the
+// source port in the PROXY protocol header. That port is available for this
+// purpose because no policy can match on it.
 const policySetSourcePortBase = 1000
 
 // TLV types of the PROXY header, and the metadata that the listener filter

@@ -47,8 +47,8 @@ func Shrink(
 	}
 }
 
-// shrunkTestCases returns the variants of p with one element removed or
-// simplified, largest changes first.
+// simplerTestCases returns copies of the policy set and request p, each with
+// one element removed or simplified. The largest changes are first.
 func simplerTestCases(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
 	set := func(filters []pair.RBACFilter) {
@@ -106,9 +106,10 @@ func simplerRBACConfigs(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	return out
 }
 
-// shrunkListVariants returns the variants of list in which one element is
-// removed, or is replaced by a simpler element that the function smaller
-// returns. No variant is empty, because the API does not allow that.
+// simplerLists returns copies of list, each with one element either removed or
+// replaced by a simpler version. Its second argument returns the simpler
+// versions of an element. No result is empty, because Envoy's API does not
+// allow empty lists.
 func simplerLists[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {

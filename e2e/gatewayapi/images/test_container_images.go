@@ -25,7 +25,8 @@ var (
 	echoBasicProgram  = lab.Program{Name: "echo-basic", Package: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
 )
 
-// These programs are built for Istio's Envoy-based proxy.
+// These executables go into the container image that substitutes for Istio's
+// Envoy-based proxy image.
 var (
 	pilotAgentProgram        = lab.Program{Name: "pilot-agent", Package: "istio.io/istio/pilot/cmd/pilot-agent"}
 	plainEnvoyWrapperProgram = lab.Program{Name: "stock", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
@@ -36,7 +37,7 @@ var PrometheusProgram = lab.Program{
 	Name: "prometheus", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
-// Programs returns the Go programs that [lab.Main] must build for this
+// RequiredPrograms returns the Go programs that [lab.Main] must build for this
 // package's container images. If withEnvoy is true, the result includes the
 // programs of the [Envoy] image.
 func RequiredPrograms(withEnvoy bool) []lab.Program {
@@ -47,9 +48,9 @@ func RequiredPrograms(withEnvoy bool) []lab.Program {
 	return programs
 }
 
-// Download fetches iptables and, if withEnvoy is true, Envoy, unless the
-// machine already has them. It must be called before [lab.Main], because the
-// lab has no external network access.
+// DownloadDependencies fetches iptables and, if withEnvoy is true, Envoy,
+// unless the machine already has them. It must be called before [lab.Main],
+// because the test cluster has no external network access.
 func DownloadDependencies(ctx context.Context, withEnvoy bool) error {
 	err := netns.RequireIptables()
 	if withEnvoy {
@@ -63,8 +64,8 @@ func DownloadDependencies(ctx context.Context, withEnvoy bool) error {
 // [Envoy] returns.
 const EnvoyImageName = "gowaypoint.lab/istio-proxy:test"
 
-// Echo returns the image of Istio's echo server, with the same certificates as
-// the upstream image.
+// IstioEchoServer returns the container image of Istio's echo server, with the
+// same certificates as the image that Istio publishes.
 func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 	certificates, err := PathInIstioModule(ctx, "tests/testdata/certs/dns")
 	if err != nil {
@@ -79,8 +80,9 @@ func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 		}})
 }
 
-// EchoBasic returns the image of the Gateway API's echo server, which responds
-// to every request with 200. The environment variables in env set its ports.
+// GatewayAPIEchoServer returns the container image of the Gateway API's echo
+// server, which responds to every request with 200. The environment variables
+// in env set its ports.
 func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
 		Entrypoint:          []string{"/echo-basic"},
@@ -88,8 +90,9 @@ func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 	})
 }
 
-// Envoy returns a substitute for Istio's proxy image that contains Istio's
-// agent and a stock Envoy.
+// Envoy returns a substitute for Istio's proxy container image. It contains
+// Istio's pilot-agent and an upstream Envoy build, which lacks Istio's
+// extensions.
 func Envoy(ctx context.Context) (runner.Image, error) {
 	binary, err := envoy.Binary(ctx)
 	if err != nil {
@@ -134,8 +137,8 @@ func withSharedLibraries(i runner.Image) (runner.Image, error) {
 	return i, nil
 }
 
-// IstioPath returns the absolute path of a file or directory in Istio's Go
-// module.
+// PathInIstioModule returns the absolute path of a file or directory in Istio's
+// Go module.
 func PathInIstioModule(ctx context.Context, path string) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "istio.io/istio").Output()
 	if err != nil {

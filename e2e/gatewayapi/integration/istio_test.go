@@ -29,7 +29,7 @@ var (
 )
 
 // testBinaryEnvVar is the environment variable that passes the path of Istio's
-// compiled tests to the process inside the lab.
+// compiled test binary to the child process that runs the test cluster.
 const testBinaryEnvVar = "GOWAYPOINT_ISTIO_TESTS"
 
 func TestMain(m *testing.M) {
@@ -82,9 +82,10 @@ var istioInstallValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].operator=DoesNotExist",
 }
 
-// istiodEnv holds the istiod environment variables that these tests need. The
-// last one lets the ingress gateway serve the tests' Gateways. Without it,
-// istiod would ignore them, because istiod deployed this gateway rather than an
+// istiodEnv holds the istiod environment variables that Istio's integration
+// tests need. Disabling strict gateway merging lets the ingress gateway serve
+// the Gateways that the tests create. istiod would otherwise ignore those
+// Gateways, because the ingress gateway was deployed by istiod and not by an
 // installer.
 var istiodEnv = []string{
 	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true",
@@ -161,9 +162,9 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	}
 }
 
-// substituteImages returns the lab's substitutes for the images that Istio's
-// tests use. Images that only need to exist are replaced by a server that
-// responds to every request with 200.
+// substituteImages returns local replacements for the container images that
+// Istio's integration tests use. An image that only needs to exist is replaced
+// by a server that responds to every request with 200.
 func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image {
 	made := map[string]runner.Image{}
 	add := func(name string, i runner.Image, err error) {

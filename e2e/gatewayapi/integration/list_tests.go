@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// SuitePath is the path, within Istio's module, of the package whose tests are
-// run.
+// IstioTestPackagePath is the path, within Istio's Go module, of the package
+// that holds Istio's ambient integration tests.
 const IstioTestPackagePath = "tests/integration/ambient"
 
 // ListTests returns the sorted names of the tests in dir. It parses the source

@@ -13,8 +13,8 @@ import (
 	"syscall"
 )
 
-// stockEnvoyBinaryPath is the path of the stock Envoy binary in the lab's proxy
-// image.
+// plainEnvoyBinaryPath is the path, inside the test proxy image, of an upstream
+// Envoy binary without Istio's extensions.
 const plainEnvoyBinaryPath = "/usr/local/bin/stock-envoy"
 
 func main() {
@@ -26,7 +26,7 @@ func main() {
 	os.Exit(code)
 }
 
-// runStockEnvoy runs an unmodified Envoy with args, the arguments from Istio's
+// runPlainEnvoy runs an upstream Envoy with args, the arguments from Istio's
 // pilot-agent, and returns Envoy's exit code. It first removes Istio's
 // extensions from the bootstrap configuration.
 func runPlainEnvoy(args []string) (int, error) {
@@ -76,13 +76,15 @@ func runPlainEnvoy(args []string) (int, error) {
 	return 0, err
 }
 
-// relaySocketSuffix is appended to the path of the agent's xDS socket to form
-// the path of the relay's socket.
+// relaySocketSuffix is appended to the path of pilot-agent's xDS socket to form
+// the socket path of the xDS relay, which removes Istio's extensions from the
+// configuration that Envoy receives.
 const relaySocketSuffix = ".stock"
 
-// rewriteBootstrap removes Istio's extensions from the bootstrap in text and
-// points its xDS connection at the relay's socket. It returns the path of the
-// agent's socket and the new bootstrap.
+// rewriteBootstrap removes Istio's extensions from the Envoy bootstrap
+// configuration in text. It also makes Envoy connect to this program's xDS
+// relay instead of to pilot-agent. It returns the path of pilot-agent's xDS
+// socket and the new bootstrap.
 func rewriteBootstrap(text []byte) (agentSocket string, bootstrap []byte, err error) {
 	var b map[string]any
 	if err := json.Unmarshal(text, &b); err != nil {

@@ -78,8 +78,8 @@ func stripExtensionsInAny(packed *anypb.Any) error {
 	return err
 }
 
-// isIstioOnlyFilter reports whether the list element m is a filter that stock
-// Envoy does not have.
+// isIstioOnlyFilter reports whether the protobuf message m configures a filter
+// that exists only in Istio's build of Envoy.
 func isIstioOnlyFilter(m protoreflect.Message) bool {
 	f := m.Descriptor().Fields().ByName("typed_config")
 	if f == nil || !m.Has(f) {

@@ -37,8 +37,9 @@ func startXDSRelay(listenSocket, agentSocket string) error {
 	return nil
 }
 
-// adsRelay is an ADS server that forwards streams to the agent. It supports
-// only delta xDS, which the agent's bootstrap uses.
+// An adsRelay is an ADS server that forwards Envoy's streams to Istio's
+// pilot-agent. It supports only delta xDS, which pilot-agent's bootstrap
+// configuration uses.
 type adsRelay struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	client discoveryv3.AggregatedDiscoveryServiceClient

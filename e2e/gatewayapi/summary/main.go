@@ -126,8 +126,8 @@ func testOutcomeRows(ours, envoy *proxyResults) (rows []string) {
 	return rows
 }
 
-// testsFailedByBoth returns the sorted names of the tests that both proxies
-// fail.
+// testsFailedByBothProxies returns the sorted names of the conformance tests
+// that both gowaypoint and Envoy fail.
 func testsFailedByBothProxies(ours, envoy *proxyResults) (tests []string) {
 	for test, outcome := range ours.outcomeByTest {
 		if outcome == "fails" && envoy.outcomeByTest[test] == "fails" {
@@ -138,8 +138,8 @@ func testsFailedByBothProxies(ours, envoy *proxyResults) (tests []string) {
 	return tests
 }
 
-// unsupportedFeatures returns the features that Istio does not claim for
-// ambient mode.
+// unsupportedFeatures returns the Gateway API features that Istio does not
+// claim to support in ambient mode.
 func unsupportedFeatures(r *proxyResults) (names []string) {
 	for _, p := range r.ProfileReports {
 		if p.Extended != nil {

@@ -38,8 +38,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// These HTTP/2 flow control, stream limit and ping settings were observed from
-// a real ztunnel.
+// These HTTP/2 settings for flow control, the stream limit and pings are the
+// values that a real ztunnel was observed to use.
 const (
 	StreamWindowBytes = 4 << 20
 	ConnWindowBytes   = 16 << 20

@@ -66,8 +66,8 @@ func echoHandler(s *Stream, authority string) {
 	_ = s.CloseWrite()
 }
 
-// TestEchoBeyondWindowSize verifies that concurrent tunnels each echo more data
-// than any flow control window holds, and then close normally.
+// TestTunnelsTransferMoreThanWindowSize verifies that concurrent tunnels each
+// echo more data than any flow control window holds, and then close normally.
 func TestTunnelsTransferMoreThanWindowSize(t *testing.T) {
 	c := connectClientToServer(t, echoHandler)
 	const size, tunnels = 20 << 20, 3
@@ -97,7 +97,7 @@ func TestTunnelsTransferMoreThanWindowSize(t *testing.T) {
 	}
 }
 
-// TestCreditReturnedAfterThirdOfWindow verifies that the receiver sends a
+// TestWindowUpdateSentAfterThirdOfWindow verifies that the receiver sends a
 // WINDOW_UPDATE when a third of the flow control window has been read, and not
 // earlier.
 func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
@@ -146,9 +146,9 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	}
 }
 
-// TestReadBeforeReset verifies that Read returns the data received before a
-// reset, and only then the reset error. This matters when a proxy responds and
-// closes immediately.
+// TestReadReturnsDataBeforeResetError verifies that Read returns the data
+// received before a reset, and only then the reset error. This matters when a
+// proxy responds and closes immediately.
 func TestReadReturnsDataBeforeResetError(t *testing.T) {
 	c := connectClientToServer(t, func(s *Stream, _ string) {
 		_, _ = s.Write([]byte("answer")) // the client detects missing data

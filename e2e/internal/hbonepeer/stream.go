@@ -176,8 +176,8 @@ func (s *Stream) UnreadBytes() int {
 	return s.recvBuf.Len()
 }
 
-// Read implements io.Reader. The peer gets flow control credit only for the
-// bytes that Read has returned.
+// Read implements io.Reader. The flow-control window is replenished only by the
+// bytes that Read has returned, so a slow reader slows down the peer.
 func (s *Stream) Read(p []byte) (int, error) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -243,7 +243,7 @@ func (s *Stream) Reset(code http2.ErrCode) {
 }
 
 // resetLocked aborts the stream with RST_STREAM and the given code. It discards
-// unread data and credits those bytes to the connection's flow control window.
+// unread data and returns those bytes to the connection's flow-control window.
 // The caller must hold the connection's mu.
 func (s *Stream) resetLocked(code http2.ErrCode) {
 	if s.conn.streams[s.id] != nil {

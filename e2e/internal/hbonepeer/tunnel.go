@@ -29,8 +29,9 @@ func (t Tunnel) LocalAddr() net.Addr { return &net.TCPAddr{} }
 // address of the destination pod.
 func (t Tunnel) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
-// SetDeadline resets the tunnel at the given time. A zero time has no effect
-// and does not cancel an earlier deadline, which no caller needs.
+// SetDeadline schedules a reset of the tunnel at the given time. Unlike with
+// other connections, a zero time does not cancel an earlier deadline, because
+// no caller needs that.
 func (t Tunnel) SetDeadline(at time.Time) error {
 	if !at.IsZero() {
 		time.AfterFunc(time.Until(at), func() { t.Reset(http2.ErrCodeCancel) })

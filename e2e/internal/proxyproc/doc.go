@@ -8,6 +8,6 @@
 //   - [NetHTTPBaseline] is built from net/http, x/net/http2 and ReverseProxy.
 //   - [HAProxyRelay] only copies bytes between two TLS connections.
 //
-// The first three get the same [testmesh.Config] and must respond identically to
-// the same requests. Each measurement begins by checking that.
+// The first three get the same [testmesh.Config] and must respond identically
+// to the same requests. Each measurement begins by checking that.
 package proxyproc

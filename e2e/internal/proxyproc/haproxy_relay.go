@@ -39,8 +39,8 @@ func FindHAProxy(ctx context.Context) (binary, version string, err error) {
 // are the thread count, the listen address and the backend address.
 //
 // Go and Envoy negotiate AES-128-GCM, whereas OpenSSL would prefer AES-256-GCM.
-// With the default buffer size of 16 KiB, HAProxy would return to its event loop
-// after every TLS record of a large body.
+// With the default buffer size of 16 KiB, HAProxy would return to its event
+// loop after every TLS record of a large body.
 const haproxyConfig = `global
 	nbthread %d
 	maxconn 500
@@ -59,11 +59,11 @@ listen relay
 	server pod %s ssl crt identity.pem ca-file root-cert.pem verify required alpn h2
 `
 
-// HAProxyRelay returns the [ProxyKind] for HAProxy as a TLS-to-TLS TCP relay. It
-// terminates the client's mTLS connection with the waypoint's identity, opens
-// one mTLS connection to the pod for it, and copies the HTTP/2 frames without
-// parsing them. Its cost approximates what the kernel and the cryptography cost
-// any waypoint. Use [FindHAProxy] to locate the binary.
+// HAProxyRelay returns the [ProxyKind] for HAProxy as a TLS-to-TLS TCP relay.
+// It terminates the client's mTLS connection with the waypoint's identity,
+// opens one mTLS connection to the pod for it, and copies the HTTP/2 frames
+// without parsing them. Its cost approximates what the kernel and the
+// cryptography cost any waypoint. Use [FindHAProxy] to locate the binary.
 func HAProxyRelay(binary string) ProxyKind {
 	start := func(ctx context.Context, s ProxySetup) (Proxy, error) {
 		listen, pod := s.Config.HBONEAddress(), netip.AddrPortFrom(s.Config.PodIP, testmesh.HBONEPort)

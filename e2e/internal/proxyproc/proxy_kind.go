@@ -95,15 +95,16 @@ type ProxyKind struct {
 	Start func(context.Context, ProxySetup) (Proxy, error)
 	// SupportsXDS reports whether the proxy can use [ProxySetup.ControlPlane].
 	SupportsXDS bool
-	// IsEnvoy reports whether the proxy is Envoy, which lacks Istio's extensions.
+	// IsEnvoy reports whether the proxy is Envoy, which lacks Istio's
+	// extensions.
 	IsEnvoy bool
 	// IsRelay reports whether the proxy copies bytes without parsing them. A
 	// relay enforces no policy and does not resolve service addresses, so a
 	// client must send CONNECT for the pod's address.
 	IsRelay bool
-	// UnsupportedSetupReason returns the reason why the proxy does not
-	// support a setup, or "" if it does. If UnsupportedSetupReason is nil, all
-	// setups are supported.
+	// UnsupportedSetupReason returns the reason why the proxy does not support
+	// a setup, or "" if it does. If UnsupportedSetupReason is nil, all setups
+	// are supported.
 	UnsupportedSetupReason func(ProxySetup) string
 }
 

@@ -42,8 +42,8 @@ func (s *ProxySide) Client() *Client {
 // Tests use it to find the client's entries in a log.
 func (c *Client) LastLocalPort() int { return int(c.lastLocalPort.Load()) }
 
-// userAgentHeader is sent with each CONNECT request, for the benefit of log
-// formats that print headers.
+// userAgentHeader is sent with each CONNECT request, so that access log formats
+// that print request headers have a value to print.
 var userAgentHeader = [2]string{"user-agent", "Go-http-client/2.0"}
 
 // OpenTunnel opens a CONNECT tunnel to authority.

@@ -11,7 +11,7 @@
 // Each side has a separate loopback network, in which the client is host 1, the
 // destination pod is host 2 and the proxy is host 3. The two network prefixes
 // have the same length, so that byte counts are equal, and
-// [ProxySide.MaskNetworkPrefix] replaces them in strings.
+// [ProxySide.MaskIPPrefix] replaces them in strings.
 //
 // The client is built on e2e/internal/hbonepeer and the pod on
 // golang.org/x/net/http2, so neither shares code with the proxy under test.

@@ -47,8 +47,9 @@ func loadAssignment(name string, localities []any) jsonObject {
 	}
 }
 
-// writeEndpointsFile replaces a cluster's endpoint file and returns its path.
-// Envoy only notices a rename.
+// writeEndpointsFile replaces the file from which Envoy reads the endpoints of
+// the named cluster, and returns the file's path. It renames a temporary file
+// into place, because Envoy reloads the file only after a rename.
 func (s *ProxySide) writeEndpointsFile(name string, localities []any) string {
 	s.t.Helper()
 	text, err := json.Marshal(jsonObject{"resources": []any{loadAssignment(name, localities)}})

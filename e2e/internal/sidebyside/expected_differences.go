@@ -27,7 +27,7 @@ type expectedDifference struct {
 	wasObserved                                                    bool
 }
 
-// ReadDifferences reads a file in the format described at
+// ReadExpectedDifferences reads a file in the format described at
 // [ExpectedDifferences].
 func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 	t.Helper()

@@ -60,8 +60,8 @@ type ProxySide struct {
 	proxyLogAtStop string // the proxy's log, saved by Stop
 }
 
-// Stop stops the side's proxy before the test ends. Stopping makes Envoy flush
-// its access logs.
+// Stop stops the proxy without waiting for the end of the test. Stopping makes
+// Envoy flush its access logs.
 func (s *ProxySide) Stop() {
 	s.stopOnce.Do(func() {
 		s.proxyLogAtStop = s.Proxy.Log()
@@ -153,29 +153,30 @@ func (s *ProxySide) PodTLSConfig() *tls.Config {
 	return c
 }
 
-// ForEachSide calls f for the Envoy side and then for the gowaypoint side.
+// ForEachSide calls f once for each of the two compared proxies, first for
+// Envoy and then for gowaypoint.
 func (l *Lab) ForEachSide(f func(*ProxySide)) {
 	f(l.Envoy)
 	f(l.Waypoint)
 }
 
-// ForEachSideParallel calls f for both sides concurrently and waits for both
-// calls to return.
+// ForEachSideParallel calls f concurrently for Envoy and for gowaypoint, and
+// waits for both calls to return.
 func (l *Lab) ForEachSideParallel(f func(*ProxySide)) {
 	var wg sync.WaitGroup
 	l.ForEachSide(func(s *ProxySide) { wg.Go(func() { f(s) }) })
 	wg.Wait()
 }
 
-// loopbackAddr returns the IP address in this side's /24 loopback network whose
-// last octet is host.
+// loopbackAddr returns the IP address whose last octet is host, in the /24
+// loopback network that is reserved for this proxy and its pods.
 func (s *ProxySide) loopbackAddr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.LoopbackNetworkPrefix, host))
 }
 
-// MaskNetworkPrefix replaces the first three octets of this side's IP addresses
-// in text with a fixed placeholder, so that output from Envoy and gowaypoint
-// can be compared.
+// MaskIPPrefix returns text with the first three octets of each address in this
+// proxy's loopback network replaced by a fixed placeholder. Output from Envoy
+// and gowaypoint can then be compared.
 func (s *ProxySide) MaskIPPrefix(text string) string {
 	return strings.ReplaceAll(text, s.LoopbackNetworkPrefix+".", "net.")
 }
@@ -246,13 +247,13 @@ func WaypointBinary(t testing.TB) string {
 	return builtWaypointBinary.path
 }
 
-// Listen listens on a free port at the address of the side's pod, for an
+// Listen listens on a free port at the destination pod's address, for an
 // auxiliary server such as a trace collector.
 func (s *ProxySide) Listen() net.Listener { return s.ListenOnPodPort(0) }
 
 // ListenOnPodPort listens on the given port at the destination pod's address.
-// Unlike [ProxySide.Listen], it lets the Envoy side and the gowaypoint side use
-// the same port.
+// Use it instead of [ProxySide.Listen] when the servers for Envoy and for
+// gowaypoint must have the same port number.
 func (s *ProxySide) ListenOnPodPort(port int) net.Listener {
 	s.t.Helper()
 	// A port fits in uint16.

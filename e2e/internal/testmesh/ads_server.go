@@ -103,9 +103,9 @@ type Workload struct {
 	CanonicalName  string
 }
 
-// NewControlPlane starts a control plane that serves r, the workloads and any
-// additional resources in more. It listens in plaintext on a free port of
-// 127.0.0.1 until it is closed.
+// NewControlPlane starts an xDS control plane that serves r, the workloads and
+// extraResources. It listens in plaintext on a free port of 127.0.0.1 until it
+// is closed.
 func NewControlPlane(r *Resources, workloads []Workload, extraResources ...*discoveryv3.Resource) (*ControlPlane, error) {
 	all, err := r.ToXDS()
 	if err != nil {
@@ -205,10 +205,10 @@ func (p *ControlPlane) StoreWithoutPush(r *discoveryv3.Resource) {
 	p.storeResource(r)
 }
 
-// Push adds or replaces the resources in rs and sends them to all connected
-// proxies, with one response for each run of resources of the same type. It
-// returns the time just before the first byte was sent. That time excludes
-// serialization, which is not the proxy's work.
+// Push adds or replaces the xDS resources in rs and sends them to all connected
+// proxies. Consecutive resources of the same type share one response. Push
+// returns the time just before the first byte was sent, so that a measurement
+// of the proxy excludes the time spent on serialization.
 func (p *ControlPlane) Push(rs []*discoveryv3.Resource) (time.Time, error) { return p.push(rs, nil) }
 
 func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]string) (time.Time, error) {
@@ -250,8 +250,8 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 // ReplaceResources replaces all of the control plane's xDS resources with the
 // given ones, and pushes the differences to the connected proxies. Changed
 // resources are sent in the given order, and removals are sent last. Like
-// istiod, Replace resends the endpoints of a changed cluster, because Envoy
-// keeps using the old cluster until it receives them.
+// istiod, ReplaceResources resends the endpoints of a changed cluster, because
+// Envoy keeps using the old cluster until it receives them.
 func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}

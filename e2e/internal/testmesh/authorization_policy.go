@@ -84,12 +84,13 @@ func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byt
 	return json.Marshal(jsonObject{"policies": policies})
 }
 
-// NearMissRequestPath is a request path that resembles the templates of
-// [Policy.UsePathTemplates] but matches none of them.
+// NearMissRequestPath is a request path that partially matches each path
+// template that [Policy.UsePathTemplates] generates, but fully matches none.
 const NearMissRequestPath = "/shop/cart-items/7"
 
-// unmatchedPathRule returns the path rule of the i-th policy, which no request
-// matches.
+// nonMatchingPathPermission returns an RBAC permission for a URL path that no
+// test request has. The index i makes the path different for each generated
+// policy.
 func (p Policy) nonMatchingPathPermission(i int) jsonObject {
 	if !p.UsePathTemplates {
 		return jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}

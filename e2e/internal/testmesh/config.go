@@ -140,15 +140,17 @@ func isIstioOnlyFilter(filter any) bool {
 	return false
 }
 
-// AdaptToStockEnvoy modifies r so that a stock Envoy accepts it from a
-// [ControlPlane]. Envoy then also fetches its secrets over ADS.
+// AdaptToPlainEnvoy modifies the xDS resources r so that an upstream Envoy
+// without Istio's extensions accepts them from a [ControlPlane]. Envoy then
+// also fetches its secrets over ADS.
 func (r *Resources) AdaptToPlainEnvoy() {
 	removeIstioExtensions(r, jsonObject{"ads": jsonObject{}, "resource_api_version": "V3"})
 }
 
-// removeIstioExtensions removes from r the extensions that a stock Envoy does
-// not support. secrets is the config source for SDS secrets. If it is nil, the
-// secrets are static and are referenced only by name.
+// removeIstioExtensions removes from the xDS resources r the extensions that
+// exist only in Istio's build of Envoy. The argument secrets is the config
+// source for SDS secrets. If it is nil, the secrets are static and are
+// referenced only by name.
 func removeIstioExtensions(r *Resources, secrets jsonObject) {
 	for _, root := range []any{r.Listeners, r.Clusters} {
 		walkJSONObjects(root, func(o jsonObject) {
@@ -169,8 +171,10 @@ func removeIstioExtensions(r *Resources, secrets jsonObject) {
 	}
 }
 
-// EnvoyBootstrap converts r to a static bootstrap for a stock Envoy with the
-// identity id. It modifies r, which must not be used afterward.
+// EnvoyBootstrap converts the xDS resources r to a static bootstrap
+// configuration for an upstream Envoy without Istio's extensions. Envoy uses
+// the certificate of id. EnvoyBootstrap modifies r, which must not be used
+// afterward.
 func EnvoyBootstrap(r *Resources, id *Identity) ([]byte, error) {
 	removeIstioExtensions(r, nil)
 	if err := inlineEndpoints(r); err != nil {

@@ -37,10 +37,11 @@ type ManyServicesConfig struct {
 // the same length, and all addresses must fit in 10.96.0.0/12.
 const MaxServices = 100_000
 
-// templateServiceName is the service name in testdata/waypoint.json. Generated
-// names have the same length, so that they can be substituted in serialized
-// messages. Building 10,000 filter chains from JSON would take longer than the
-// measurement itself.
+// templateServiceName is the service name in testdata/waypoint.json, the
+// template from which the xDS resources of other services are generated.
+// Generated names have the same length, so that they can replace this name
+// directly in serialized protobuf messages. That is needed because building
+// 10,000 filter chains from JSON would take longer than the benchmark itself.
 const templateServiceName = "helloworld"
 
 // ServiceName returns the name of service i, which is in the namespace default.
@@ -230,11 +231,11 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 	return startControlPlane(append(all, workloadResources(others)...))
 }
 
-// ResourcesForAddedService returns the resources that istiod pushes when
-// service i is added to services 0 through i-1: the clusters of all services,
-// all of main_internal, and the new pod's workload. The new endpoints are not
-// part of the push. ResourcesForAddedService stores them in p, where the proxy
-// subscribes to them.
+// ResourcesForAddedService returns the xDS resources that istiod pushes when
+// service i is added to services 0 through i-1. These are the clusters of all
+// services, the whole main_internal listener, and the new pod's workload. The
+// new service's endpoints are not pushed. They are stored in the control plane
+// p, so that the proxy receives them when it subscribes.
 func (m *ServiceResources) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 	e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
 	if err != nil {
@@ -248,10 +249,11 @@ func (m *ServiceResources) ResourcesForAddedService(p *ControlPlane, i int) ([]*
 	return append(append(m.Clusters(i+1), l), workloadResources([]Workload{m.Workload(i)})...), nil
 }
 
-// EnvoyADSBootstrap returns a bootstrap for a stock Envoy with the identity id
-// that fetches listeners, clusters and endpoints from the control plane at the
-// address control. The control plane's resources must not use Istio's
-// extensions.
+// EnvoyADSBootstrap returns a bootstrap configuration that makes Envoy fetch
+// its listeners, clusters and endpoints over ADS. The argument control is the
+// control plane's address, and id is Envoy's workload identity. The bootstrap
+// is for an upstream Envoy, so the control plane's resources must not use
+// Istio's extensions.
 func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 	at, err := netip.ParseAddrPort(control)
 	if err != nil {

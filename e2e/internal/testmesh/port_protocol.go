@@ -27,8 +27,8 @@ const (
 	TCP
 )
 
-// withProtocolInNames returns the JSON string resources with the protocol of p
-// in the names of its filter chains and clusters.
+// withProtocolInNames rewrites the filter chain and cluster names in the given
+// JSON-encoded xDS resources, so that the names contain the protocol p.
 func (p PortProtocol) withProtocolInNames(resources string) string {
 	if p == TCP {
 		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,

@@ -41,8 +41,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Providers lists the services that the extension providers in a [Case.Mesh]
-// may refer to, by hostname and namespace.
+// ExtensionProviderServices lists the Services that the MeshConfig extension
+// providers of a test case may refer to. See [Case.Mesh].
 var ExtensionProviderServices = []Service{
 	{Namespace: "foo", Name: "ext-authz", Hostname: "ext-authz.foo.svc.cluster.local"},
 	{Namespace: "bar", Name: "grpc-authz", Hostname: "grpc-authz.bar.svc.cluster.local"},
@@ -253,7 +253,7 @@ func marshalFilter(name string, config *anypb.Any) Filter {
 	return Filter{Name: name, Config: raw}
 }
 
-// fixedMesh is a mesh watcher whose MeshConfig never changes.
+// staticMeshWatcher is a mesh watcher whose MeshConfig never changes.
 type staticMeshWatcher struct {
 	watcher
 	mesh *meshconfig.MeshConfig

@@ -12,8 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// nodeAllocatable is the capacity that the node advertises. As with a kubelet,
-// it is also the limit that is reported to a container without one.
+// nodeAllocatable holds the allocatable resources that the simulated node
+// advertises. As in a kubelet, the downward API also reports these values for a
+// container that has no resource limit.
 var nodeAllocatable = corev1.ResourceList{
 	corev1.ResourceCPU:              resource.MustParse("2"),
 	corev1.ResourceMemory:           resource.MustParse("4Gi"),

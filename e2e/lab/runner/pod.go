@@ -216,7 +216,7 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 	return nil
 }
 
-// writeOutdatedVolumes writes every volume that is not up to date.
+// updateStaleVolumes writes every volume that is not up to date.
 func (p *pod) updateStaleVolumes(ctx context.Context, source *volumeSource, generation int) error {
 	source.podInfo = p.downwardAPIView()
 	for _, v := range source.podInfo.pod.Spec.Volumes {

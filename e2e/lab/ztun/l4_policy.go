@@ -94,8 +94,9 @@ func (d *MeshConfigStore) authorize(c ConnAttributes) error {
 	return nil
 }
 
-// MatchesPolicy reports whether any rule of p matches c. A rule matches if each
-// of its clauses has a matching alternative.
+// MatchesPolicy reports whether the connection c matches any rule of the
+// authorization policy p. A rule matches if all of its clauses do, and a clause
+// matches if at least one entry in its list of matches does.
 func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
@@ -104,8 +105,9 @@ func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 	})
 }
 
-// matchesAllConditions reports whether c matches every condition that is set in
-// m. A match without any condition that ztunnel supports matches no connection.
+// matchesAllConditions reports whether the connection c matches every condition
+// that is set in m. It returns false if m has no condition that ztunnel
+// supports.
 func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {

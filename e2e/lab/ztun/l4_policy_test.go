@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// newPolicy returns a ztunnel authorization policy with a single rule, which
-// matches a connection if any of the given alternatives does.
+// newPolicy returns a ztunnel authorization policy with a single rule. The rule
+// applies to a connection that satisfies at least one of the given Match
+// messages.
 func newPolicy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
 	return &security.Authorization{
 		Namespace: "default", Scope: scope, Action: action,

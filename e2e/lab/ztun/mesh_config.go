@@ -73,8 +73,8 @@ func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejec
 	return rejected
 }
 
-// A Hop describes where a simulated ztunnel sends an outbound connection: to a
-// waypoint, to a workload, or to an address outside the mesh.
+// An OutboundRoute describes where a simulated ztunnel sends an outbound
+// connection: to a waypoint, to a workload, or to an address outside the mesh.
 type OutboundRoute struct {
 	Address string // IP:port to connect to
 	// Authority is the authority of the CONNECT request. If it is empty, the
@@ -196,8 +196,9 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	return s.Waypoint
 }
 
-// hopViaWaypoint returns a hop to waypoint whose CONNECT authority is the given
-// destination address.
+// routeViaWaypoint returns the route for a connection that is tunneled through
+// the given waypoint. The CONNECT authority is the connection's destination
+// address.
 func (d *MeshConfigStore) routeViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (OutboundRoute, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
@@ -214,7 +215,8 @@ func (d *MeshConfigStore) routeViaWaypoint(waypoint *workloadapi.GatewayAddress,
 	return OutboundRoute{}, fmt.Errorf("the waypoint of %v, %v, is not known", to, waypoint)
 }
 
-// hopToEndpoint returns a hop to a randomly chosen healthy workload of s.
+// routeToEndpoint returns the route to a randomly chosen healthy workload of
+// the service s.
 func (d *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (OutboundRoute, error) {
 	type target struct {
 		w    *workloadapi.Workload
@@ -238,7 +240,8 @@ func (d *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (
 	return d.routeToWorkload(chosen.w, chosen.port)
 }
 
-// hopToWorkload returns a hop directly to w.
+// routeToWorkload returns the route for a connection that goes directly to the
+// workload w, without a waypoint.
 func (d *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32) (OutboundRoute, error) {
 	ip, err := d.workloadAddress(w)
 	if err != nil {

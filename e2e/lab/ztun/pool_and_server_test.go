@@ -119,8 +119,8 @@ func TestConnectErrorStatuses(t *testing.T) {
 	}
 }
 
-// TestIdentityIsChecked verifies that the client rejects a server with the
-// wrong identity, and that both sides reject a peer from another mesh.
+// TestWrongPeerIdentityIsRejected verifies that the client rejects a server
+// with the wrong identity, and that both sides reject a peer from another mesh.
 func TestWrongPeerIdentityIsRejected(t *testing.T) {
 	m := newTestCA(t)
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})

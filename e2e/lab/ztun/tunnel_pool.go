@@ -14,16 +14,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// A Pool opens tunnels with one identity through one next hop, like ztunnel's
-// pool for a workload. It uses its current connection as long as that accepts
-// new streams. Otherwise it dials a new connection, and concurrent callers wait
-// for that dial. It never retries: a CONNECT that is interrupted by a GOAWAY or
-// a closed connection fails. A Pool is safe for concurrent use.
+// A Pool opens HBONE tunnels with one client identity through one next hop,
+// like ztunnel's connection pool for a workload. It uses its current connection
+// as long as that accepts new streams. Otherwise it dials a new connection, and
+// concurrent callers wait for that dial. It never retries: a CONNECT that is
+// interrupted by a GOAWAY or a closed connection fails. A Pool is safe for
+// concurrent use.
 //
-// A Pool is more lenient than ztunnel in one respect. ztunnel has a gap of a
-// few microseconds between checking a connection and using it. A GOAWAY in that
-// gap fails the tunnel, which a waypoint cannot prevent. A Pool has no such
-// gap.
+// A Pool does not reproduce one race in ztunnel. If a GOAWAY arrives in the few
+// microseconds after ztunnel has checked a connection and before it uses the
+// connection, the tunnel fails. A waypoint cannot prevent that failure.
 type Pool struct {
 	Identity *Identity
 	// PeerIdentity is the identity that the next hop must have. If it is empty,
@@ -141,8 +141,8 @@ func (p *Pool) PeerCertificate() *x509.Certificate {
 	return p.conns[len(p.conns)-1].peerCert
 }
 
-// GoAwayAndTotalConnCounts returns the number of connections that have received
-// a GOAWAY and the total number of connections opened.
+// ConnCounts returns the number of connections that have received a GOAWAY and
+// the total number of connections opened.
 func (p *Pool) ConnCounts() (goneAway, all int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,8 +154,8 @@ func (p *Pool) ConnCounts() (goneAway, all int) {
 	return goneAway, len(p.conns)
 }
 
-// RetireConns stops using the current connections for new tunnels, so that the
-// next tunnel performs a new handshake.
+// StopReusingConns stops using the current connections for new tunnels, so that
+// the next tunnel performs a new handshake.
 func (p *Pool) StopReusingConns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -5,6 +5,6 @@ package on
 
 import "os"
 
-// SetenvErr is the error from setting the environment variable, or nil on
-// success.
+// SetenvErr is the error from setting AMBIENT_ENABLE_MULTI_NETWORK=true during
+// package initialization, or nil on success.
 var SetenvErr = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")

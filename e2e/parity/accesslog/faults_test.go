@@ -135,8 +135,9 @@ func connectionManager(listener jsonObject) jsonObject {
 	return chain["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
 }
 
-// addFaultRoutes inserts the test's routes before the listener's existing route
-// to the pod. It also adds the filters and loggers that the test needs.
+// addFaultRoutes adds routes that make requests fail to the listener, ahead of
+// its existing route to the pod. It also adds the HTTP filters and access
+// loggers that the test needs.
 func addFaultRoutes(listener jsonObject, s *sidebyside.ProxySide) {
 	hcm := connectionManager(listener)
 	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
@@ -547,8 +548,9 @@ func formatLoggedValue(v any) string {
 	return fmt.Sprint(v)
 }
 
-// logEntriesByPort returns a side's last JSON log entry for each client port.
-// It adds the key "lines" with the number of entries for that port.
+// logEntriesByPort returns the last JSON access log entry that the proxy s
+// wrote for each client port. It adds the key "lines", which holds the number
+// of entries for that port.
 func logEntriesByPort(t *testing.T, s *sidebyside.ProxySide) map[int]jsonObject {
 	t.Helper()
 	out := map[int]jsonObject{}

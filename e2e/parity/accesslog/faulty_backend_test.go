@@ -12,10 +12,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// podClientSyncChannels holds the channels that synchronize the test's client
-// and backend pod. The channel for a query string is closed when the pod hangs
-// in that request. The channel for a path is closed when the client has
-// received the start of the response.
+// requestSignalChannels holds the channels through which the test's client and
+// backend pod signal each other about a request. A channel that is keyed by the
+// request's query string is closed when the pod has started to hang. A channel
+// that is keyed by its path is closed when the client has received the start of
+// the response.
 var requestSignalChannels sync.Map
 
 func requestSignalChannel(s *sidebyside.ProxySide, query string) chan struct{} {

@@ -222,8 +222,8 @@ func flattenJSON(leaves map[string]string, at string, v any) {
 var nondeterministicFieldPattern = regexp.MustCompile(
 	`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 
-// compareLogServiceEntries compares the entries that the two sides sent to
-// their log services.
+// compareLogServiceEntries compares the access log entries that Envoy and
+// gowaypoint sent to their gRPC log services.
 func compareLogServiceEntries(
 	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
 ) {

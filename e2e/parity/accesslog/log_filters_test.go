@@ -66,9 +66,9 @@ func loggersWithFilters(s *sidebyside.ProxySide) (all []any) {
 	return all
 }
 
-// malformedRequestNamePattern matches the names of the requests for which
-// Envoy's codec discards the data that it has already parsed. See
-// testdata/differences.txt.
+// malformedRequestNamePattern matches the names of the test cases that send a
+// malformed request. For those requests, Envoy's HTTP codec discards the parts
+// that it has already parsed. See testdata/differences.txt.
 var malformedRequestNamePattern = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
 
 // compareLogFilters verifies that each access log filter selects the same

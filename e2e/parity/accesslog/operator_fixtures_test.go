@@ -61,9 +61,9 @@ func regexpReplacer(pairs ...string) func(string) string {
 	}
 }
 
-// defaultRequestKey is the request name under which [operatorFixtureFile]
-// records an operator's value for all requests that are not listed
-// individually.
+// otherRequestsFixtureKey takes the place of a request name in
+// [operatorFixtureFile]. It holds the value that an access log operator prints
+// for all requests that are not listed individually.
 const otherRequestsFixtureKey = "others"
 
 func readFixtures(t *testing.T) []*formatOperatorFixture {
@@ -161,9 +161,10 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 	}
 }
 
-// writeValuesWithRequestNames writes one line for each distinct value, listing
-// the requests that have it. Envoy's most frequent value is written under
-// [defaultRequestKey].
+// writeRequestsGroupedByValue writes one fixture line for each distinct value
+// of an access log operator, with the names of the requests that logged that
+// value. Envoy's most frequent value is written under
+// [otherRequestsFixtureKey].
 func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string
 	requestsByValue := map[string][]string{}
@@ -185,9 +186,9 @@ func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[stri
 	}
 }
 
-// operatorsWithoutFixture lists the operators that cannot occur in a
-// configuration from istiod, because they need an extension that istiod does
-// not enable.
+// operatorsWithoutFixture lists the access log operators that are not tested.
+// They cannot occur in a configuration from istiod, because they need an Envoy
+// extension that istiod does not enable.
 var operatorsWithoutFixture = []string{"FILE_CONTENT", "SECRET"}
 
 // TestEachOperatorHasAFixture verifies that every operator that the format

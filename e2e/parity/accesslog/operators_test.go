@@ -43,8 +43,8 @@ var http2Requests = map[string]bool{
 // without HBONE. They are fixed, so that both sides log the same values.
 const http2Port, tlsPort = 8081, 8443
 
-// logFormatVariants lists the four variants of a log format, namely JSON and
-// text, each with and without omit_empty_values.
+// logEncodings lists the four ways in which each access log format is tested:
+// as JSON and as text, each with and without omit_empty_values.
 var logEncodings = []struct {
 	name       string
 	json, omit bool
@@ -60,8 +60,9 @@ const valueSeparator = " ¦ "
 // start.
 var operatorFixtures []*formatOperatorFixture
 
-// formatOperatorLoggers returns a logger for each of the [logFormatVariants].
-// Each logs every operator to a separate file.
+// formatOperatorLoggers returns an access logger for each of the
+// [logEncodings]. Each logger writes the values of all format operators to a
+// separate file.
 func formatOperatorLoggers(s *sidebyside.ProxySide) (all []any) {
 	for _, form := range logEncodings {
 		var names []string
@@ -203,9 +204,10 @@ func compareFormatOperatorValues(
 // value.
 type valueByFormatOperator map[string]string
 
-// readOperatorLogs reads the access logs that contain all format operators from
-// the proxy s. The result has one map for each of [logFormatVariants], keyed by
-// the client's port. The key of a CONNECT request has the prefix "connect ".
+// readOperatorLogs reads the access logs in which the proxy s has printed all
+// format operators. The result has one map for each of the [logEncodings],
+// keyed by the client's port. The key of a CONNECT request has the prefix
+// "connect ".
 func readOperatorLogs(
 	t *testing.T, s *sidebyside.ProxySide, all []*formatOperatorFixture,
 ) []map[string]valueByFormatOperator {
@@ -278,10 +280,11 @@ func (f *formatOperatorFixture) normalizedValue(
 	return logValueNormalizers[f.valueNormalizerName](s.MaskIPPrefix(v))
 }
 
-// flushLogsAndStop stops both proxies after they have written their logs. Envoy
-// flushes its files when it exits, but gowaypoint is killed and flushes once a
-// second. The function therefore waits until the log services have received all
-// faults, and then for more than a second.
+// flushLogsAndStop stops both proxies once their access logs are complete.
+// Envoy flushes its files when it exits, but gowaypoint is killed and flushes
+// only once a second. Before stopping them, flushLogsAndStop therefore waits
+// until the gRPC log services have an entry for every failed request, and then
+// waits for more than a second.
 func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.ProxySide]map[string]int) {
 	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
 	lab.ForEachSide(func(s *sidebyside.ProxySide) {

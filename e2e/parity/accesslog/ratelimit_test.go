@@ -58,8 +58,9 @@ func addRateLimitFilters(hcm jsonObject, pod any) []any {
 	return routes
 }
 
-// A rateLimitServer reports /over-limit as over the limit, never responds for
-// /limit-hangs, and returns an error for other paths.
+// A rateLimitServer is a fake global rate limit service. It reports that
+// requests for /over-limit exceed the limit, never responds for /limit-hangs,
+// and returns an error for other paths.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
 	side *sidebyside.ProxySide

@@ -143,8 +143,8 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// serveBackend runs the backend on a tunnel, using HTTP/2 if g.HTTP2 is set and
-// HTTP/1.1 otherwise.
+// serveBackend runs the backend's HTTP server on the tunnel c. It uses HTTP/2
+// if g.BackendUsesHTTP2 is set, and HTTP/1.1 otherwise.
 func (g *filterChainCase) serveBackend(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
 	if g.BackendUsesHTTP2 {
 		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: g})

@@ -289,8 +289,9 @@ func extendExtAuthzTimeouts(o jsonObject) {
 	}
 }
 
-// stripPrincipals removes the principals from a check request that gowaypoint
-// sent. Envoy does not know the principals inside a tunnel.
+// stripPrincipals removes the principals from an ext_authz check request that
+// gowaypoint sent, so that it can be compared with Envoy's. Envoy does not know
+// the principals of a request that arrives inside a tunnel.
 func stripPrincipals(checkRequest string) string {
 	for _, account := range []string{"client", "waypoint"} {
 		checkRequest = strings.Replace(checkRequest,

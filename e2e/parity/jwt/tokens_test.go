@@ -61,8 +61,9 @@ func newIssuer(t *testing.T) tokenIssuer {
 	}
 }
 
-// jwks returns a JWKS with the keys for the space-separated algorithms in
-// names. A name that ends in "-" yields a key without "kid" and "alg".
+// jwks returns a JSON Web Key Set with one key for each signing algorithm in
+// the space-separated list names. If an algorithm has the suffix "-", its key
+// has no "kid" and "alg" fields.
 func (i tokenIssuer) jwks(t *testing.T, names string) string {
 	t.Helper()
 	var set jose.JSONWebKeySet

@@ -146,8 +146,8 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// sendFirstBytes opens a tunnel and sends firstBytes in two writes. It returns
-// "passes" if the pod responded, and "closed" otherwise.
+// sendInitialBytesOnTunnel opens a tunnel and sends firstBytes in two writes.
+// It returns "passes" if the pod responded, and "closed" otherwise.
 func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxySide, firstBytes string) string {
 	t.Helper()
 	c, err := s.Client().OpenTunnel(sidebyside.ServiceAuthority)

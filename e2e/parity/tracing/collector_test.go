@@ -28,9 +28,9 @@ import (
 
 var _ = gzip.Name // registers gzip for the gRPC collector
 
-// connectSpanEventName is the name of the span event for a request that opened
-// a new connection. It is ignored, because it is unpredictable which requests
-// do so.
+// connectSpanEventName is the name of the event that is added to a request's
+// span if the request opened a new connection. The comparison ignores this
+// event, because it cannot be predicted which requests open a connection.
 const connectSpanEventName = "connect"
 
 // A span is a trace span that a collector received, in a form that is the same
@@ -42,8 +42,8 @@ type span struct {
 	tags                  map[string]string
 }
 
-// startCollectors starts a side's Zipkin, OTLP/HTTP and OTLP/gRPC collectors.
-// It returns their addresses, keyed by cluster name.
+// startCollectors starts Zipkin, OTLP/HTTP and OTLP/gRPC trace collectors for
+// the proxy s. It returns their addresses, keyed by cluster name.
 func startCollectors(t *testing.T, s *sidebyside.ProxySide, rec *trafficRecorder) map[string]net.Addr {
 	t.Helper()
 	web, rpc := s.Listen(), s.Listen()

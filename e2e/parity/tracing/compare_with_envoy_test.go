@@ -68,7 +68,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) { sendAllRequests(t, s, configs, requests, responses[s]) })
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
-	for end := time.Now().Add(testutil.WaitLimit); ; { // a delayed proxy may send its last spans late
+	// A delayed proxy may send its last spans late.
+	for end := time.Now().Add(testutil.WaitLimit); ; {
 		waitUntilNoNewSpans(all)
 		known = sidebyside.ReadExpectedDifferences(t, "testdata/differences.txt")
 		found = unexpectedDifferences(lab, all, responses, configs, requests, known)
@@ -129,16 +130,16 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxySide]*t
 // requests.
 func hasLowRandomSampling(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
 
-// isSampledRandomly reports whether the sampling decision for r under c is
-// unpredictable. The decision depends on the request ID, which each proxy
-// generates itself in this case.
+// isSampledRandomly reports whether it is unpredictable if the request r is
+// traced under the configuration c. That is the case when the decision depends
+// on a request ID that each proxy generates itself.
 func isSampledRandomly(c tracingConfig, r requestCase) bool {
 	return hasLowRandomSampling(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
 }
 
-// sendAllRequests sends every request with every configuration to the side s,
-// using one connection per configuration. It stores the response headers in
-// responses.
+// sendAllRequests sends every request through the proxy s once for each tracing
+// configuration, using one connection per configuration. It stores the response
+// headers in responses.
 func sendAllRequests(
 	t *testing.T, s *sidebyside.ProxySide, configs []tracingConfig, requests []requestCase,
 	responses map[string]http.Header,

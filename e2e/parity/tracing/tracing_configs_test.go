@@ -186,8 +186,9 @@ const testCaseNameHeader = "x-case"
 // mirroredRequestSuffix is appended to the name of a mirrored request.
 const mirroredRequestSuffix = " mirrored"
 
-// A trafficRecorder stores the requests and spans that one side's backend,
-// authorization service and collectors received.
+// A trafficRecorder stores the requests and spans that one of the two compared
+// proxies has sent to its backend, its authorization service and its trace
+// collectors.
 type trafficRecorder struct {
 	mu                   sync.Mutex
 	backendHeadersByCase map[string]http.Header
@@ -232,8 +233,9 @@ func (s *trafficRecorder) spanCount() (n int) {
 	return n
 }
 
-// startLab starts both proxies with their collectors and backends. It returns
-// the lab and each side's recorder.
+// startLab starts Envoy and gowaypoint with their trace collectors and
+// backends. It returns the test environment and a traffic recorder for each
+// proxy.
 func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.ProxySide]*trafficRecorder) {
 	t.Helper()
 	all := map[*sidebyside.ProxySide]*trafficRecorder{}
@@ -264,7 +266,7 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 	return lab, all
 }
 
-// awaitSpansSettled waits until no new span has arrived for 1.5 seconds. Both
+// waitUntilNoNewSpans waits until no new span has arrived for 1.5 seconds. Both
 // proxies flush their spans at least once a second.
 func waitUntilNoNewSpans(all map[*sidebyside.ProxySide]*trafficRecorder) {
 	count := func() (n int) {

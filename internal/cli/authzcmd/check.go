@@ -63,10 +63,10 @@ the input is not enough to decide.`,
 	return c
 }
 
-// checkManifestVariants evaluates the request against each variant of the
-// manifests, such as a kustomize overlay or an environment. It prints a single
-// result if all variants agree, and one result per variant otherwise. If the
-// variants have different exit codes, the command exits with exitError.
+// checkEachOverlay evaluates the request against each version of the manifests,
+// such as a kustomize overlay or an environment. It prints a single result if
+// all versions agree, and one result per version otherwise. If the versions
+// have different exit codes, the command exits with exitError.
 func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}

@@ -63,8 +63,8 @@ type checkResult struct {
 	PolicyEnforcements []policyEnforcement `json:"enforcement,omitempty"`
 }
 
-// decisionDepends is the decision reported when the input is not enough to
-// choose between ALLOW and DENY.
+// undeterminedDecision is the authorization decision that is reported when the
+// manifests are not enough to choose between ALLOW and DENY.
 const undeterminedDecision = "DEPENDS"
 
 // A proxyInfo identifies a proxy that evaluates the request.
@@ -185,8 +185,9 @@ type ruleResult struct {
 	Reasons             []matchReason `json:"reasons,omitempty"`
 }
 
-// A matchReason describes one condition of a rule in AuthorizationPolicy terms.
-// If AnyOf is set, it instead lists alternatives, any one of which would
+// A matchReason describes one condition of an authorization rule, with the
+// field names of an AuthorizationPolicy. If AnyOf is set, the matchReason
+// instead lists several groups of conditions, and meeting any one group would
 // satisfy the rule.
 type matchReason struct {
 	Attribute     string `json:"attribute,omitempty"`
@@ -216,8 +217,9 @@ func actionName(a authz.Action) string {
 	return a.String()
 }
 
-// newPolicyRef returns a reference to the policy rule from which the RBAC rule
-// with the given name and source was generated.
+// newPolicyRef returns a reference to the AuthorizationPolicy rule from which
+// an Envoy RBAC rule was generated. The arguments name and source identify the
+// RBAC rule.
 func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
@@ -237,12 +239,12 @@ func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, actio
 	return p
 }
 
-// ruleCountPseudoAttribute is a placeholder attribute name. It is reported as
-// the reason for a mismatch when a policy has no rules.
+// noRulesPlaceholderAttribute takes the place of a request attribute in a
+// matchReason, if the request does not match because the policy has no rules.
 const noRulesPlaceholderAttribute = "the number of rules"
 
-// noRulesMessage is the text output for a matchReason whose attribute is
-// ruleCountPseudoAttribute.
+// noRulesMessage is printed as the reason why a request does not match a policy
+// that has no rules.
 const noRulesMessage = "the policy has no rules"
 
 // allowsNothing reports whether p is the result for a policy without rules. It

@@ -72,8 +72,8 @@ func parseManifests(t *testing.T, text string) *manifest.Set {
 	return set
 }
 
-// TestConvertForSidecars verifies that policies with a pod selector are
-// recovered from sidecar filters. The selector has the original labels if
+// TestConvertRecoversSidecarPolicies verifies that policies with a pod selector
+// are recovered from sidecar filters. The selector has the original labels if
 // convert generated the filters, and a placeholder if they are from a
 // config_dump.
 func TestConvertRecoversSidecarPolicies(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A convertRun holds the flags of one run of "waypoint authz convert".
+// A convertCmdState holds the flags of one run of "waypoint authz convert".
 type convertCmdState struct {
 	inputFlags
 	targetFlags

@@ -141,7 +141,8 @@ func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 	}
 }
 
-// allowsNothing reports whether rules are ALLOW rules without any policy.
+// allowsNothing reports whether the Envoy RBAC rules have the action ALLOW and
+// no policies, so that they deny every request.
 func allowsNothing(rules *rbacv3.RBAC) bool {
 	return rules != nil && rules.GetAction() == rbacv3.RBAC_ALLOW && len(rules.GetPolicies()) == 0
 }

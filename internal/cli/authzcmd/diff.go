@@ -26,8 +26,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A diffRun holds the flags and state of one run of "waypoint authz diff". In
-// its two-element arrays, index 0 is the old input and index 1 is the new
+// A diffCmdState holds the flags and state of one run of "waypoint authz diff".
+// In its two-element arrays, index 0 is the old input and index 1 is the new
 // input.
 type diffCmdState struct {
 	inputFlags
@@ -146,7 +146,7 @@ func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
 	return r.compareOverlays(cmd, r.matchOldAndNewOverlays(cmd, sides))
 }
 
-// buildSameKustomizeOverlays makes both inputs of the diff include the same
+// buildMissingOverlays makes the old and the new input include the same
 // kustomize overlays. If an overlay patches policies in only one input, it is
 // built in the other input too. An added or removed patch then shows up as a
 // change.
@@ -181,17 +181,17 @@ func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]mani
 	return nil
 }
 
-// A manifestVariantPair holds the old and the new resources of one variant
-// (overlay or environment) of the input.
+// An oldAndNewOverlay holds the old and the new Kubernetes resources of one
+// kustomize overlay or environment.
 type oldAndNewOverlay struct {
 	relativeDir        string
 	oldAndNewManifests [2]*manifest.Set
 }
 
-// pairOldAndNewVariants pairs each variant (overlay or environment) of the old
-// input with the variant of the new input that has the same relative directory.
-// If one input has a single variant, that variant is paired with every variant
-// of the other input.
+// matchOldAndNewOverlays matches each kustomize overlay or environment of the
+// old input with the one of the new input that has the same relative directory.
+// If one input has only a single set of manifests, that set is matched with
+// every overlay of the other input.
 func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []oldAndNewOverlay {
 	relativeDir := func(i int, v manifest.OverlayManifests) string {
 		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
@@ -223,18 +223,19 @@ func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]man
 	return out
 }
 
-// A variantDiffReport is the output of "waypoint authz diff" for one or more
-// overlays or environments that have the same decision changes.
+// An overlayDiffReport is the output of "waypoint authz diff" for one or more
+// kustomize overlays or environments in which the same authorization decisions
+// change.
 type overlayDiffReport struct {
 	overlayDirs           []string
 	changeKey, outputText string
 	exitCode              int
 }
 
-// compareVariants compares the old and the new policies of each overlay or
-// environment in pairs, and prints the decision changes. Variants with
-// identical changes are reported together. Variants without changes are omitted
-// unless no variant has any.
+// compareOverlays compares the old and the new policies of each given kustomize
+// overlay or environment, and prints the authorization decisions that change.
+// Overlays with identical changes are reported together. Overlays without
+// changes are omitted, unless no overlay has changes.
 func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []oldAndNewOverlay) error {
 	var all []*overlayDiffReport
 	for _, pair := range pairs {
@@ -281,8 +282,8 @@ func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []oldAndNewOver
 	return nil
 }
 
-// buildReport compares the old and the new resources in r.manifestSets and
-// returns the formatted output and the exit code.
+// buildReport compares the old and the new policies in r.oldAndNewManifests,
+// and returns the formatted output and the exit code.
 func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 	var err error
 	for i, set := range r.oldAndNewManifests {
@@ -376,8 +377,9 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) skippedInput {
 	return out
 }
 
-// targetNames returns the targets to compare: the one named by --for, or else
-// all targets of both inputs.
+// targetNames returns the names of the Services and workloads whose policies
+// are compared. That is the one named by --for, or else all that appear in the
+// old or the new input.
 func (r *diffCmdState) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
@@ -472,9 +474,10 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 	return out, nil
 }
 
-// A targetPolicyFingerprint summarizes the policies of one Service or workload
-// for one protocol. Targets with the same key have the same decision changes,
-// so they are compared only once. See [policydiff.ComparisonKey].
+// A targetPolicyFingerprint summarizes the old and the new policies of one
+// Service or workload for one protocol. Targets with the same fingerprint have
+// the same decision changes, so they are compared only once. See
+// [policydiff.ComparisonKey].
 type targetPolicyFingerprint struct {
 	targetName, fingerprint string
 	isTCP, unchanged        bool

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestDiffWhenOnlyAnAnnotationChanges verifies that diff reports the effect of
-// istio.io/dry-run, although the policy's spec is the same on both sides.
+// TestDiffDetectsDryRunAnnotationChange verifies that diff reports the effect
+// of istio.io/dry-run, although the policy's spec is the same on both sides.
 func TestDiffDetectsDryRunAnnotationChange(t *testing.T) {
 	const spec, diff = cartTargetRef + denyAdminSpec, "diff a.yaml b.yaml"
 	enforced, dryRun := policyYAML("no-admin", spec), dryRunPolicy("no-admin", spec)

@@ -132,7 +132,7 @@ spec:
 	}
 }
 
-// TestDiffComparesEachVariant verifies that a repository with several variants
+// TestDiffComparesEachOverlay verifies that a repository with several variants
 // is compared variant by variant, and that identical changes are reported once.
 func TestDiffComparesEachOverlay(t *testing.T) {
 	policy := func(name, client string) string {

@@ -72,10 +72,11 @@ func (f *evalFlags) podDataplaneMode() (istio.Mode, error) {
 	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podDataplaneModeFlag)
 }
 
-// configDumpChainContexts returns an proxyAuthzContext for the selected filter
-// chain of a config_dump. It returns several if chains share the name, as in a
-// sidecar, which has one chain for TLS and one for plaintext. The port is the
-// request's destination port, or 0 for any port.
+// configDumpChainContexts returns the authorization configuration of the
+// selected filter chain in an Envoy config_dump. It returns several
+// configurations if chains share the name, as in a sidecar, which has one chain
+// for TLS and one for plaintext. The port is the request's destination port, or
+// 0 for any port.
 func (f *evalFlags) configDumpChainContexts(set *manifest.Set, port uint16) ([]*proxyAuthzContext, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +

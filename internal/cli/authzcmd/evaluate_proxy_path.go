@@ -132,9 +132,11 @@ func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.
 	return out, nil
 }
 
-// newProxyDecision compiles the policies of proxy p and returns a proxyDecision
-// that is ready for evaluation. If first is true, it compiles all policies in
-// the input, so that all errors are reported.
+// newProxyDecision compiles the policies of the proxy p and returns a
+// proxyDecision in which the request has not been evaluated yet. The last
+// argument is true for the first proxy that is evaluated. In that case it
+// compiles every policy in the manifests, so that all invalid policies are
+// reported.
 func (q *checkCmdState) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	a := &proxyDecision{requestAsSeenByProxy: *q, proxy: p}
 	s := &proxyAuthzContext{
@@ -254,8 +256,10 @@ func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
 	return &all[0]
 }
 
-// mergeDecisions combines the results of all possible proxy paths into one. If
-// pathsDisagree is true, the merged decision is DEPENDS.
+// mergeDecisions combines the authorization results for all sequences of
+// proxies that the request may pass through. If pathsDisagree is true, the
+// combined decision is DEPENDS, which means that it cannot be determined from
+// the manifests.
 func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 	path := representativeProxyPath(all)
 	first := path.decidingProxy()

@@ -19,16 +19,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A checkRun holds the flags and state of one run of "waypoint authz check" or
-// "waypoint authz explain": the input, the target and the request to evaluate.
+// A checkCmdState holds the flags and state of one run of "waypoint authz
+// check" or "waypoint authz explain": the input, the target and the request to
+// evaluate.
 type checkCmdState struct {
 	inputFlags
 	evalFlags
 	requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
-	// hasNearestFlag is true if the user passed --nearest, which then also
-	// limits actions with few rules.
+	// explainedRuleLimitIsSet is true if the user passed --nearest, which then
+	// also limits actions with few rules.
 	explainedRuleLimitIsSet bool
 	manifests               *manifest.Set
 	authzContext            *proxyAuthzContext
@@ -200,7 +201,8 @@ func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, req
 	out.Warnings = append(out.Warnings, almostMatchingConditionHints(&x)...)
 }
 
-// deniedByDryRun reports whether enforcing the dry-run policies would deny.
+// deniedByDryRun reports whether the request would be denied if the dry-run
+// policies were enforced.
 func (out *checkResult) deniedByDryRun() bool {
 	return out.DryRunDenyResult != nil && out.DryRunDenyResult.Decision == "DENY" ||
 		out.DryRunAllowResult != nil && out.DryRunAllowResult.Decision == "DENY"

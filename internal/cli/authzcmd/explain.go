@@ -93,8 +93,8 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 }
 
 // explainPolicyActions evaluates the request at this proxy and stores the
-// result of each policy action, such as DENY and ALLOW, in the Stages field. It
-// does nothing if the request is rejected before policies are evaluated.
+// result of each policy action, such as DENY and ALLOW, in a.ResultsPerAction.
+// It does nothing if the request is rejected before policies are evaluated.
 func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil

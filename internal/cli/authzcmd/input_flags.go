@@ -66,9 +66,10 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
 
-// loadManifests reads the input as a single set of resources. With -v, it lists
-// the files and resources that were ignored. It returns an error if the input
-// has several variants and --variant does not choose one.
+// loadManifests reads the manifest files as a single set of Kubernetes
+// resources. With -v, it lists the files and resources that were ignored. It
+// returns an error if the files contain several kustomize overlays or
+// environments and --variant does not choose one.
 func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 	all, err := in.loadManifestsPerOverlay(cmd)
 	if err != nil {
@@ -85,7 +86,7 @@ func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 	return all[0].Set, nil
 }
 
-// loadManifestVariants reads the manifest files and returns one set of
+// loadManifestsPerOverlay reads the manifest files and returns one set of
 // Kubernetes resources for each kustomize overlay or environment that they
 // contain.
 func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.OverlayManifests, error) {
@@ -145,9 +146,9 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 }
 
-// loadAndCheckExcludes reads the manifests that the flags select, and returns
-// an error if an --exclude pattern matched no file. It is for commands that
-// read only one set of manifests.
+// loadManifestsAndCheckExcludes reads the manifests that the flags select, and
+// returns an error if an --exclude pattern matched no file. It is for commands
+// that read only one set of manifests.
 func (in *inputFlags) loadManifestsAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A lintRun holds the flags of one run of "waypoint authz lint".
+// A lintCmdState holds the flags of one run of "waypoint authz lint".
 type lintCmdState struct {
 	inputFlags
 	disabledRules []string
@@ -111,8 +111,8 @@ func (r *lintCmdState) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// collectFindings lints every variant of the input and returns the findings
-// without duplicates.
+// collectFindings lints each kustomize overlay or environment in the manifests,
+// and returns the findings without duplicates.
 func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	all, err := r.loadManifestsPerOverlay(cmd)
 	if err != nil {

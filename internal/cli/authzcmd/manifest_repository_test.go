@@ -44,8 +44,9 @@ func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 	})
 }
 
-// TestKustomizeOverlays verifies that an overlay that patches a policy is
-// treated as a variant of the input, and that findings point to the patch.
+// TestPoliciesPatchedByOverlaysAreEvaluated verifies that an overlay that
+// patches a policy is treated as a variant of the input, and that findings
+// point to the patch.
 func TestPoliciesPatchedByOverlaysAreEvaluated(t *testing.T) {
 	repository := func(root, patches string) map[string]string {
 		return map[string]string{

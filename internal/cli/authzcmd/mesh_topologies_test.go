@@ -111,9 +111,9 @@ func filesFromManifests(objects ...string) map[string]string {
 	return map[string]string{"m.yaml": strings.Join(objects, "")}
 }
 
-// diffInputFiles returns the two input files for a diff. a.yaml contains the
-// manifests in the argument before. b.yaml contains the same manifests,
-// followed by those in the argument more.
+// diffInputFiles returns the old and the new input file for "waypoint authz
+// diff". The old file, a.yaml, contains the manifests in the first argument.
+// The new file, b.yaml, contains those of both arguments.
 func diffInputFiles(before, more string) map[string]string {
 	return map[string]string{"a.yaml": before, "b.yaml": before + more}
 }

@@ -40,8 +40,8 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 	}
 }
 
-// warnIfReinterpretedPathDenied adds a path bypass warning to out if the
-// policies deny r. The request r is a copy of the user's request, with the path
+// warnIfNormalizedPathDenied adds a path bypass warning to out if the policies
+// deny r. The request r is a copy of the user's request, with the path
 // normalized as a backend might normalize it. The result reports whether a
 // warning was added.
 func (q *checkCmdState) warnIfNormalizedPathDenied(out *checkResult, r *authz.Request, advice string) bool {

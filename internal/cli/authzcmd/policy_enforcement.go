@@ -160,9 +160,10 @@ type policiesWithUnknownEnforcer struct {
 	policiesByReason map[string][]string
 }
 
-// addIfUnknown adds the policy e to the groups if missing manifests are the
-// only thing to report about it: it has no known enforcing proxy and no likely
-// misconfiguration. It reports whether the policy was added.
+// addIfUnknown adds the policy e to q if missing manifests prevent finding any
+// proxy that enforces it. A policy with a likely misconfiguration is not added,
+// because there is more to report about it. The result reports whether the
+// policy was added.
 func (q *policiesWithUnknownEnforcer) addIfUnknown(e *policyEnforcement) bool {
 	if len(e.EnforcingProxies) > 0 || len(e.Misconfigurations) > 0 || len(e.MissingResources) == 0 {
 		return false

@@ -18,7 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/observe"
 )
 
-// A readyRun holds the flags of one run of "waypoint authz ready".
+// A readyCmdState holds the flags of one run of "waypoint authz ready".
 type readyCmdState struct {
 	inputFlags
 	prometheus                           prometheusFlags

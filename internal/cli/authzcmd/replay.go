@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A replayRun holds the flags of one run of "waypoint authz replay".
+// A replayCmdState holds the flags of one run of "waypoint authz replay".
 type replayCmdState struct {
 	inputFlags
 	targetFlags
@@ -226,8 +226,9 @@ func (r *replayCmdState) loadPolicies(cmd *cobra.Command, in inputFlags) (*traff
 	return p, p.Validate()
 }
 
-// maxRequestGroupsShown is the maximum number of request groups or rules that
-// one list in the text output shows.
+// maxRequestGroupsShown is the maximum number of entries in each list that
+// "waypoint authz replay" prints as text. An entry is a group of similar
+// requests, or a policy rule.
 const maxRequestGroupsShown = 50
 
 func (r *replayResult) writeText(w io.Writer, compared bool) {

@@ -121,10 +121,10 @@ func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Sk
 	}
 }
 
-// accountForSkippedInput changes the decision to DEPENDS if a manifest file
-// that could not be evaluated might reverse it. Additional policies cannot
-// override a matching DENY policy, and additional DENY policies cannot override
-// any denial.
+// adjustDecisionForSkippedFiles changes the decision to DEPENDS if a manifest
+// file that could not be evaluated might reverse it. A denial by a DENY policy
+// cannot be reversed by a file that only adds policies. No denial can be
+// reversed by a file that can only deny more requests.
 func (r *checkResult) adjustDecisionForSkippedFiles(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"

@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// A testRun holds the flags and state of one run of "waypoint authz test".
+// A testCmdState holds the flags and state of one run of "waypoint authz test".
 type testCmdState struct {
 	inputFlags
 	targetFlags
@@ -137,8 +137,8 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 	return nil
 }
 
-// caseTargets returns the targets of the test cases, or nil if any target is
-// unknown.
+// caseTargets returns the Services and workloads to which the policy test cases
+// send requests. It returns nil if any of them cannot be determined.
 func (r *testCmdState) caseTargets(cases []policytest.Case) []istio.Object {
 	var targets []istio.Object
 	seen := map[string]bool{}

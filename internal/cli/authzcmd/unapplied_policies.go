@@ -52,9 +52,9 @@ func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
 	return out
 }
 
-// appliesAtOtherProxy reports whether the policy k, which the proxy described
-// by s skips entirely, is enforced by another proxy on any path that the
-// request may take.
+// appliesAtOtherProxy reports whether a policy that one proxy ignores entirely
+// is enforced by another proxy that the request may pass through. The argument
+// k identifies the policy, and s is the proxy that ignores it.
 func appliesAtOtherProxy(all []proxyPathDecision, s *proxyAuthzContext, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {

@@ -87,9 +87,10 @@ func requestKey(r *Request) string {
 // reported.
 const tapReportTimeout = 3 * time.Second
 
-// waitForTapReports waits for the waypoint's /tap stream to report which policy
-// decided each test request. It waits only for requests whose result could
-// change as a consequence, and at most for tapReportTimeout.
+// waitForTapReports waits for the waypoint's live request stream (/tap) to
+// report which policy decided each test request. It waits only for the requests
+// whose test result such a report could change, and at most for
+// tapReportTimeout.
 func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {

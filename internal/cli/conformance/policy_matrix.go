@@ -10,8 +10,8 @@ import (
 // [PolicyMatrixManifests] generates.
 const MatrixNamePrefix = "conformance-"
 
-// A matrixRule is a named AuthorizationPolicy rule that exercises one field
-// with one match type.
+// A singleFieldRule is a named AuthorizationPolicy rule that exercises one
+// field with one match type.
 type singleFieldRule struct{ name, yaml string }
 
 // sourceRule returns the YAML of a rule with a single "from" field.
@@ -28,8 +28,9 @@ func conditionRule(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
-// matrixRules returns a rule for each AuthorizationPolicy field that can be
-// tested with an HTTP request, and for each match type that the field supports.
+// allSingleFieldRules returns a rule for each AuthorizationPolicy field that
+// can be tested with an HTTP request, and for each match type that the field
+// supports.
 func allSingleFieldRules() []singleFieldRule {
 	var all []singleFieldRule
 	add := func(name, rule string) { all = append(all, singleFieldRule{name, rule}) }

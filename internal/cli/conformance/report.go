@@ -100,9 +100,9 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	return err
 }
 
-// planWithSkippedAsOmissions returns a plan that lists all requests that were
-// not tested: the omissions of p, and the results with the outcome
-// [OutcomeNotTried].
+// planOfUntestedRequests returns a plan whose OmittedRequests list every
+// request that was not tested. These are the requests that p omits, and those
+// whose result is [OutcomeNotTried].
 func planOfUntestedRequests(p *Plan, results []Result) *Plan {
 	all := &Plan{OmittedRequests: slices.Clone(p.OmittedRequests)}
 	for i := range results {

@@ -55,9 +55,9 @@ type Options struct {
 }
 
 // DefaultRequestsPerService is the default maximum number of test requests per
-// Service, which take some seconds at the default rate. Requests that test
-// different policy rules or conditions are selected first, so the omitted ones
-// only repeat those tests.
+// Service. Sending that many takes some seconds at the default rate. Requests
+// that test different policy rules or conditions are selected first, so the
+// requests beyond the limit would only repeat those tests.
 const DefaultRequestsPerService = 200
 
 const hbonePort = 15008
@@ -247,9 +247,10 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 	return nil
 }
 
-// generateRequests returns the candidate requests for the given ports of a
+// generateRequests returns the candidate test requests for the given ports of a
 // Service. They are TCP connections if policyTarget.TCP is set, and HTTP
-// requests otherwise. Requests that cannot be sent are recorded in p.Omissions.
+// requests otherwise. Requests that cannot be sent are recorded in
+// p.OmittedRequests.
 func (p *Plan) generateRequests(
 	j *serviceRequestPlanner, policyTarget istio.Target, ports []uint16,
 ) ([]candidateRequest, error) {
@@ -352,9 +353,9 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 	})
 }
 
-// A candidateRequest is a generated test request that may be selected for the
-// plan. Its key is the same for all requests that are allowed or denied for the
-// same reason.
+// A candidateRequest is a generated test request that may be selected for
+// sending. Its decisionReasonKey is the same for all requests that are allowed
+// or denied for the same reason.
 type candidateRequest struct {
 	Request
 	decisionReasonKey string
@@ -385,10 +386,10 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	return d, ""
 }
 
-// useExistingServiceAccount makes the test request d use a service account that
-// exists in the cluster. It replaces a generated client identity only with one
-// that is allowed or denied for the same reason. If there is no such account,
-// it returns a reason to omit the request.
+// useExistingServiceAccount changes the client identity of the test request d
+// from a made-up service account to one that exists in the cluster. The new
+// account must be allowed or denied for the same reason as the old one. If
+// there is no such account, it returns a reason to omit the request.
 func (j *serviceRequestPlanner) useExistingServiceAccount(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {

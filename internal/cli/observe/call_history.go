@@ -289,10 +289,10 @@ func (h *CallHistory) computeCallsAndGaps() {
 	h.PeriodsWithoutMetrics = h.scrapeGaps(scraped, 0)
 }
 
-// scrapeGaps returns the periods in which Prometheus has no sample. The set
-// scraped marks the query steps that have one, and the argument from is the
-// first step to consider. The last step has only just begun, so it is never a
-// gap.
+// scrapeGaps returns the periods for which Prometheus has no sample. The
+// argument scraped marks the range query steps that have a sample. The search
+// starts at the step with the given index. The last step has only just begun,
+// so it is never a gap.
 func (h *CallHistory) scrapeGaps(scraped queryStepSet, from int) (gaps []traffic.Period) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {

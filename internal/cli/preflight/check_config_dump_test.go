@@ -11,9 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// clusterJSON returns a config_dump entry for the cluster of host. istiod
-// generated it from a DestinationRule of the same name. fields is empty or
-// starts with a comma.
+// clusterJSON returns a config_dump entry for the cluster of host. Its metadata
+// names a DestinationRule with the same name as its source. The argument fields
+// holds additional JSON fields of the cluster, and must be empty or start with
+// a comma.
 func clusterJSON(host, fields string) string {
 	return fmt.Sprintf(`{"cluster": {"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster",
  "name": "inbound-vip|80|http|%s", "metadata": {"filter_metadata": {"istio":

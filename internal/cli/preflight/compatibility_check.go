@@ -33,8 +33,9 @@ type HarmlessDifference struct {
 	ExampleConfigName string `json:"part"`
 }
 
-// A Service is one service of the waypoint. A service without findings would be
-// served as it is by Envoy.
+// A Service holds the compatibility findings for one service that the waypoint
+// serves. If there are no findings, gowaypoint would handle the service's
+// traffic as Envoy does.
 type Service struct {
 	Host     string    `json:"host"`
 	Findings []Finding `json:"findings,omitempty"`

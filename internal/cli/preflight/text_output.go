@@ -66,8 +66,9 @@ func (r *Result) Text() string {
 	return b.String()
 }
 
-// maxHostsShown is the number of services that are named for one set of
-// findings. The rest are only counted.
+// maxHostsShown is the maximum number of service host names that are printed
+// for a group of services with the same findings. The remaining services are
+// only counted.
 const maxHostsShown = 3
 
 func formatFindings(list []Finding) string {

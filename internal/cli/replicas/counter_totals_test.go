@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// topSample returns a /top response with n requests that each took micros
+// newTopSnapshot returns a /top response with n requests that each took micros
 // microseconds.
 func newTopSnapshot(since int64, n, micros uint64) *admin.TopSnapshot {
 	return &admin.TopSnapshot{

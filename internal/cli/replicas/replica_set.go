@@ -108,7 +108,9 @@ func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway 
 	return gateway, byGateway[gateway], nil
 }
 
-// DefaultGateway returns the waypoint to use when the user names none.
+// DefaultGateway returns the name of the waypoint to use when the user names
+// none. That is the only element of waypoints if there is exactly one, and
+// "waypoint" otherwise.
 func DefaultGateway(waypoints []string) string {
 	if len(waypoints) == 1 {
 		return waypoints[0]
@@ -248,8 +250,8 @@ func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
 	}
 }
 
-// notifyReplicaChange wakes the goroutines that wait on s.changed. The caller
-// must hold s.mu.
+// notifyReplicaChange wakes the goroutines that wait on s.replicaChanged. The
+// caller must hold s.mu.
 func (s *Set) notifyReplicaChange() {
 	close(s.replicaChanged)
 	s.replicaChanged = make(chan struct{})

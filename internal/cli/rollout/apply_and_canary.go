@@ -57,8 +57,8 @@ func WaypointName(account string) string {
 	return strings.TrimRight(name[:min(len(name), maxGatewayNameLength-len(end))], "-") + end
 }
 
-// resolveWaypoint sets o.Waypoint to its default if it is empty, validates the
-// name, and returns a reference to the waypoint.
+// resolveWaypoint sets o.WaypointName to its default if it is empty, validates
+// the name, and returns a reference to the waypoint.
 func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 	if o.WaypointName == "" {
 		o.WaypointName = WaypointName(o.ServiceAccount)
@@ -237,9 +237,10 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 
 // istiodRevision returns the istio.io/rev label for the new Gateway, or "" if
 // it needs none. The value is o.IstiodRevision if that is set. Otherwise it is
-// the revision of the Services' current waypoint, because that istiod would
-// ignore a Gateway without the label. A revision label on the namespace already
-// applies to every Gateway in it.
+// the revision of the Services' current waypoint, because the istiod of that
+// revision would ignore a Gateway without the label. A revision label on the
+// namespace is not copied, because it already applies to every Gateway in the
+// namespace.
 func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
@@ -255,8 +256,8 @@ func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) stri
 }
 
 // Canary returns the steps that change how much traffic a service account's
-// waypoint receives. Afterward, o.Percent percent of the connections to the
-// account's Services go through that waypoint. With 0 the waypoint gets no
+// waypoint receives. Afterward, o.TrafficPercent percent of the connections to
+// the account's Services go through that waypoint. With 0 the waypoint gets no
 // traffic, and with 100 it becomes the Services' only waypoint. Percentages in
 // between require Istio 1.32; earlier versions ignore them.
 func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {

@@ -71,7 +71,7 @@ func parseState(t *testing.T, objects string) *NamespaceState {
 	return f
 }
 
-// stateAfter returns the state of the namespace f after steps have been
+// stateAfterSteps returns the state of the namespace f after steps have been
 // applied.
 func stateAfterSteps(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 	t.Helper()
@@ -188,9 +188,9 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 	}
 }
 
-// TestUnenforcedAfter verifies that a policy is reported as unenforced, before
-// anything changes, if its waypoint would be deleted or would stop handling
-// Service traffic.
+// TestUnenforcedPoliciesAreReported verifies that a policy is reported as
+// unenforced, before anything changes, if its waypoint would be deleted or
+// would stop handling Service traffic.
 func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	loses := func(f *NamespaceState, steps []Step) string {
 		t.Helper()

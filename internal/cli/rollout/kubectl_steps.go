@@ -37,8 +37,9 @@ func pauseStep(d time.Duration) Step {
 	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
 }
 
-// An OutputCondition is met when a command's output contains Substring or, if
-// Absent is true, when it does not.
+// An OutputCondition is a condition on the output of a kubectl command. The
+// output must contain Substring, or must not contain it if MustBeAbsent is
+// true.
 type OutputCondition struct {
 	Substring    string
 	MustBeAbsent bool
@@ -48,8 +49,9 @@ func (u *OutputCondition) isMet(output string) bool {
 	return strings.Contains(output, u.Substring) != u.MustBeAbsent
 }
 
-// An objectChange is a JSON merge patch for an object, which is created if it
-// does not exist. A nil patch deletes the object.
+// An objectChange describes the effect of a rollout step on one Kubernetes
+// object, as a JSON merge patch. The object is created if it does not exist. A
+// nil patch deletes the object.
 type objectChange struct {
 	kind, namespace, name string
 	mergePatch            jsonObject

@@ -28,7 +28,7 @@ type NamespaceState struct {
 	// namespace and of Istio's root namespace.
 	policies          []kubeObject
 	gatewayExtensions []kubeObject // objects of extensionKinds
-	// crossNamespaceWaypointUsers are the objects in other namespaces whose
+	// waypointUsersInOtherNamespaces are the objects in other namespaces whose
 	// labels name a waypoint of this namespace.
 	waypointUsersInOtherNamespaces []kubeObject
 
@@ -95,8 +95,9 @@ func (f *NamespaceState) addObjects(objects []kubeObject) {
 	}
 }
 
-// readCrossNamespaceUsers finds the objects in other namespaces whose labels
-// name waypoint. They can use the waypoint only if its Gateway permits that.
+// readCrossNamespaceUsers finds the Kubernetes objects in other namespaces that
+// are labeled to use the given waypoint. They can use the waypoint only if its
+// Gateway permits that.
 func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList

@@ -95,8 +95,10 @@ func (r *StatusReport) checkGateway(f *NamespaceState) bool {
 	}
 }
 
-// checkCondition adds a check that passes if the Kubernetes object o has a true
-// status condition of the type kind. The argument claim is the check's message.
+// checkCondition adds a named check to the report. The check passes if the
+// Kubernetes object o has a status condition of the given kind that is True.
+// The argument claim is the check's message, and hint is the advice to show if
+// the check fails.
 func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
 	switch c := o.findCondition(kind); {
 	case c == nil:

@@ -16,8 +16,8 @@ const healthyShopNamespaceJSON = `
 {"kind":"Pod","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"},"annotations":{"ambient.istio.io/redirection":"enabled"}},"status":{"phase":"Running"}}
 `
 
-// unpassedChecks returns the checks of r that did not pass, as space-separated
-// name=result pairs.
+// formatFailuresAndWarnings returns the checks of r that did not pass, as
+// space-separated name=result pairs.
 func formatFailuresAndWarnings(t *testing.T, r *StatusReport) string {
 	t.Helper()
 	var words []string
@@ -83,8 +83,8 @@ func TestStatusDetectsWrongImage(t *testing.T) {
 	}
 }
 
-// TestStatusOfReplicas verifies that one unhealthy replica fails the status
-// even if another replica is healthy.
+// TestStatusFailsIfAnyReplicaIsUnhealthy verifies that one unhealthy replica
+// fails the status even if another replica is healthy.
 func TestStatusFailsIfAnyReplicaIsUnhealthy(t *testing.T) {
 	certs := func(validFor time.Duration) string {
 		return fmt.Sprintf(`{"certificates":[{"cert_chain":[{"expiration_time":%q}]}]}`,

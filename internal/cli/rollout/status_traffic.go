@@ -80,9 +80,9 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceState) (names []stri
 }
 
 // checkWaypointBinding checks that istiod has bound the Service or ServiceEntry
-// o to the waypoint that the report is about. primaryWaypoint is the non-canary
-// waypoint of o. The result reports whether o is labeled to use the report's
-// waypoint, as its primary or as its canary.
+// o to the waypoint whose status is being reported. It reports whether o is
+// labeled to use that waypoint, either as its primary waypoint or as its
+// canary. The argument primaryWaypoint is the primary waypoint of o.
 func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {

@@ -9,9 +9,10 @@ import (
 // connections of Service s through newWaypoint, starting from any current
 // percentage. The remaining connections use the Service's previous waypoint.
 //
-// The first result checks that the previous waypoint exists and then changes
-// the labels. The second result waits for istiod to apply the change and
-// removes annotations that are no longer needed.
+// The steps are returned in two lists. Those in the first list check that the
+// previous waypoint exists and then change the Service's labels. Those in the
+// second list wait for istiod to apply the change and remove annotations that
+// are no longer needed.
 func (f *NamespaceState) serviceTrafficSteps(
 	s *kubeObject, newWaypoint waypointRef, percent int,
 ) (steps, after []Step, err error) {
@@ -93,10 +94,10 @@ func (f *NamespaceState) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, rest
 // canary waypoint.
 const canaryRejectedMessage = "Canary waypoint not attached"
 
-// fallbackWaypoint returns the waypoint that carries the connections of Service
-// s that do not go to the waypoint rolledOut. That is the Service's current
-// waypoint, or its previous one if the Service has fully moved to rolledOut.
-// The result is the zero value if there is none.
+// fallbackWaypoint returns the other waypoint of Service s during a rollout to
+// the waypoint rolledOut. That waypoint carries the connections that have not
+// been moved. It is the Service's current waypoint, or its previous one if the
+// rollout is complete. The result is the zero value if there is none.
 func (f *NamespaceState) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
 	now := f.waypointOf(s)
 	if now != rolledOut {

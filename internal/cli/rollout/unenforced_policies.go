@@ -99,9 +99,10 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
-// canaryClusterStates returns the cluster states in which policy enforcement
-// must be checked. The first is s itself. If any Service has a canary waypoint,
-// the second is a copy in which each canary is the Service's primary waypoint.
+// statesWithAndWithoutCanary returns the sets of Kubernetes objects for which
+// policy enforcement must be checked. The first is s itself. If any Service has
+// a canary waypoint, there is a second set, in which each Service uses its
+// canary as its primary waypoint.
 func (s objectSet) statesWithAndWithoutCanary() []objectSet {
 	shared := maps.Clone(s)
 	second := false

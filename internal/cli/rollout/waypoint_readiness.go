@@ -151,9 +151,10 @@ func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
 	}
 }
 
-// kubectlArgsBeforeRolloutStatus returns the arguments of the kubectl commands
-// that a printed script must run before "kubectl rollout status". Without those
-// commands, the status could describe the previous container image.
+// waitForImageCommands returns the arguments of the "kubectl wait" commands
+// that wait until the waypoint's Deployment exists and specifies the required
+// image. A printed script runs them before "kubectl rollout status", which
+// could otherwise report on the previous image.
 func (r *readinessCondition) waitForImageCommands() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{

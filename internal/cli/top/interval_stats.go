@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// A Window holds a waypoint's traffic statistics for the interval between two
-// readings of its /top admin endpoint. Scripts rely on its JSON form.
+// IntervalStats holds a waypoint's traffic statistics for the interval between
+// two readings of its /top admin endpoint. Scripts rely on its JSON form.
 type IntervalStats struct {
 	NodeID  string    `json:"node"`
 	EndTime time.Time `json:"at"`
@@ -27,8 +27,8 @@ type IntervalStats struct {
 	Replicas *admin.ReplicaCoverage `json:"replicas,omitempty"`
 }
 
-// RouteStats holds the statistics of one route in a Window. A Window lists the
-// routes with the most requests first.
+// RouteStats holds the traffic statistics of one route for one sampling
+// interval. [IntervalStats] lists the routes with the most requests first.
 type RouteStats struct {
 	metrics.RouteKey
 	Requests       uint64 `json:"requests"`
@@ -46,7 +46,7 @@ type RouteStats struct {
 }
 
 // PolicyStats counts the decisions that one authorization policy made during
-// the interval of a [Window]. A Window lists denials first, starting with the
+// one sampling interval. [IntervalStats] lists denials first, starting with the
 // most frequent.
 type PolicyStats struct {
 	admin.PolicyDecisionCount         // Decisions is the total since startup
@@ -54,17 +54,18 @@ type PolicyStats struct {
 	DecisionsPerSecond        float64 `json:"per_second"`
 }
 
-// FailureStats counts one kind of request failure in a Window. A Window lists
-// the most frequent failures first, and orders ties by recency.
+// FailureStats counts one kind of request failure during one sampling interval.
+// [IntervalStats] lists the most frequent failures first, and orders ties by
+// recency.
 type FailureStats struct {
 	diagnosis.FailureCount         // the total since startup
 	FailuresInWindow       uint64  `json:"in_window"`
 	FailuresPerSecond      float64 `json:"per_second"`
 }
 
-// NewWindow returns the traffic statistics for the interval between an earlier
-// and a later /top sample. A counter that was reset in between is counted from
-// zero.
+// NewIntervalStats returns the traffic statistics for the interval between an
+// earlier and a later /top sample. A counter that was reset in between is
+// counted from zero.
 func NewIntervalStats(from, to *admin.TopSnapshot) IntervalStats {
 	w := IntervalStats{
 		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),

@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// TestWindowTable verifies the table for two samples that are ten seconds
-// apart.
+// TestIntervalStatsTable verifies the table for two samples that are ten
+// seconds apart.
 func TestIntervalStatsTable(t *testing.T) {
 	since := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	key := func(service, route string) metrics.RouteKey {

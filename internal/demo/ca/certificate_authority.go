@@ -29,8 +29,9 @@ import (
 	securityv1 "istio.io/api/security/v1alpha1"
 )
 
-// A workload certificate has Istio's default lifetime. The root certificate
-// outlives any demo.
+// These are the lifetimes of the demo's certificates. A workload certificate
+// has Istio's default lifetime, and the root certificate is valid for longer
+// than any demo runs.
 const (
 	leafLifetime = 24 * time.Hour
 	rootLifetime = 30 * 24 * time.Hour

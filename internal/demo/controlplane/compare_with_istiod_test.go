@@ -64,8 +64,8 @@ func loadMesh(t *testing.T, file string) *manifests.Mesh {
 	return m
 }
 
-// TestSameAsIstiod verifies that the demo's control plane generates the same
-// resources as istiod, field by field, apart from pod addresses.
+// TestXDSResourcesMatchIstiod verifies that the demo's control plane generates
+// the same resources as istiod, field by field, apart from pod addresses.
 func TestXDSResourcesMatchIstiod(t *testing.T) {
 	mesh := loadMesh(t, "testdata/istiod.yaml")
 	first := netip.MustParseAddr("10.244.0.2") // as in the recorded cluster

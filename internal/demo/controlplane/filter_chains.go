@@ -129,8 +129,9 @@ func (b *xdsBuilder) httpConnectionManager(
 	}
 }
 
-// istioStatsConfig returns the configuration of Istio's standard metrics for a
-// gateway in front of the server.
+// istioStatsConfig returns the configuration of the istio.stats filter, which
+// records Istio's standard metrics. It uses the reporter SERVER_GATEWAY, as a
+// waypoint does.
 func istioStatsConfig() *statsv1.PluginConfig {
 	return &statsv1.PluginConfig{DisableHostHeaderFallback: true, Reporter: statsv1.Reporter_SERVER_GATEWAY}
 }

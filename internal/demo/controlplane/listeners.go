@@ -203,10 +203,10 @@ func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Mat
 	}
 }
 
-// portsWithoutHTTPInspector returns a predicate that matches the ports that
-// need no protocol detection by http_inspector. On such a port, all Services
-// declare the same kind of protocol. The result is nil if there is no such
-// port.
+// portsWithoutHTTPInspector returns a predicate that matches the port numbers
+// that need no protocol detection by http_inspector. These are the ports that
+// all Services declare as HTTP, or that all declare as TCP. The result is nil
+// if there is no such port.
 func portsWithoutHTTPInspector(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
 	seen := map[uint16]map[string]bool{}
 	for _, s := range m.Services {

@@ -118,8 +118,9 @@ func hashPolicy(policy manifests.TrafficPolicy) []*routev3.RouteAction_HashPolic
 	return []*routev3.RouteAction_HashPolicy{&out}
 }
 
-// retryPolicy returns the retry policy for a route's retries, which may be nil
-// for Istio's default. It returns nil if retries are disabled.
+// retryPolicy converts a route's Istio retry settings to an Envoy retry policy.
+// Nil settings select Istio's default policy. The result is nil if the settings
+// disable retries.
 func (b *xdsBuilder) retryPolicy(in *networkingv1.HTTPRetry) *routev3.RetryPolicy {
 	out := b.defaultRetryPolicy()
 	if in == nil {

@@ -21,7 +21,7 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 // TestBuildMatchesGoldenFiles compares the xDS for each testdata/<name>.yaml
 // with <name>.golden. A golden file contains the routes and RBAC filters of
 // each chain of main_internal, the endpoints, and the names of all resources.
-// TestSameAsIstiod verifies the contents of the other resources.
+// TestXDSResourcesMatchIstiod verifies the contents of the other resources.
 func TestBuildMatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) < 2 {

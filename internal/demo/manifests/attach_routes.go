@@ -102,8 +102,9 @@ func (r *Route) tieBreakName() string {
 	return r.Namespace + "~" + r.Name
 }
 
-// creationTime returns the creation time of d. An object that has none has not
-// been applied yet, so it is newer than all others.
+// creationTime returns the creationTimestamp of the Kubernetes object d. An
+// object without one has not been applied yet and must sort as the newest, so
+// it gets a time in the far future.
 func creationTime(d *manifestDocument) time.Time {
 	var object struct {
 		Metadata struct{ CreationTimestamp time.Time }

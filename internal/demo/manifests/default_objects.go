@@ -36,7 +36,8 @@ type partialKubeObject struct {
 	}
 }
 
-// labeledPod is the namespace and the labels of a pod, or of a pod selector.
+// namespacedPodLabels is the namespace and the labels of a pod, or of a pod
+// selector.
 type namespacedPodLabels struct {
 	namespace string
 	labels    map[string]string

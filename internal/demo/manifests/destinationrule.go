@@ -41,9 +41,10 @@ func (m *Mesh) Subsets(s *Service) []*networkingv1.Subset {
 	return all
 }
 
-// TrafficPolicy returns the policy for a port and subset of s. The subset may
-// be empty. As in Istio, port-level settings replace a whole policy, and a
-// subset overrides the settings that it has.
+// TrafficPolicy returns the DestinationRule traffic policy for a port and
+// subset of the Service s. The subset may be empty. As in Istio, port-level
+// settings replace the enclosing policy entirely, whereas a subset's policy
+// overrides only the settings that it specifies.
 func (m *Mesh) TrafficPolicy(s *Service, port uint16, subset string) TrafficPolicy {
 	var base, override *networkingv1.TrafficPolicy
 	for _, rule := range m.DestinationRules {

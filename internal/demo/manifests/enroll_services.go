@@ -10,8 +10,8 @@ import (
 
 const useWaypointLabel = "istio.io/use-waypoint"
 
-// recordTargets records the Gateways and Services that d targets, if d is a
-// policy or an extension.
+// recordPolicyTargets records the Gateways and Services that d targets, if d is
+// a policy or an extension.
 func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 	if !isPolicyOrExtension(d.Resource) {
 		return
@@ -29,8 +29,8 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 
 // labeledWaypoint returns the waypoint that the istio.io/use-waypoint label of
 // the Service s, or of its Namespace, selects. The name is empty if there is no
-// such label. A label from the built-in manifests is ignored if they were added
-// to a user's manifests.
+// such label. When the demo's built-in manifests only supplement a user's
+// manifests, their labels are ignored.
 func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 	labels := s.sourceManifest.Labels
 	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {

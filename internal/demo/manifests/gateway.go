@@ -32,8 +32,9 @@ func handlesServices(class string, labels map[string]string) bool {
 	return class == istio.WaypointClass && g.Takes("service")
 }
 
-// readGateway reads a Gateway. Unless a waypoint has been chosen, the first
-// waypoint for Services becomes the demo's. All other Gateways are skipped.
+// readGateway reads the Gateway in d. If the demo has no waypoint yet and the
+// Gateway is a waypoint for Services, it becomes the waypoint that the demo
+// runs. All other Gateways are skipped.
 func (r *meshReader) readGateway(d *manifestDocument) error {
 	var spec gatewaySpec
 	if err := d.DecodeSpec(&spec); err != nil {

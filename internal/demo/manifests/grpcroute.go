@@ -29,8 +29,9 @@ type grpcMethod struct {
 	Method  string `json:"method"`
 }
 
-// readGRPCRoute reads a GRPCRoute as the equivalent HTTPRoute. It cannot be
-// skipped, because calls that match none of its rules do not reach the Service.
+// readGRPCRoute converts the GRPCRoute in d to the equivalent HTTPRoute and
+// adds it to the mesh. The demo cannot simply ignore GRPCRoutes, because a call
+// that matches none of a route's rules must not reach the Service.
 func (r *meshReader) readGRPCRoute(d *manifestDocument) error {
 	var spec grpcRouteSpec
 	if err := d.DecodeSpec(&spec); err != nil {

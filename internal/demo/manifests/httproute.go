@@ -66,7 +66,8 @@ func (r *meshReader) readHTTPRoute(d *manifestDocument) error {
 	return r.addHTTPRoute(d, &spec)
 }
 
-// addHTTPRoute adds the route that d defines with spec.
+// addHTTPRoute adds an HTTPRoute to the mesh. The argument d is the route's
+// manifest, and spec is its decoded spec.
 func (r *meshReader) addHTTPRoute(d *manifestDocument, spec *httpRouteSpec) error {
 	if len(spec.ParentRefs) == 0 {
 		r.warnf(d, "skipped because it has no parentRefs")

@@ -256,8 +256,9 @@ func (r *meshReader) readObject(d *manifestDocument) error {
 	return read(d)
 }
 
-// completeMesh resolves the references between objects and completes the mesh.
-// It returns all errors that it finds.
+// resolveReferences finishes building the mesh once all manifests have been
+// read, by resolving the references between their objects. It returns all
+// errors that it finds.
 func (r *meshReader) resolveReferences() error {
 	if r.mesh.Waypoint.Name == "" {
 		return errNoWaypoint

@@ -116,9 +116,10 @@ type Rewrite struct {
 	Path     *PathModifier `json:"path"`
 }
 
-// A PathModifier changes a path. Its Type is ReplaceFullPath or
-// ReplacePrefixMatch, or Literal for a VirtualService. With Literal, Prefix
-// replaces the matched text verbatim.
+// A PathModifier describes how a rewrite or redirect changes the request path.
+// Its Type is ReplaceFullPath or ReplacePrefixMatch, or Literal for a
+// VirtualService. With Literal, the ReplacePrefixMatch field replaces the
+// matched prefix verbatim.
 type PathModifier struct {
 	Type               string `json:"type"`
 	ReplaceFullPath    string `json:"replaceFullPath"`

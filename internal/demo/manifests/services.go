@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Service and pod addresses are allocated from these ranges. They are kind's
-// defaults, which hosts do not route.
+// The demo allocates Service and pod addresses from these ranges. They are the
+// defaults of a kind (Kubernetes in Docker) cluster, and hosts do not route
+// them.
 var (
 	serviceCIDR        = netip.MustParsePrefix("10.96.0.0/16")
 	podCIDR            = netip.MustParsePrefix("10.244.0.0/16")

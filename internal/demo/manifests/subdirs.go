@@ -17,8 +17,8 @@ import (
 var accessControlTextPattern = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
 	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + requestBlockingRouteFields)
 
-// requestBlockingRouteFields are the fields with which a route keeps requests
-// from reaching its backends.
+// requestBlockingRouteFields is a regular expression for the route fields that
+// can keep a request from reaching its backends, such as directResponse.
 const requestBlockingRouteFields = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
 var requestBlockingRoutePattern = regexp.MustCompile(requestBlockingRouteFields)
@@ -29,7 +29,8 @@ func isPolicyOrExtension(r *manifest.Resource) bool {
 	return r.Kind != "PeerAuthentication" && accessControlTextPattern.MatchString(r.APIVersion+" "+r.Kind)
 }
 
-// controlsAccess reports whether dropping r could allow more requests.
+// controlsAccess reports whether the Kubernetes resource r can deny requests,
+// so that ignoring it could make the demo allow more requests.
 func controlsAccess(r *manifest.Resource) bool {
 	switch r.Kind {
 	case "VirtualService", "HTTPRoute", "GRPCRoute":
@@ -59,9 +60,10 @@ var policyKindLinePattern = regexp.MustCompile(
 
 func objectKey(r *manifest.Resource) string { return r.Group() + " " + r.String() }
 
-// FaultySubdirectories returns the names of the manifest subdirectories that
-// cause problems. Such a subdirectory contains a file that the error loadErr
-// mentions, or an object that has conflicting definitions. loadErr may be nil.
+// SubdirectoriesWithErrors returns the names of the manifest subdirectories
+// that cause problems. Such a subdirectory contains a file that the error
+// loadErr mentions, or an object that has conflicting definitions. loadErr may
+// be nil.
 func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
 	versions, places := map[string]map[string]bool{}, map[string][]string{}
@@ -84,11 +86,12 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	return faulty
 }
 
-// DropSubdirectories removes the files of each subdirectory for which the
-// function drop returns true. It returns the remaining files and the names of
-// the removed subdirectories. A subdirectory is never removed if it may contain
-// a policy or an extension that has no top-level definition. It is an error if
-// a remaining subdirectory redefines a policy or an extension.
+// DropSubdirectories removes the manifest files of each subdirectory for which
+// the function drop returns true. It returns the remaining files and the names
+// of the removed subdirectories. A subdirectory is always kept if it may
+// contain a policy or an extension that is not also defined in the top-level
+// directory. It is an error if a kept subdirectory redefines a policy or an
+// extension.
 func DropSubdirectories(files []File, drop func(name string) bool) (kept []File, dropped []string, err error) {
 	inTop := map[string]bool{}
 	for _, r := range readValidResources(slices.DeleteFunc(slices.Clone(files),

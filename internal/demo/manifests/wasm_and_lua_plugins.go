@@ -47,8 +47,8 @@ type PluginAttachment struct {
 	Priority   int32            `json:"priority"`
 }
 
-// WasmModule holds the fields that configure a Wasm module. It is exported for
-// the same reason as [PluginAttachment].
+// WasmModule holds the manifest fields that configure a Wasm module. It is
+// exported only so that the decoder can set it as an embedded struct.
 type WasmModule struct {
 	URL          string           `json:"url"`
 	PluginConfig manifest.RawJSON `json:"pluginConfig"`

@@ -93,8 +93,8 @@ type exampleRunner struct {
 	program      string
 	main         MainFunc
 	lastExitCode int
-	// commandWithUncheckedExitCode is the last command, unless "echo $?" has
-	// printed its exit code.
+	// lastUncheckedCommand is the last command, unless "echo $?" has printed
+	// its exit code.
 	lastUncheckedCommand string
 }
 

@@ -119,8 +119,8 @@ func (l *FakeCallbacks) EndRequest() {
 	l.endCallbacks = nil
 }
 
-// HoldMemory adds n to l.HeldBytes. It returns false instead if
-// l.BudgetExhausted is set.
+// HoldMemory adds n to l.ReservedMemoryBytes. It returns false instead if
+// l.MemoryBudgetExhausted is set.
 func (l *FakeCallbacks) HoldMemory(n int) bool {
 	if l.MemoryBudgetExhausted {
 		return false
@@ -130,8 +130,8 @@ func (l *FakeCallbacks) HoldMemory(n int) bool {
 }
 
 // NewReservation returns a memory reservation for a filter's buffer. If
-// l.BudgetExhausted is set, the reservation behaves as if the proxy were out of
-// memory. Otherwise it has no limit.
+// l.MemoryBudgetExhausted is set, the reservation behaves as if the proxy were
+// out of memory. Otherwise it has no limit.
 func (l *FakeCallbacks) NewReservation() *filter.Reservation {
 	return filter.NewReservation(fakeBudget{exhausted: l.MemoryBudgetExhausted})
 }
@@ -141,15 +141,15 @@ type fakeBudget struct{ exhausted bool }
 func (b fakeBudget) Hold(int64) bool { return !b.exhausted }
 func (fakeBudget) Release(int64)     {}
 
-// Wait adds d to l.TotalWait without sleeping. It returns false if l.Aborted is
-// set.
+// Wait adds d to l.TotalWait without sleeping. It returns false if
+// l.ClientAborted is set.
 func (l *FakeCallbacks) Wait(d time.Duration) bool {
 	l.TotalWait += d
 	return !l.ClientAborted
 }
 
-// OnAbort calls f when l.Abort is closed. It returns false if l.Aborted is set
-// and f is not nil.
+// OnAbort calls f when the test closes the channel l.ClientAbortSignal. It
+// returns false if l.ClientAborted is set and f is not nil.
 func (l *FakeCallbacks) OnAbort(f func()) bool {
 	if f != nil && l.ClientAbortSignal != nil && !l.ClientAborted {
 		go func() { <-l.ClientAbortSignal; f() }()

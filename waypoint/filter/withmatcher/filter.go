@@ -25,7 +25,8 @@ type Action struct {
 	UnsampledFraction float64
 }
 
-// A Filter runs the filters that its matcher selects.
+// A Filter implements Envoy's ExtensionWithMatcher. For each request, it
+// evaluates a matcher and runs the HTTP filters that the matcher selects.
 type Filter struct {
 	filter.Named
 	// Matcher may be nil. A route can replace it with a *Matcher as its
@@ -106,8 +107,8 @@ func (f *Filter) Finish(x *filter.Exchange) {
 	}
 }
 
-// Filters returns all filters that f can run, except those that only a route's
-// matcher selects.
+// Filters returns all HTTP filters that f can run with its own configuration.
+// It omits those that only a per-route override of the matcher can select.
 func (f *Filter) Filters() []filter.HTTP {
 	if f.Matcher == nil {
 		return f.DefaultAction.Filters

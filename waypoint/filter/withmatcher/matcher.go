@@ -215,8 +215,9 @@ func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredica
 	}, err
 }
 
-// ConvertMatcher copies a matcher message between its Envoy and xDS variants,
-// which have the same wire format.
+// ConvertMatcher copies the first matcher message into the second, where one
+// has Envoy's matcher type and the other the equivalent xds.type.matcher type.
+// The two types have the same wire format.
 func ConvertMatcher(from, to proto.Message) error {
 	b, err := proto.Marshal(from)
 	if err != nil {

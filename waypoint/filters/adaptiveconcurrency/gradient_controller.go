@@ -9,7 +9,8 @@ import (
 )
 
 // A gradientConfig holds the parameters of a [gradientController]. The fields
-// jitter, toleratedLatencyIncrease and quantile are fractions between 0 and 1.
+// minRTTIntervalJitter, toleratedLatencyIncrease and latencyQuantile are
+// fractions between 0 and 1.
 type gradientConfig struct {
 	// minRTTInterval is the time between two measurements of the minimum
 	// round-trip time (minRTT). Zero disables measuring.

@@ -73,9 +73,9 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 	}
 }
 
-// TestAllowMissing verifies that allow_missing admits a request without Basic
-// credentials, which another filter may authenticate, but still denies wrong
-// credentials.
+// TestAllowMissingAdmitsAnonymousRequests verifies that allow_missing admits a
+// request without Basic credentials, which another filter may authenticate, but
+// still denies wrong credentials.
 func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{
 		Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true,

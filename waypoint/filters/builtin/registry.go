@@ -62,8 +62,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Dependencies holds the parts of the proxy that filters use. Stats, Mesh and
-// Peer are required.
+// Dependencies holds the parts of the proxy that the built-in filters use.
+// Stats, MeshMetrics and LookupPeer are required.
 type Dependencies struct {
 	// Stats holds the Envoy-style counters, and Mesh holds Istio's standard
 	// metrics.

@@ -21,12 +21,13 @@ const (
 	maxLimitsPerPlugin = 16
 	// minTokenInterval keeps the rounding of a rate to nanoseconds below 0.1%.
 	minTokenInterval = time.Microsecond
-	// maxRefillTime is the longest time that an empty bucket may take to fill.
-	// It keeps the arithmetic far from overflow.
+	// maxBucketRefillTime is the longest time that an empty bucket may take to
+	// fill. It keeps the arithmetic far from overflow.
 	maxBucketRefillTime = 366 * 24 * time.Hour
 )
 
-// Config is the pluginConfig of the WasmPlugin.
+// Config is the configuration of the built-in rate limit filter, which users
+// write in the pluginConfig field of a WasmPlugin.
 type Config struct {
 	Limits []Limit `json:"limits"`
 	// DryRun applies to all limits.
@@ -52,11 +53,12 @@ type Limit struct {
 	Match
 }
 
-// A compiledLimit is a compiled [Limit].
+// A compiledLimit is a validated rate limit that is ready to be enforced. It
+// holds the parsed settings of a [Limit], its token buckets and its counter.
 type compiledLimit struct {
 	name, summary string
-	// bucketSharingKey is equal for limits that can share their buckets across
-	// a push.
+	// bucketReuseKey is equal for limits that can share their buckets across a
+	// push.
 	bucketReuseKey  string
 	rate            bucketRate
 	groupBy         requestGrouping

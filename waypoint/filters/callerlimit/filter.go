@@ -41,19 +41,22 @@ type Registry struct {
 	exceededCounters filter.WeakCache[CounterKey, atomic.Uint64]
 }
 
-// A bucketTableKey identifies the buckets of one limit across pushes.
+// A bucketTableKey identifies the token buckets of one rate limit, so that an
+// unchanged limit keeps its buckets after a configuration push.
 type bucketTableKey struct {
 	pluginName, limitDefinition string
 	duplicateIndex              int // distinguishes a plugin's identical limits
 }
 
-// A CounterKey identifies the counter of one limit.
+// A CounterKey identifies the counter of the requests that have exceeded one
+// rate limit.
 type CounterKey struct {
 	Plugin, Limit string
 	DryRun        bool
 }
 
-// NewRegistry returns a registry that logs dry runs to events.
+// NewRegistry returns an empty Registry. Requests that exceed a limit in
+// dry-run mode are logged to the given event log.
 func NewRegistry(events *eventlog.Log) *Registry {
 	return &Registry{eventLog: events, startTime: time.Now(), hashSeed: maphash.MakeSeed()}
 }
@@ -154,13 +157,13 @@ func (l *limiter) hashBucketID(service, scope, value string) uint64 {
 }
 
 // takeTokens decides whether a request is within all of its rate limits. Each
-// element of charges names one limit's token bucket, and takeTokens sets its
-// time until a token is available. If every enforced limit has a token, it
-// removes the tokens and returns nil. Otherwise it removes none and returns the
-// enforced limit's element with the longest wait.
+// element of its argument names the token bucket of one limit, and takeTokens
+// stores in it the time until that bucket has a token.
 //
-// Dry-run limits behave among themselves as if they were enforced. If one of
-// them has no token, no token is removed from any of them.
+// If all enforced limits have a token, takeTokens consumes these tokens and
+// returns nil. Otherwise it consumes none, and returns the enforced element
+// with the longest wait. Dry-run limits never reject a request, but their
+// tokens are consumed only if all of them have one, as if they were enforced.
 func (l *limiter) takeTokens(charges []tokenRequest) (longest *tokenRequest) {
 	if len(charges) == 0 {
 		return nil

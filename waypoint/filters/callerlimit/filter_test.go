@@ -84,8 +84,8 @@ func sendRequest(f filter.HTTP, spec string) string {
 	return x.TakeReply().Headers[1]
 }
 
-// TestLimits runs scripted scenarios. Each step is "REQUEST => RESULT", "wait
-// DURATION" or "push CONFIG".
+// TestRateLimitsAllowAndRejectRequests runs scripted scenarios. Each step is
+// "REQUEST => RESULT", "wait DURATION" or "push CONFIG".
 func TestRateLimitsAllowAndRejectRequests(t *testing.T) {
 	for name, steps := range map[string][]string{
 		"the burst defaults to the count": {"push limits: [{rate: 2/m}]",
@@ -219,8 +219,8 @@ func TestInvalidConfigNamesTheField(t *testing.T) {
 	}
 }
 
-// TestPushDuringTraffic verifies that a limit holds while requests run on both
-// the old and the new version of the filter during a push.
+// TestLimitIsEnforcedDuringConfigPush verifies that a limit holds while
+// requests run on both the old and the new version of the filter during a push.
 func TestLimitIsEnforcedDuringConfigPush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRegistry()
@@ -288,9 +288,9 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 	}
 }
 
-// TestFullTableUsesSpareBucket verifies that when there are more clients than
-// the rate limiter has token buckets, the remaining clients share one fallback
-// bucket.
+// TestExcessClientsShareFallbackBucket verifies that when there are more
+// clients than the rate limiter has token buckets, the remaining clients share
+// one fallback bucket.
 func TestExcessClientsShareFallbackBucket(t *testing.T) {
 	var buckets bucketTable
 	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0

@@ -54,11 +54,13 @@ func (p requestGrouping) String() string {
 	return p.kind
 }
 
-// groupingValue returns the request attribute, such as a header or claim value,
+// groupingValue returns the request attribute, such as a header or JWT claim,
 // that selects the request's token bucket within its Service. ok is false if
-// the bucket is selected by the client's identity instead. The result scope
-// qualifies the value: equal values in different scopes use different buckets.
-// A scope never equals a client identity.
+// the bucket is selected by the client's identity instead.
+//
+// The result scope is a namespace for the value, so that equal values in
+// different scopes use different buckets. A scope never equals a client
+// identity.
 func (p requestGrouping) groupingValue(r *extend.Request) (scope, value string, ok bool) {
 	switch p.kind {
 	case "":

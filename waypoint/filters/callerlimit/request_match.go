@@ -48,7 +48,7 @@ type Condition struct {
 	NotValues []string `json:"notValues"`
 }
 
-// policyPathPrefix matches the field path prefix, such as
+// policyFieldPathPrefixPattern matches the field path prefix, such as
 // "rules[0].from[0].source.", in an AuthorizationPolicy validation error. The
 // name of a field of [Match] follows that prefix.
 var policyFieldPathPrefixPattern = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)

@@ -3,9 +3,9 @@ package callerlimit
 import "time"
 
 const (
-	// maxBuckets is the maximum number of buckets of one limit, which then use
-	// about 2 MiB. Only buckets that are refilling count, because a full bucket
-	// is equivalent to a new one.
+	// maxTokenBuckets is the maximum number of buckets of one limit, which then
+	// use about 2 MiB. Only buckets that are refilling count, because a full
+	// bucket is equivalent to a new one.
 	maxTokenBuckets = 1 << 15
 	// fullBucketSweepInterval is the minimum time between two searches of a
 	// table for full buckets. A sweep of the largest table takes about a
@@ -23,8 +23,8 @@ type bucketRate struct {
 // so its size does not depend on the data that the client sends.
 type bucketKey struct {
 	bucketHash uint64
-	// clientServiceHash identifies the client and the Service of the request.
-	// It is also the ID of that client's overflow bucket.
+	// clientAndServiceHash identifies the client and the Service of the
+	// request. It is also the ID of that client's overflow bucket.
 	clientAndServiceHash uint64
 }
 
@@ -35,13 +35,13 @@ type bucket struct {
 	clientAndServiceHash uint64 // of the request that created it
 }
 
-// A bucketTable holds the token buckets of one rate limit. The zero value is
-// empty. It is not safe for concurrent use.
+// A bucketTable holds the token buckets of one rate limit, up to a fixed
+// number. The zero value is empty. It is not safe for concurrent use.
 //
 // A bucket is never removed before it has refilled, so no client can reset
-// another client's bucket. A client may create buckets until it owns as many as
-// there are free slots, so it cannot use more than half of the table. Beyond
-// that, its requests share one overflow bucket for that client.
+// another client's bucket. A client may create a new bucket only while it owns
+// fewer buckets than the table has free slots, which limits it to half of the
+// table. Its further requests share one overflow bucket.
 type bucketTable struct {
 	buckets                    map[uint64]bucket
 	bucketCountByClientService map[uint64]int // the number of buckets by owner

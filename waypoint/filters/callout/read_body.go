@@ -11,13 +11,14 @@ import (
 )
 
 // ReadWholeBody buffers and returns the body of the request or response that a
-// filter is processing, up to x.BodyLimit. The returned bytes belong to x, as
-// with ReadBody. The argument reader names the filter for the log, for example
-// "a Lua script".
+// filter is processing. The returned bytes belong to x, as with ReadBody. A
+// body larger than x.BodyLimit results in [BodyTooLargeReply]. The argument
+// reader is a description of the filter for log messages, such as "a Lua
+// script".
 //
 // If the returned action is not Continue, the request has failed. The filter's
 // Request method must then return that action, and its Response method must
-// simply return. A body above the limit results in [BodyTooLargeReply].
+// simply return.
 func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)

@@ -24,11 +24,11 @@ import (
 // a call to a service. The filter must not reply, and returns [filter.Abandon].
 var ErrAborted = errors.New("client disconnected")
 
-// Call runs the given function, which calls an external service on behalf of
-// the request x, and returns its error. The function's context expires after
-// timeout, or never if timeout is 0. The context is canceled with the cause
-// [ErrAborted] when the request is aborted. If x has already been aborted, Call
-// returns ErrAborted without running the function.
+// CallExternalService runs the given function, which calls an external service
+// on behalf of the request x, and returns its error. The function's context
+// expires after timeout, or never if timeout is 0. The context is canceled with
+// the cause [ErrAborted] when the request is aborted. If x has already been
+// aborted, Call returns ErrAborted without running the function.
 func CallExternalService(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -100,7 +100,7 @@ func PayloadTooLargeReply(reason string) filter.Reply {
 // A Fraction is the proportion of requests to which a feature applies.
 type Fraction struct{ Numerator, Denominator uint64 }
 
-// AllRequests is the [Fraction] that selects every request.
+// FractionOfAllRequests is the [Fraction] that selects every request.
 var FractionOfAllRequests = Fraction{100, 100}
 
 // RuntimeFraction returns the default value of f, or fallback if f is nil. The

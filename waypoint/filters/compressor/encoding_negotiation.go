@@ -64,8 +64,8 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 
 var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
 
-// negotiationKey is the key under which a request's [encodingNegotiation] is
-// stored with [filter.Exchange.SetPerFilterValue]. A separate key is needed
+// negotiationStateKey is the key under which a request's [encodingNegotiation]
+// is stored with [filter.Exchange.SetPerFilterValue]. A separate key is needed
 // because all compressor filters of the chain share that value.
 type negotiationStateKey struct{}
 
@@ -106,9 +106,10 @@ func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegoti
 	return nil, nil
 }
 
-// isSelected reports whether the compressor m should compress the response. The
-// first call, which is made for the last compressor in the chain, selects the
-// encoding for all compressors.
+// isSelected reports whether m is the compressor filter that should compress
+// the response. Responses pass the filters in reverse order, so the last
+// compressor in the chain calls it first. That call selects the encoding for
+// all of them.
 func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompressor) bool {
 	count := &m.filter.counters
 	if !m.hasAcceptEncoding {
@@ -127,10 +128,10 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompres
 	return selected
 }
 
-// selectEncoding returns the response encoding for the Accept-Encoding value
-// accept, following Envoy's rules. Names are case-sensitive. Among the
-// encodings with the highest weight, the first wins, unless some of them have
-// choose_first set, in which case the last of those wins.
+// selectEncoding chooses the response encoding from the given Accept-Encoding
+// header value, following Envoy's rules. Encoding names are case-sensitive, and
+// the highest q-value wins. In a tie, the last encoding that has choose_first
+// set wins, or the first encoding if none has it.
 func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, negotiationOutcome) {
 	var available []string // encodings enabled for this content type
 	var preferred []string

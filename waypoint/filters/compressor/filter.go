@@ -293,8 +293,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// unreportedSkipReason means that a response is not compressed, for a reason
-// that has no value in the x-envoy-compression-status header.
+// skipReasonWithoutStatusHeader is the result of reasonToSkipCompression if a
+// response must not be compressed, but the x-envoy-compression-status header
+// has no value for the cause.
 const skipReasonWithoutStatusHeader = "-"
 
 // reasonToSkipCompression returns the reason why a sufficiently long response
@@ -321,8 +322,9 @@ func (f *httpFilter) reasonToSkipCompression(response *message.Head) string {
 	return ""
 }
 
-// adjustEtag weakens or removes a strong ETag, because a strong ETag identifies
-// the exact uncompressed bytes.
+// adjustEtag weakens or removes the ETag header of a response that is being
+// compressed, if it is a strong ETag. A strong ETag would be wrong, because it
+// identifies the exact uncompressed bytes.
 func (f *httpFilter) adjustEtag(h *header.Fields) {
 	tag, ok := h.Get("etag")
 	switch {

@@ -70,8 +70,8 @@ func callFinishOnFilters(chain []filter.HTTP, x *filter.Exchange) {
 	}
 }
 
-// TestPooledNegotiationIsReset verifies that the encoding selected for one
-// request does not leak to the next.
+// TestSelectedEncodingDoesNotLeakBetweenRequests verifies that the encoding
+// selected for one request does not leak to the next.
 func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 	chain := []filter.HTTP{
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
@@ -144,8 +144,8 @@ func TestEachChunkIsFlushed(t *testing.T) {
 	}
 }
 
-// TestAcceptEncoding verifies that a chain with zstd followed by gzip selects
-// the same encoding as Envoy.
+// TestAcceptEncodingSelectionMatchesEnvoy verifies that a chain with zstd
+// followed by gzip selects the same encoding as Envoy.
 func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 	stats := metrics.NewStats()
 	chain := []filter.HTTP{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
@@ -180,8 +180,8 @@ func headerValue(h *header.Fields, name string) string {
 	return v
 }
 
-// TestStatusHeader verifies that x-envoy-compression-status reports the same
-// reasons as in Envoy.
+// TestCompressionStatusHeaderMatchesEnvoy verifies that
+// x-envoy-compression-status reports the same reasons as in Envoy.
 func TestCompressionStatusHeaderMatchesEnvoy(t *testing.T) {
 	chain := []filter.HTTP{
 		buildFilter(t, metrics.NewStats(), "gzip",

@@ -46,11 +46,13 @@ func compileGzip(config proto.Message) (Settings, error) {
 	return Settings{NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
 }
 
-// A gzipWriter writes the gzip format (RFC 1952). It holds the deflate state,
-// which takes about a megabyte, only while it compresses a chunk, so no chunk
-// refers to earlier data. As a result, ten thousand idle event streams cost
-// almost no memory. The output is only slightly larger than Envoy's, whose
-// window is 4 KiB.
+// A gzipWriter writes the gzip format (RFC 1952) without holding memory between
+// writes. The deflate state takes about a megabyte, so the writer holds it only
+// while it compresses one part of a body. Ten thousand idle event streams
+// therefore cost almost no memory.
+//
+// As a result, compressed data never refers to an earlier part of the body. The
+// output is still only slightly larger than Envoy's, whose window is 4 KiB.
 type gzipWriter struct {
 	out              io.Writer
 	flatePool        *sync.Pool // of *flate.Writer

@@ -95,8 +95,9 @@ func (p *policy) compileFraction(
 	return callout.RuntimeFraction(f, fallback)
 }
 
-// allowsOrigin reports whether origin o may read responses. A matcher that
-// matches "*" allows every origin.
+// allowsOrigin reports whether the CORS policy allows the origin o. If one of
+// the policy's origin matchers matches the literal string "*", every origin is
+// allowed.
 func (p *policy) allowsOrigin(o string) bool {
 	return p.allowedOrigins.Match("*") || p.allowedOrigins.Match(o)
 }
@@ -107,8 +108,9 @@ type httpFilter struct {
 	validOriginCount, invalidOriginCount *metrics.Counter
 }
 
-// An allowedOrigin is the state that the filter keeps from a request with an
-// allowed origin until the response.
+// An allowedOrigin holds a request's origin and the CORS policy that allowed
+// it. The filter stores it while processing the request, and uses it to add the
+// CORS headers to the response.
 type allowedOrigin struct {
 	policy *policy
 	origin string

@@ -141,8 +141,9 @@ func TestDecompressBody(t *testing.T) {
 	}
 }
 
-// TestStreaming verifies that a flushed event is readable before more input
-// arrives, and that the decoder's memory stays reserved until the request ends.
+// TestFlushedDataIsDecompressedImmediately verifies that a flushed event is
+// readable before more input arrives, and that the decoder's memory stays
+// reserved until the request ends.
 func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
 	for _, c := range testEncodings() {
 		var compressed bytes.Buffer

@@ -124,8 +124,8 @@ func TestAllowedQueryCharacters(t *testing.T) {
 	}
 }
 
-// TestInvalidResponseReason verifies that the failure reason for an invalid
-// response names the offending mutation.
+// TestFailureReasonNamesInvalidMutation verifies that the failure reason for an
+// invalid response names the offending mutation.
 func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 	w := newTestEnv(t)
 	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
@@ -197,9 +197,9 @@ func TestDecisionIsRecorded(t *testing.T) {
 	}
 }
 
-// TestPolicyTiming verifies that the time spent on policies is measured only if
-// telemetry needs it, and that the measurement starts at the first policy
-// filter.
+// TestPolicyLatencyIsMeasuredOnlyIfNeeded verifies that the time spent on
+// policies is measured only if telemetry needs it, and that the measurement
+// starts at the first policy filter.
 func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
@@ -215,8 +215,8 @@ func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 	}
 }
 
-// TestDurationMetadata verifies that ext_authz_duration is set only if the
-// request is allowed and the service has returned metadata.
+// TestDurationMetadataIsSetOnlyOnAllow verifies that ext_authz_duration is set
+// only if the request is allowed and the service has returned metadata.
 func TestDurationMetadataIsSetOnlyOnAllow(t *testing.T) {
 	w := newTestEnv(t)
 	for response, want := range map[string]bool{
@@ -259,7 +259,7 @@ func TestPerClusterCounters(t *testing.T) {
 	}
 }
 
-// countersWithValueOne returns the names of the counters whose value is 1,
+// namesOfCountersEqualToOne returns the names of the counters whose value is 1,
 // separated by spaces.
 func (w *testEnv) namesOfCountersEqualToOne() string {
 	w.t.Helper()

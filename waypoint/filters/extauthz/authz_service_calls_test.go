@@ -150,9 +150,10 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	}
 }
 
-// TestCountersForUndeniedConnections verifies that an allowed connection counts
-// as a decision, that a client disconnect is not a failure of the service, and
-// that a connection that matches no policy is only counted as disabled.
+// TestCountersForAllowedAndSkippedConnections verifies that an allowed
+// connection counts as a decision, that a client disconnect is not a failure of
+// the service, and that a connection that matches no policy is only counted as
+// disabled.
 func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 	gone, leave := context.WithCancel(t.Context())
 	leave()
@@ -246,8 +247,8 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 	}
 }
 
-// TestMetadataFromHeaders verifies that the service's response headers become
-// metadata whether it allows or denies the request.
+// TestAuthzResponseHeadersBecomeMetadata verifies that the service's response
+// headers become metadata whether it allows or denies the request.
 // x-envoy-auth-headers-to-remove is never passed on.
 func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusForbidden} {
@@ -270,9 +271,9 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 	}
 }
 
-// TestTruncatedHTTPResponse verifies that a truncated response is a failure of
-// the service unless its status is a denial. The client receives none of its
-// body.
+// TestTruncatedResponseFailsUnlessDenial verifies that a truncated response is
+// a failure of the service unless its status is a denial. The client receives
+// none of its body.
 func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 	for status, want := range map[int]string{
 		200: responseCodeDetailsError, 201: responseCodeDetailsDenied, 499: responseCodeDetailsDenied,
@@ -300,9 +301,9 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	}
 }
 
-// TestContextExtensionsWithoutRoute verifies that the service receives the
-// context_extensions that apply to a request even if they are not attached to a
-// route.
+// TestContextExtensionsAreSentWithoutRoute verifies that the service receives
+// the context_extensions that apply to a request even if they are not attached
+// to a route.
 func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)

@@ -84,9 +84,10 @@ type decisionKey struct {
 	allowed, dryRun bool
 }
 
-// cachedPolicyOutcome returns the shared [rbac.PolicyOutcome] that describes
-// the authorization service's decision for a policy. The outcomes are cached,
-// and their number is bounded by the number of policies.
+// cachedPolicyOutcome returns the [rbac.PolicyOutcome] for reporting that the
+// authorization service allowed or denied a request under the given CUSTOM
+// policy. Outcomes are cached and shared by all requests. The size of the cache
+// is bounded by the number of policies.
 func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *rbac.PolicyOutcome {
 	k := decisionKey{policy, allowed, dryRun}
 	if found, ok := f.decisionCache.Load(k); ok {
@@ -102,8 +103,10 @@ func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *r
 
 // attributeContext builds the attributes of the connection c for an ext_authz
 // CheckRequest. m is the dynamic metadata of the connection or of a request.
-// Inside a tunnel, the principals are read from filter state, using the lookup
-// function in the second argument. Envoy sends no principals in that case.
+//
+// If the connection is inside an HBONE tunnel, the source and destination
+// principals are read from filter state, through the given lookup function.
+// Envoy sends no principals for such a connection.
 func (f *baseFilter) attributeContext(
 	c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata,
 ) *servicev3.AttributeContext {

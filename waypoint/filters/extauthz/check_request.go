@@ -60,8 +60,8 @@ func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool,
 	return false, nil
 }
 
-// attributeConfig selects the request headers and the route metadata that are
-// sent to the authorization service.
+// checkRequestConfig selects the request headers and the route metadata that
+// are sent to the authorization service.
 type checkRequestConfig struct {
 	allowAllHeaders                   bool // a gRPC service without allowed_headers
 	allowedHeaders, disallowedHeaders route.NameMatcher
@@ -90,8 +90,8 @@ func newCheckRequestConfig(c *authzv3.ExtAuthz) (a checkRequestConfig, err error
 }
 
 // shouldSendHeader reports whether the named request header is sent to the
-// authorization service. If the last argument is true, the header does not have
-// to be in allowed_headers, and is sent unless it is in disallowed_headers.
+// authorization service. A header in disallowed_headers is never sent. If
+// ignoreAllowList is true, the header does not have to be in allowed_headers.
 func (a *checkRequestConfig) shouldSendHeader(name string, ignoreAllowList bool) bool {
 	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) &&
 		(a.allowAllHeaders || ignoreAllowList || a.allowedHeaders.Match(name))

@@ -194,8 +194,9 @@ func mutateQuery(path string, set []*corev3.QueryParameter, remove []string) (st
 	return path, nil
 }
 
-// isQuerySafe reports whether s can appear in a query without ending its
-// parameter or the query.
+// isQuerySafe reports whether s can be used in a URL query parameter without
+// escaping, because it has no character that would end the parameter or the
+// query.
 func isQuerySafe(s string) bool {
 	return !strings.ContainsFunc(s, func(c rune) bool { return c <= ' ' || c >= 0x7f || c == '#' || c == '&' })
 }

@@ -161,8 +161,9 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 	}
 }
 
-// TestUnknownAppendAction verifies that a header with an unknown append_action
-// is skipped, or makes the response invalid if validate_mutations is set.
+// TestUnknownAppendActionIsSkippedOrRejected verifies that a header with an
+// unknown append_action is skipped, or makes the response invalid if
+// validate_mutations is set.
 func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(
@@ -228,8 +229,9 @@ func TestRouteDisablesFilter(t *testing.T) {
 	}
 }
 
-// TestInvalidResponseHeaders verifies that invalid response headers from the
-// service are skipped, or fail the request if validate_mutations is set.
+// TestInvalidResponseHeadersAreSkippedOrRejected verifies that invalid response
+// headers from the service are skipped, or fail the request if
+// validate_mutations is set.
 func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)

@@ -153,9 +153,9 @@ func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (ne
 	return nil, syscall.ECONNREFUSED
 }
 
-// TestSharedCases runs the cases in parityCasesFile and compares the results
-// with testdata/cases.txt. It uses simulated time, because some cases have a
-// timeout of 0.3 s that only a hanging service may exceed.
+// TestEnvoyParityCasesMatchGoldenFile runs the cases in parityCasesFile and
+// compares the results with testdata/cases.txt. It uses simulated time, because
+// some cases have a timeout of 0.3 s that only a hanging service may exceed.
 func TestEnvoyParityCasesMatchGoldenFile(t *testing.T) { synctest.Test(t, runParityCases) }
 
 func runParityCases(t *testing.T) {
@@ -244,7 +244,8 @@ func asJSON(t *testing.T, o jsonObject) string {
 	return string(text)
 }
 
-// abbreviate replaces the middle of a long string with the string's length.
+// abbreviateLongString replaces the middle of a long string with the string's
+// length.
 func abbreviateLongString(s string) string {
 	if len(s) <= 4000 {
 		return s
@@ -252,8 +253,8 @@ func abbreviateLongString(s string) string {
 	return fmt.Sprintf("%s … %d bytes … %s", s[:200], len(s), s[len(s)-200:])
 }
 
-// parseExchange builds an exchange from a request in the form "header=value ...
-// METHOD /path body", which the end-to-end tests also use.
+// newExchangeFromText builds an exchange from a request in the form
+// "header=value ... METHOD /path body", which the end-to-end tests also use.
 func newExchangeFromText(request string) *filter.Exchange {
 	method, path, body := http.MethodGet, "", ""
 	var headers []string
@@ -296,8 +297,8 @@ func formatHeaders(list []string) (all string) {
 	return all
 }
 
-// runAndDescribe passes a request through the filter and returns a description
-// of the result.
+// runFilterAndFormatResult passes a request through the filter and returns a
+// description of the result.
 func runFilterAndFormatResult(f filter.HTTP, x *filter.Exchange) string {
 	lines := func(h *header.Fields) (all string) {
 		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })

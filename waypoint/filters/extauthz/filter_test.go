@@ -136,8 +136,8 @@ func (w *testEnv) grpcFilter(cluster, config string) filter.HTTP {
 			`"},"timeout":"60s"}`+config+`}`))
 }
 
-// TestFailsClosed verifies that a request passes only if the service allows it,
-// or if the service fails and failure_mode_allow is set.
+// TestServiceFailureDeniesByDefault verifies that a request passes only if the
+// service allows it, or if the service fails and failure_mode_allow is set.
 func TestServiceFailureDeniesByDefault(t *testing.T) {
 	w := newTestEnv(t)
 	for _, c := range []struct {
@@ -264,9 +264,9 @@ func TestShadowMode(t *testing.T) {
 	}
 }
 
-// TestHTTPDenialWithIncompleteBody verifies that an HTTP service has denied a
-// request once its response headers arrive. An oversized or truncated body does
-// not turn the denial into a failure.
+// TestHTTPDenialWithIncompleteBodyStillDenies verifies that an HTTP service has
+// denied a request once its response headers arrive. An oversized or truncated
+// body does not turn the denial into a failure.
 func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("content-length", "3000000")

@@ -84,9 +84,9 @@ func parseRequestHeaderMutations(list []*corev3.HeaderValueOption) (out []header
 	return out
 }
 
-// parseReplyHeaders returns the headers of the local reply to a request that is
-// not allowed. As in Envoy, headers with append set are dropped, because there
-// is no header to append to.
+// parseReplyHeaders converts the headers that a gRPC authorization service
+// wants to send to a denied client. As in Envoy, it drops headers that have the
+// append field set, because a new local reply has no header to append to.
 func parseReplyHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		if !o.GetAppend().GetValue() {

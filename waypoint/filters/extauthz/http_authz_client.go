@@ -199,9 +199,9 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 	return a
 }
 
-// isForwardedToDeniedClient reports whether the named header of the service's
-// response is sent to a client whose request is denied. Without
-// allowed_client_headers, all headers are sent.
+// isAllowedClientHeader reports whether the named header of the authorization
+// service's denial response is passed on to the client. If
+// allowed_client_headers is not configured, all headers are passed on.
 func (s *httpService) isAllowedClientHeader(name string) bool {
 	return s.clientHeaders.IsEmpty() || name == "www-authenticate" || name == "location" || s.clientHeaders.Match(name)
 }

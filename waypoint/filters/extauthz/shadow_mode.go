@@ -21,8 +21,9 @@ type shadowHeader struct {
 	Value string `json:"value"`
 }
 
-// recordShadowResult records a denial or an error in shadow_mode, and lets the
-// request continue. The recorded decision ignores failure_mode_allow.
+// recordShadowResult handles a denial or a failure of the authorization service
+// in shadow_mode. It records the result and lets the request continue. A
+// failure is recorded as such even if failure_mode_allow is set.
 func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.Action {
 	if a.outcome == outcomeError {
 		f.counters.inc("error", routeCluster)

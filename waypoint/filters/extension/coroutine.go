@@ -79,11 +79,13 @@ func (c *call) resume() (more bool) {
 	return false
 }
 
-// pause suspends the middleware and returns control to the proxy's request
-// handling, until the proxy calls resume. chunk, if non-nil, is the next chunk
-// of the response body. Any goroutine of the middleware may call pause, but the
-// calls are serialized because only one goroutine can wait in a coroutine. The
-// caller must hold c.mu.
+// pause suspends the net/http middleware and returns control to the proxy,
+// until the proxy calls resume. If the middleware is writing the response body,
+// chunk holds the bytes to forward; otherwise it is nil.
+//
+// Any goroutine of the middleware may call pause. The calls run one at a time,
+// because only one goroutine can wait in a coroutine. The caller must hold
+// c.mu.
 func (c *call) pause(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()
@@ -99,18 +101,18 @@ func (c *call) pause(chunk []byte) {
 	c.stateChanged.Broadcast()
 }
 
-// abortHandler panics with [http.ErrAbortHandler], as httputil.ReverseProxy
-// does for an incomplete response, so that the middleware cannot mistake a
-// partial response for a complete one. On a goroutine that the middleware has
-// started it returns instead, because an unrecovered panic there would crash
-// the process.
+// abortHandler aborts a middleware whose upstream response is incomplete, so
+// that the middleware cannot mistake it for a complete one. Like
+// httputil.ReverseProxy, it panics with [http.ErrAbortHandler]. If it is called
+// on a goroutine that the middleware started, it simply returns, because an
+// unrecovered panic there would crash the process.
 func abortHandler() {
 	if isOnMiddlewareCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// onMiddlewareCoroutine reports whether the caller is running on the
+// isOnMiddlewareCoroutine reports whether the caller is running on the
 // middleware's coroutine, rather than on a goroutine that the middleware has
 // started.
 func isOnMiddlewareCoroutine() bool {

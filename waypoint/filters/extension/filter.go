@@ -36,9 +36,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// KeepAliveWithFilter makes the filter f hold a reference to the object owner,
-// so that owner is not garbage collected while f is in use. A cache that has
-// only a weak pointer to owner can then keep finding it. f must have been
+// KeepAliveWithFilter prevents the given object from being garbage collected
+// while the filter f is in use, by storing a reference to it in f. This keeps
+// the object's entry alive in a cache of weak pointers. f must have been
 // returned by [New] and must not be in use yet.
 func KeepAliveWithFilter(f filter.HTTP, owner any) { f.(interface{ keepAlive(any) }).keepAlive(owner) }
 
@@ -90,8 +90,9 @@ func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
 	return &combined.Request
 }
 
-// A pooledExtendRequest holds the memory of an [extend.Request]. It is pooled,
-// because a hook may use the request only during its call.
+// A pooledExtendRequest holds an [extend.Request] and the state behind it, for
+// reuse across requests. Reuse is safe because an extension's callback may use
+// the request only until it returns.
 type pooledExtendRequest struct {
 	extend.Request
 	exchange exchangeView

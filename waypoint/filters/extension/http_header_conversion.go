@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// syncHeaders updates f so that it has the headers in h, and leaves unchanged
-// headers in place. It never changes framing headers, which the proxy controls.
+// syncHeaders copies a middleware's header changes from the net/http headers h
+// to the proxy's headers f. Unchanged headers keep their position. It never
+// changes framing headers such as Content-Length, which the proxy controls.
 func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	var few [8]string
 	changed := few[:0]

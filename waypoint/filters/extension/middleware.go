@@ -17,19 +17,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// middleware runs a net/http middleware as an HTTP filter.
+// A middleware runs a net/http middleware as an HTTP filter.
 //
-// A request and its middleware take turns (see coroutine.go). The middleware
-// starts when the request reaches the filter, and runs until it calls the next
-// handler. It resumes when the response arrives, and again after each chunk of
-// the body that it writes. If it has not wrapped the ResponseWriter, the
-// response passes through unchanged and the middleware resumes only when the
-// request has ended. It can no longer affect the response then, but it can
-// record the duration.
+// The net/http middleware runs as a coroutine that alternates with the proxy
+// (see coroutine.go). It starts when the request reaches the filter, and pauses
+// when it calls the next handler. It resumes when the response arrives, and
+// pauses again each time it writes part of the body.
 //
-// A middleware may call next on another goroutine and respond without waiting
-// for it, as [http.TimeoutHandler] does. The request then stops waiting for the
-// upstream.
+// If it has not wrapped the ResponseWriter, the proxy forwards the response
+// unchanged and resumes the middleware only after the request has ended. The
+// middleware can then still record the request's duration.
+//
+// A middleware may call the next handler on another goroutine and respond
+// without waiting for it, as [http.TimeoutHandler] does. The proxy then stops
+// waiting for the upstream.
 type middleware struct {
 	baseFilter
 	handler   http.Handler
@@ -37,8 +38,9 @@ type middleware struct {
 	coroutinePool
 }
 
-// A call is the state of one request in a middleware. onMiddlewareCoroutine
-// looks for the names of this type and of its run method in stack traces.
+// A call holds the state of one request while it passes through a net/http
+// middleware. Do not rename this type or its run method without updating
+// isOnMiddlewareCoroutine, which looks for these names in stack traces.
 type call struct {
 	m             *middleware
 	x             *filter.Exchange
@@ -164,8 +166,9 @@ func (c *call) run(yield func(paused bool) bool) {
 	c.m.handler.ServeHTTP((*responseWriter)(c), c.request)
 }
 
-// serveNextHandler is the handler that the middleware wraps. It represents the
-// remaining filters and the upstream.
+// serveNextHandler is the "next" handler that a net/http middleware wraps. It
+// passes the request on to the remaining filters and the upstream, and writes
+// their response to w.
 func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 	var c *call
 	defer func() {
@@ -266,9 +269,10 @@ func (m *middleware) Response(x *filter.Exchange) {
 	x.Reply(c.localReply())
 }
 
-// deliverResponse hands the upstream response to the middleware, whose call to
-// the next handler is waiting for it. It returns true instead if the proxy
-// forwards the response unchanged, without involving the middleware.
+// deliverResponse stores the upstream response for the net/http middleware,
+// which is waiting for it in its call to the next handler. It returns true if
+// the middleware does not need to see the response, in which case the proxy
+// forwards it unchanged.
 func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -177,8 +177,10 @@ type requestBody struct {
 	requestSentUpstream atomic.Bool
 }
 
-// detach detaches the body from the proxied request and returns it. It returns
-// nil if it is too late for that.
+// detach removes the body from the proxied request so that the middleware can
+// read it, and returns a reader for it. It returns nil if the body is already
+// being forwarded unchanged, or if the middleware has returned without calling
+// the next handler.
 func (b *requestBody) detach() filter.BodySource {
 	c := b.call
 	c.mu.Lock()

@@ -38,8 +38,8 @@ func (m *middleware) newUpstreamResponse(h *message.Head, body filter.BodySource
 	return a
 }
 
-// copyChunkSize is the maximum number of bytes that the next handler writes at
-// a time.
+// copyChunkSize is the maximum number of bytes of the upstream response body
+// that the proxy passes to a middleware's ResponseWriter in one Write call.
 const copyChunkSize = 32 << 10
 
 // copyResponse writes an upstream response to w, a ResponseWriter that the
@@ -98,10 +98,11 @@ func (c *call) isResponseNotStarted() bool {
 }
 
 // abortResponse marks the response as truncated, so that the client sees the
-// failure regardless of how the middleware handles it. It does nothing for a
-// middleware such as [http.TimeoutHandler], which runs the next handler on
-// another goroutine, once that middleware's deadline has expired. Such a
-// middleware sends its own response.
+// failure even if the middleware ignores it.
+//
+// There is one exception. A middleware such as [http.TimeoutHandler] runs the
+// next handler on another goroutine and sends its own response when its
+// deadline expires. After that deadline, abortResponse does nothing.
 func (c *call) abortResponse(ctx context.Context) {
 	if ctx.Err() == nil || isOnMiddlewareCoroutine() {
 		c.mu.Lock()
@@ -129,9 +130,9 @@ type responseState struct {
 	upstreamBodyTruncated   bool   // the upstream response was cut short
 }
 
-// maxMiddlewareReplyBodyBytes limits the body of a response that a middleware
-// produces by itself, which is buffered. A higher buffer limit in the
-// configuration raises the limit.
+// maxMiddlewareReplyBodyBytes limits the body size of a response that a
+// middleware generates without calling the next handler. The proxy buffers such
+// a body. If the configured buffer limit is higher, that limit applies instead.
 const maxMiddlewareReplyBodyBytes = 1 << 20
 
 var errBodyTooLarge = errors.New("an extension's response body must not exceed 1 MiB or the configured buffer limit")

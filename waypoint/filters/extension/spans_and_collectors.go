@@ -34,9 +34,10 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 	return trace.ContextWithSpan(ctx, proxySpan{trace.SpanFromContext(parent)})
 }
 
-// proxySpan is a non-recording span that represents the waypoint's span and
-// returns the global tracer provider. Libraries such as otelhttp create child
-// spans with the parent's provider, and the provider of a plain non-recording
+// A proxySpan represents the waypoint's tracing span in the context that a
+// middleware sees. It records nothing itself, but it returns the global tracer
+// provider. That matters because libraries such as otelhttp create child spans
+// with the parent span's provider, and the provider of a plain non-recording
 // span would discard them.
 type proxySpan struct{ trace.Span }
 

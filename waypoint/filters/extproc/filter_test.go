@@ -117,9 +117,9 @@ const (
 	failOpenConfig   = `,"failure_mode_allow":true`
 )
 
-// TestRequestProcessing verifies the result for a request with the body "hello"
-// under various processor responses. The end-to-end tests compare the other
-// cases with a real Envoy.
+// TestProcessorResponsesAreAppliedToRequest verifies the result for a request
+// with the body "hello" under various processor responses. The end-to-end tests
+// compare the other cases with a real Envoy.
 func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 	for _, c := range []struct {
 		name, config string
@@ -253,8 +253,9 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	}
 }
 
-// TestObserverByAddress verifies that observability_mode works with a processor
-// that is configured by address and therefore has no cluster.
+// TestObservabilityModeWorksWithoutCluster verifies that observability_mode
+// works with a processor that is configured by address and therefore has no
+// cluster.
 func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters

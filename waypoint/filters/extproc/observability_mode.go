@@ -14,9 +14,10 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// maxObserverQueueLen is the number of messages that may be queued for a
-// processor in observability_mode. A slower processor misses the remaining
-// messages, because the request never waits for it.
+// maxObservabilityQueueLen is the number of messages per request that may be
+// queued for an external processor in observability_mode. The request never
+// waits for the processor in this mode, so further messages are dropped if the
+// queue is full.
 const maxObservabilityQueueLen = 64
 
 // sendInObservabilityMode sends the request or response with the headers h to
@@ -42,7 +43,7 @@ func (c *processorSession) sendInObservabilityMode(s direction, h *message.Head)
 	return filter.Continue
 }
 
-// An observedMessage is a message that is queued for a processor in
+// An observabilityModeMessage is a message that is queued for a processor in
 // observability_mode. It can outlive its request, so it reserves its own size
 // from the memory budget.
 type observabilityModeMessage struct {
@@ -50,7 +51,8 @@ type observabilityModeMessage struct {
 	size    int64
 }
 
-// sendObservedMessages sends the queued messages until the request has ended.
+// sendObservedMessages sends the messages that are queued for an external
+// processor in observability_mode, until the request has ended.
 func (c *processorSession) sendObservedMessages() {
 	var err error
 	for o := range c.observabilityModeQueue {

@@ -68,10 +68,11 @@ func (c *processorSession) processMessage(s direction, h *message.Head) filter.A
 	return filter.Continue
 }
 
-// actionForError converts the result err of a call to the external processor,
-// which may be nil, into the filter's action. It must run on the request's
-// goroutine. bodyLost is true if only the processor has a part of the body, so
-// that the request cannot continue without it.
+// actionForError returns the filter's action after a call to the external
+// processor has returned err, which may be nil. bodyLost is true if the proxy
+// sent part of the body to the processor without keeping a copy, so that the
+// request cannot continue without the processor. actionForError must run on the
+// request's goroutine.
 func (c *processorSession) actionForError(err error, bodyLost bool) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
@@ -146,11 +147,12 @@ func (c *processorSession) trailersRequest(s direction, t *header.Fields) *procR
 	return q
 }
 
-// expectResponse checks that the external processor's response is about the
-// expected HTTP message, and returns the matching field. The argument parts
-// holds the response's field for the request and its field for the response,
-// and s selects one of them. If that field is not set, expectResponse returns a
-// spuriousMessageError that mentions partName.
+// expectResponse verifies that the external processor has responded about the
+// expected HTTP message: the request or the response, as selected by s. The
+// variadic arguments are two fields of the ProcessingResponse, such as
+// request_headers and response_headers. It returns the field for the direction
+// s. If that field is not set, it returns a spuriousMessageError that mentions
+// partName.
 func expectResponse[T any](c *processorSession, s direction, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
@@ -169,9 +171,10 @@ func (c *processorSession) messageTimeout(s direction) time.Duration {
 	return max(c.parentFilter.messageTimeout, time.Nanosecond)
 }
 
-// roundTrip sends q and waits for the response. It must be called on the
-// request's goroutine. startBody is non-nil if q carries headers, and is called
-// between sending and waiting.
+// roundTrip sends the request q to the external processor and waits for its
+// response. If q carries headers, the callback startBody is not nil, and
+// roundTrip calls it after sending q and before waiting. roundTrip must be
+// called on the request's goroutine.
 func (c *processorSession) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
 	if !c.x.OnAbort(c.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
@@ -283,9 +286,10 @@ func (c *processorSession) applyMetadata(a *procResponse) {
 	}
 }
 
-// maybeClearRoute clears the request's cached route if the processor has
-// mutated the request headers and either the processor or route_cache_action
-// requests it.
+// maybeClearRoute clears the request's cached route, so that the request is
+// routed again. It does so only if the external processor has changed the
+// request headers, and either the processor's response or route_cache_action
+// calls for it.
 func (c *processorSession) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:

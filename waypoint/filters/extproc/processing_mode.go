@@ -18,8 +18,9 @@ const (
 // are sent to the processor. It is indexed by direction.
 type processingMode [2]directionProcessingMode
 
-// A messageMode selects the parts of one message that are sent to the
-// processor.
+// A directionProcessingMode specifies whether and how the headers, body and
+// trailers are sent to the external processor, for either the HTTP request or
+// the HTTP response.
 type directionProcessingMode struct {
 	sendHeaders, sendTrailers bool
 	bodyMode                  extprocv3.ProcessingMode_BodySendMode

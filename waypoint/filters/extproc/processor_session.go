@@ -34,10 +34,10 @@ type (
 	procResponse = servicev3.ProcessingResponse
 )
 
-// A session holds the communication with the external processor about one HTTP
-// request and its response, over one stream. It is used by the request's
-// goroutine and by the goroutines that carry bodies, because the request and
-// the response may be in flight at the same time.
+// A processorSession is the ext_proc stream for one HTTP request and its
+// response, together with its state. Several goroutines use it concurrently:
+// the request's goroutine, and those that stream the request body and the
+// response body.
 type processorSession struct {
 	parentFilter *httpFilter
 	*routeOverridableSettings
@@ -76,9 +76,10 @@ type processorSession struct {
 
 	// observabilityDrainTimer cancels the stream of an observing processor that
 	// does not catch up after the request has ended.
-	observabilityDrainTimer      *time.Timer
-	observabilityModeQueue       chan observabilityModeMessage // used only in observability_mode
-	observabilityQueueOverflowed atomic.Bool                   // too slow, so later messages are dropped
+	observabilityDrainTimer *time.Timer
+	observabilityModeQueue  chan observabilityModeMessage // used only in observability_mode
+	// Too slow, so later messages are dropped.
+	observabilityQueueOverflowed atomic.Bool
 
 	mu                          sync.Mutex
 	stateChanged                sync.Cond
@@ -106,9 +107,10 @@ type responseWaiter struct {
 // waiting to be forwarded. Envoy's buffers hold the same amount.
 const maxQueuedResponseBytes = 1 << 20
 
-// defaultMaxMessageBytes is gRPC's usual message size limit. A larger buffer
-// limit raises the limit, so that the processor can return any body that it was
-// sent.
+// defaultMaxMessageBytes is the default size limit for a message from the
+// external processor, and equals gRPC's usual limit. If the body buffer limit
+// is larger, the message limit grows with it, so that the processor can return
+// any body that it was sent.
 const defaultMaxMessageBytes = 4 << 20
 
 func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *processorSession {
@@ -480,9 +482,10 @@ type (
 func (e spuriousMessageError) Error() string { return "spurious message: " + string(e) }
 func (e invalidMutationError) Error() string { return string(e) }
 
-// replyForError returns the local reply for the error err, or nil if the
-// message continues without the processor. bodyLost is true if only the
-// processor has a part of the body, so that the message cannot continue.
+// replyForError returns the local reply for err, an error from the external
+// processor's stream. It returns nil if the HTTP request or response should
+// continue without the processor. bodyLost is true if the proxy sent part of
+// the body to the processor without keeping a copy, which rules out continuing.
 func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply {
 	if immediate, ok := errors.AsType[immediateResponseError](err); ok {
 		c.parentFilter.incCounter("immediate_responses_sent")
@@ -540,7 +543,7 @@ func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply
 }
 
 // isProxyLimitError reports whether err was caused by one of the proxy's own
-// limits.
+// limits rather than by the external processor.
 func isProxyLimitError(err error) bool {
 	return errors.Is(err, rpc.ErrNoMemory) || errors.Is(err, rpc.ErrResponseTooLarge)
 }

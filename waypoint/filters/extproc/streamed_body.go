@@ -89,9 +89,9 @@ func (f *streamedBody) start() {
 	go f.sendLoop()
 }
 
-// bypassProcessor stops sending the body to the processor, and lets the rest
-// pass unchanged. It reports whether a part of the body is lost because only
-// the processor has it.
+// bypassProcessor stops sending the body to the external processor, and lets
+// the rest of the body pass unchanged. It reports whether data is lost, which
+// happens if the proxy sent part of the body without keeping a copy.
 func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
@@ -113,8 +113,9 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	return f.sentDataNotRetained
 }
 
-// isOnlyCopyAtProcessor reports whether only the processor has a part of the
-// body, which would be lost if the processor stopped responding.
+// wouldLoseDataOnProcessorFailure reports whether the proxy has sent part of
+// the body to the external processor without keeping a copy. That part would be
+// lost if the processor stopped responding.
 func (f *streamedBody) wouldLoseDataOnProcessorFailure() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
@@ -226,7 +227,8 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// nextChunk waits for the next chunk to forward and stores it in f.unread.
+// nextChunk waits for the next part of the processed body and stores it in
+// f.unreadBytes.
 func (f *streamedBody) nextChunk() error {
 	if f.isDuplex() && !f.processorBypassed && (f.wouldLoseDataOnProcessorFailure() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
@@ -350,8 +352,9 @@ func (f *streamedBody) nextDuplexChunk() error {
 	return nil
 }
 
-// handleError returns the local reply that aborts the body after err. It
-// returns nil if the rest of the body passes without the processor.
+// handleError decides how to continue after the external processor has failed
+// with err during a streamed body. It returns the local reply that aborts the
+// body, or nil if the rest of the body is forwarded without the processor.
 func (f *streamedBody) handleError(err error) error {
 	if r := f.session.replyForError(err, f.wouldLoseDataOnProcessorFailure()); r != nil {
 		return r

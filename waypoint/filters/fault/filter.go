@@ -146,8 +146,8 @@ func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 }
 
 // shouldInject randomly decides whether to inject a fault, with probability s.
-// If header is not empty, the request header of that name can lower the
-// probability.
+// If the argument header is not empty, it names a request header with which the
+// client can lower the probability.
 func shouldInject(s callout.Fraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
 	if header != "" {
 		if v, ok := parseUintHeader(x, header, 32); ok {

@@ -103,9 +103,9 @@ type httpFilter struct {
 }
 
 // A transcodedCall is an HTTP request that has matched a gRPC method and is
-// being converted. It keeps a reference to the transcoder configuration that
-// matched. After the path is rewritten to the gRPC method's, the request may
-// use a route with a different configuration.
+// being converted. It stores the transcoder configuration that matched, because
+// rewriting the path to the gRPC method's path may select a route with a
+// different configuration.
 type transcodedCall struct {
 	*transcoder
 	*httpRule

@@ -22,9 +22,9 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// shopDescriptors returns a descriptor set with the service a.Shop. Each method
-// has the same request and response type, so that a request can be echoed as
-// its response.
+// testServiceDescriptors returns a descriptor set with the service a.Shop. Each
+// method has the same request and response type, so that a request can be
+// echoed as its response.
 func testServiceDescriptors(t testing.TB) []byte {
 	t.Helper()
 	body := ParseJSON(t, &descriptorpb.FileDescriptorProto{},
@@ -69,8 +69,8 @@ func testServiceDescriptors(t testing.TB) []byte {
 	return b
 }
 
-// shopFilter returns a filter for the service a.Shop. options holds additional
-// JSON fields for its configuration.
+// newTestServiceFilter returns a filter for the service a.Shop. options holds
+// additional JSON fields for its configuration.
 func newTestServiceFilter(t testing.TB, options string) filter.HTTP {
 	t.Helper()
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")

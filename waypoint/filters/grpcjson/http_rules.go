@@ -28,8 +28,8 @@ type httpRule struct {
 	requestIsHTTPBody, responseIsHTTPBody bool
 }
 
-// A httpRuleSet holds the HTTP rules of all services, in the order in which
-// they are tried.
+// An httpRuleSet holds the google.api.http rules of all transcoded gRPC
+// services, in the order in which they are matched against a request.
 type httpRuleSet struct {
 	rules       []*httpRule
 	customVerbs map[string]bool
@@ -109,8 +109,9 @@ func ruleMethodAndPath(r *annotations.HttpRule) (method, path string) {
 	return r.GetCustom().GetKind(), r.GetCustom().GetPath()
 }
 
-// resolveBodyField returns the path of the field of d that a rule names as its
-// body. raw is true if the body is a google.api.HttpBody.
+// resolveBodyField resolves the name in the body or response_body field of an
+// HTTP rule to a field path in the message type d. The result raw is true if
+// the body is a google.api.HttpBody, which is not converted to or from JSON.
 func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path fieldPath, raw bool, err error) {
 	if name != "" && name != "*" {
 		if path, err = parseFieldPath(d, name); err != nil || !isSingularMessage(path.last()) {
@@ -132,10 +133,13 @@ const (
 	httpBodyDataField        = "data"
 )
 
-// find returns the rule that matches method and path, and the path's segments.
-// path must not include the query. It returns nil if no rule matches. If
-// anyVerb is true, a colon in the last segment starts a custom verb even if no
-// rule has that verb.
+// find returns the HTTP rule that matches the request's method and path, or nil
+// if none does. It also returns the segments of the path, which must not
+// include the query.
+//
+// A custom verb is a suffix such as ":list" in the last segment. It is normally
+// recognized only if some rule uses that verb. If anyVerb is true, any such
+// suffix is treated as a verb.
 func (rs *httpRuleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
 	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&

@@ -22,9 +22,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A jsonToProtoConverter converts a large JSON value to protobuf. It splits the
-// value into small parts, converts each with [codec.parseJSON], and
-// concatenates the results, which protobuf defines as merging them.
+// A jsonToProtoConverter converts a large JSON value to protobuf with limited
+// memory. It splits the value into small parts, converts each with
+// [codec.parseJSON], and concatenates the results. This works because
+// concatenating protobuf encodings merges the messages.
 type jsonToProtoConverter struct {
 	codec
 	memoryReservation *filter.Reservation
@@ -71,8 +72,9 @@ func (c *transcodedCall) encodeLargeBody(
 	})
 }
 
-// splitProtoByFieldPaths splits an encoded message into the fields at paths and
-// the rest.
+// splitProtoByFieldPaths divides a serialized protobuf message into two
+// serialized messages. The result extracted holds the fields that the given
+// field paths select, and rest holds all other fields.
 func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 	rest = make([]byte, 0, len(wire))
 	for f := range wireFields(wire) {
@@ -96,8 +98,8 @@ func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []b
 	return rest, extracted
 }
 
-// encodeAtPath encodes the JSON value text as the field at path p in a message
-// of type d.
+// encodeAtFieldPath encodes the JSON value text as the field at path p in a
+// message of type d.
 func (e *jsonToProtoConverter) encodeAtFieldPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
 	switch len(p) {
 	case 0:
@@ -152,8 +154,8 @@ func isSingleString(value []byte) bool {
 	return len(value) > 0 && value[0] == '"' && jsonStringLen(value) == len(value)
 }
 
-// encodeNested writes a length-delimited field whose content is appended by
-// fill.
+// encodeLengthDelimitedField writes a length-delimited field whose content is
+// appended by fill.
 func (e *jsonToProtoConverter) encodeLengthDelimitedField(number protowire.Number, fill func() error) error {
 	// A JSON object in a Struct takes three levels.
 	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
@@ -223,7 +225,8 @@ func (e *jsonToProtoConverter) encodeObject(d protoreflect.MessageDescriptor, te
 	return nil
 }
 
-// fieldNamed returns the field or extension of d with a JSON name, or nil.
+// fieldNamed returns the field or extension of the message type d that a JSON
+// member name refers to, or nil if there is none.
 func (e *jsonToProtoConverter) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if !strings.HasPrefix(name, "[") {
 		return fieldByName(d, name)

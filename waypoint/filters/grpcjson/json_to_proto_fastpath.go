@@ -9,11 +9,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// appendFlatObject appends the JSON object text to out as an occurrence of the
-// message field f, if the object has only plain strings, integers and booleans.
-// Such items make up most large lists, and this avoids the garbage of
-// converting them with protojson. It returns out and false for any other input,
-// including invalid values.
+// appendFlatObject is a fast path for converting a simple JSON object to
+// protobuf. If the object has only plain strings, integers and booleans, it
+// appends the encoding to out as one value of the message field f. For any
+// other input, including invalid values, it returns out unchanged and false.
+// Most items of large lists are such objects, and converting them with
+// protojson would allocate much more.
 func appendFlatObject(out []byte, f protoreflect.FieldDescriptor, text []byte) (_ []byte, ok bool) {
 	if f.Kind() != protoreflect.MessageKind || f.IsMap() || text[0] != '{' || isWellKnownType(f.Message()) {
 		return out, false

@@ -118,8 +118,8 @@ func (g jsonGenerator) randomTree(depth int) string {
 
 func unlimitedReservation() *filter.Reservation { return filter.NewReservation((*h2.Budget)(nil)) }
 
-// TestConversionInParts verifies that converting a message in parts gives the
-// same result as converting it in one step.
+// TestIncrementalConversionMatchesSingleStep verifies that converting a message
+// in parts gives the same result as converting it in one step.
 func TestIncrementalConversionMatchesSingleStep(t *testing.T) {
 	const printDefaults = `, "print_options": {"always_print_primitive_fields": true, "preserve_proto_field_names": true}`
 	for seed := range uint64(150) {
@@ -175,9 +175,9 @@ func TestInvalidLargeBodyIsRejected(t *testing.T) {
 	}
 }
 
-// TestLargeMessageMemory verifies that converting a message of many small items
-// needs only a few times its size in both directions, and fails if that memory
-// is not available.
+// TestLargeMessageMemoryUseIsBounded verifies that converting a message of many
+// small items needs only a few times its size in both directions, and fails if
+// that memory is not available.
 func TestLargeMessageMemoryUseIsBounded(t *testing.T) {
 	c := newTranscodedTestCall(t, "", "", defaultLargeMessageBytes)
 	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)

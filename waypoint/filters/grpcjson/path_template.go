@@ -68,8 +68,10 @@ func parseTemplate(text string) (pathTemplate, error) {
 	return t, nil
 }
 
-// requestPathSegmentIndex returns the index at which the template's segment i
-// starts in a path with the given number of segments.
+// requestPathSegmentIndex maps the index i of a template segment to the index
+// of the corresponding segment in a request path. The two can differ because
+// "**" matches any number of segments. The second argument is the number of
+// segments in the request path.
 func (t *pathTemplate) requestPathSegmentIndex(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)
@@ -90,9 +92,9 @@ func (t *pathTemplate) matches(path []string) bool {
 	return true
 }
 
-// sortKey returns the key by which templates are ordered. Among the templates
-// that match a path, the template that is more specific in an earlier segment
-// sorts first and takes precedence.
+// sortKey returns the key that orders path templates by precedence. If several
+// templates match a path, the first one in this order is used. Templates are
+// compared segment by segment, and the more specific segment sorts first.
 func (t *pathTemplate) sortKey() []int {
 	var out []int
 	for _, s := range t.segments {

@@ -299,8 +299,9 @@ func (p *protoToJSONConverter) writeRepeatedField(f protoreflect.FieldDescriptor
 	return p.appendOutput(brackets[1:])
 }
 
-// packedPrefixLen returns the length of a prefix of a packed repeated field's
-// data. The prefix is about size bytes long and ends between two numbers.
+// packedFieldSplitOffset returns an offset at which the data of a packed
+// repeated field can be split without cutting through a number. The offset is
+// close to the given size.
 func packedFieldSplitOffset(kind protoreflect.Kind, packed []byte, size int) int {
 	const widest = 8
 	n := min((size/widest+1)*widest, len(packed))

@@ -52,9 +52,10 @@ func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
 	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memoryReservation)
 }
 
-// scanArrayElements returns the gRPC frames for the array elements that end in
-// p. It only finds the element boundaries. An element's JSON is validated when
-// it is converted.
+// scanArrayElements consumes p, the next part of a request body that is a JSON
+// array. It returns one gRPC frame for each array element that is now complete.
+// The scan only finds the element boundaries; an element's JSON is validated
+// when it is converted.
 func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {
@@ -96,8 +97,8 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 	return out, nil
 }
 
-// flushElement appends the gRPC frame for the buffered array element to out, if
-// there is such an element.
+// flushArrayElement appends the gRPC frame for the buffered array element to
+// out, if there is such an element.
 func (l *requestStream) flushArrayElement(out []byte) ([]byte, error) {
 	text := bytes.TrimSpace(l.partialArrayElement)
 	if l.partialArrayElement = nil; len(text) == 0 {

@@ -86,7 +86,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 	return append(out, ']'), nil
 }
 
-// appendDelimited appends the converted message text to out, with the
+// appendDelimitedMessage appends the converted message text to out, with the
 // delimiters that the print options require.
 func (s *responseStream) appendDelimitedMessage(out, text []byte) []byte {
 	before, after := "[", ""

@@ -171,8 +171,9 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 	return text, jsonContentType, err
 }
 
-// setContentType sets a content type that the service may have chosen. It
-// removes the header if contentType is empty or invalid.
+// setContentType sets the Content-Type header of the response h. The value may
+// come from the gRPC service, so it is checked first. If it is empty or
+// invalid, the header is removed.
 func setContentType(h *message.Head, contentType string) {
 	if contentType == "" || strings.ContainsAny(contentType, "\r\n\x00") {
 		h.Fields.Del(header.ContentType)

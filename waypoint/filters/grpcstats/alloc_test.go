@@ -9,9 +9,9 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// TestDoesNotAllocate verifies that counting gRPC messages allocates no memory.
-// It is excluded from race builds, because the race detector makes sync.Pool
-// drop items on purpose.
+// TestCountingMessagesDoesNotAllocate verifies that counting gRPC messages
+// allocates no memory. It is excluded from race builds, because the race
+// detector makes sync.Pool drop items on purpose.
 func TestCountingMessagesDoesNotAllocate(t *testing.T) {
 	f := compileFilter(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")

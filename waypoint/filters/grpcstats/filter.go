@@ -31,7 +31,8 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 )
 
-// HTTP returns the filter's compiler.
+// HTTP returns the compiler that builds the grpc_stats HTTP filter from its xDS
+// configuration.
 func HTTP() filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
 		f := &httpFilter{Named: name}

@@ -73,8 +73,8 @@ func addedBodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []fi
 	return request, response
 }
 
-// feedChunks sends data through filters in chunks of n bytes and verifies that
-// it is unchanged.
+// checkBodyPassesUnchanged sends data through filters in chunks of n bytes and
+// verifies that it is unchanged.
 func checkBodyPassesUnchanged(t *testing.T, filters []filter.BodyFilter, data []byte, n int) {
 	for p := range slices.Chunk(data, n) {
 		for _, b := range filters {

@@ -93,8 +93,9 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 	return e.encodedBuf, nil
 }
 
-// encodeFrames appends the base64 encoding of the chunk p to e.out, with
-// padding at the end of each frame.
+// encodeFrames appends the base64 encoding of the response data p to
+// e.encodedBuf. Each gRPC frame is encoded separately, so padding is added at
+// the end of each frame.
 func (e *responseEncoder) encodeFrames(p []byte) {
 	for len(p) > 0 {
 		var part []byte

@@ -29,7 +29,8 @@ import (
 	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 )
 
-// HTTP returns the filter's compiler.
+// HTTP returns the compiler that builds the grpc_web HTTP filter from its xDS
+// configuration.
 func HTTP() filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) {
 		return &httpFilter{name}, nil

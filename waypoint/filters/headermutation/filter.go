@@ -92,8 +92,9 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 	return &mutationLists{request, response}, err
 }
 
-// A mutation is one change to the headers. If Value is nil, the mutation
-// removes headers.
+// A mutation is one change that the header_mutation filter makes to the
+// headers. It adds a header, or removes headers if the embedded HeaderAdd has a
+// nil Value.
 type mutation struct {
 	route.HeaderAdd
 	removeNameMatcher *route.NameMatcher // if set, replaces Name
@@ -185,8 +186,10 @@ type httpFilter struct {
 	mostSpecificMutationsWin bool // most_specific_header_mutations_wins
 }
 
-// routeMutations returns the per-route configurations at all levels of the
-// request's route, in the order in which they run after the filter's mutations.
+// routeMutations returns this filter's per-route configurations from every
+// level of the route configuration that applies to the request x. They are in
+// the order in which they must be applied, and all of them apply after the
+// filter's own mutations.
 func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 	all := route.FilterConfigs(x, f.Name())
 	if !f.mostSpecificMutationsWin {

@@ -29,7 +29,7 @@ func headerLines(f *header.Fields) (out []string) {
 	return out
 }
 
-// xfccMutations is the configuration that istiod sends for
+// xfccMutationConfigJSON is the configuration that istiod sends for
 // ambient.istio.io/xfcc-include-client-identity.
 const xfccMutationConfigJSON = `{"request_mutations":[{"append":{"append_action":"OVERWRITE_IF_EXISTS_OR_ADD","header":{"key":"x-forwarded-client-cert",
 	"value":"By=%FILTER_STATE(io.istio.local_principal:PLAIN)%;URI=%FILTER_STATE(io.istio.peer_principal:PLAIN)%"}}}]}`

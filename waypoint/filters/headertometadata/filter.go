@@ -45,7 +45,8 @@ const defaultNamespace = "envoy.filters.http.header_to_metadata"
 // this length or longer is not written. Envoy uses the same limit.
 const maxValueLen = 8 << 10
 
-// HTTP returns the filter's compiler.
+// HTTP returns the compiler that builds the header_to_metadata HTTP filter from
+// its xDS configuration.
 func HTTP() filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
 		r, err := compileRuleLists(c) // the rules may all be per route

@@ -238,9 +238,9 @@ func isScalar(v *structpb.Value) bool {
 	return false
 }
 
-// queueWrite queues the metadata write that the entry e specifies. If e has a
-// fixed value, that value is written. Otherwise the argument found is converted
-// to e's type and written. e may be nil.
+// queueWrite queues a write to the metadata key that the rule entry e names. It
+// writes the fixed value of e if there is one, and otherwise jsonValue
+// converted to the type that e specifies. e may be nil.
 func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonValue *structpb.Value) {
 	if e == nil {
 		return
@@ -259,8 +259,8 @@ func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonVa
 	}
 }
 
-// convertValue converts v to type t, formatting strings as Envoy does. It
-// returns nil if v cannot be converted.
+// convertToMetadataType converts v to type t, formatting strings as Envoy does.
+// It returns nil if v cannot be converted.
 func convertToMetadataType(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:

@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// failureReason returns the cause and the explanation of status s for the
-// failure log. The explanation quotes claims of the token, which are
-// unverified.
+// failureReason explains for the failure log why JWT verification ended with
+// status s. It returns the category of the failure and a description. The
+// description quotes claims of the token, which have not been verified.
 func (c *requestVerification) failureReason(s verifyStatus) (failures.Cause, string) {
 	if c.jwksFailureReason != "" &&
 		(s == statusJWKSFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {

@@ -10,9 +10,9 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// TestFailureReason verifies the failure log's explanation of a rejected token.
-// It includes the status and the token's claims, or the JWKS fetch failure if
-// that was the cause.
+// TestFailureReasonExplainsRejectedToken verifies the failure log's explanation
+// of a rejected token. It includes the status and the token's claims, or the
+// JWKS fetch failure if that was the cause.
 func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 	const unfetched = "istiod could not fetch the JWKS"
 	me := &registeredClaims{

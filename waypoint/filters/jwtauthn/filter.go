@@ -372,8 +372,9 @@ func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	}
 }
 
-// recordJWKSFetch counts a JWKS fetch that ended with err. c is nil for
-// background fetches, which are not counted.
+// recordJWKSFetch counts a JWKS fetch as successful if err is nil, and as
+// failed otherwise. It does nothing if the receiver is nil, which is the case
+// for background fetches.
 func (c *filterCounters) recordJWKSFetch(err error) {
 	switch {
 	case c == nil:

@@ -16,9 +16,9 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// TestRequestAuthentication verifies the configuration that istiod generates
-// for a RequestAuthentication. A request without a token passes, a valid token
-// identifies the user, and an invalid token is rejected.
+// TestIstiodConfigAllowsMissingOrValidToken verifies the configuration that
+// istiod generates for a RequestAuthentication. A request without a token
+// passes, a valid token identifies the user, and an invalid token is rejected.
 func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t,
@@ -203,8 +203,8 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 	}
 }
 
-// TestTokenLocations verifies how tokens are extracted from default and custom
-// headers, query parameters and cookies.
+// TestTokenIsFoundInHeaderQueryOrCookie verifies how tokens are extracted from
+// default and custom headers, query parameters and cookies.
 func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
@@ -266,8 +266,8 @@ func TestTokenIsRemovedFromQuery(t *testing.T) {
 	}
 }
 
-// TestRequirements verifies how rules, per-route configuration and filter state
-// determine the tokens that a request needs.
+// TestConfigSelectsRequiredTokens verifies how rules, per-route configuration
+// and filter state determine the tokens that a request needs.
 func TestConfigSelectsRequiredTokens(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	keys, _ := json.Marshal(w.jwksJSON(t, "ES256"))
@@ -331,8 +331,8 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 	}
 }
 
-// TestClaimsInHeaders verifies how claims of each JSON type are formatted as
-// header values.
+// TestClaimsAreFormattedAsHeaderValues verifies how claims of each JSON type
+// are formatted as header values.
 func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	var to []string

@@ -120,9 +120,10 @@ func (w *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
 		`}` + fields + `}`
 }
 
-// buildFilter compiles a filter that has provider under the name "p", and the
-// additional fields. If fields has no rules, all requests require a token from
-// p.
+// buildFilter compiles a JWT filter with one provider, named "p", whose JSON is
+// the argument provider. The argument fields holds additional JSON fields of
+// the filter. If they include no rules, every request needs a token from that
+// provider.
 func (w *jwtFilterFixture) buildFilter(t testing.TB, provider, fields string) filter.HTTP {
 	t.Helper()
 	if !strings.Contains(fields, `"rules"`) {

@@ -138,9 +138,9 @@ func checkFilterOutcome(t *testing.T, f filter.HTTP, header, want string) {
 
 const fetchFailedReply = "401 Jwks remote fetch is failed"
 
-// TestKeyRenewalSchedule verifies that keys are renewed five seconds before
-// they expire, or a tenth of the cache duration before if that is longer. They
-// are never renewed in the first half of the cache duration.
+// TestKeysAreRenewedBeforeExpiry verifies that keys are renewed five seconds
+// before they expire, or a tenth of the cache duration before if that is
+// longer. They are never renewed in the first half of the cache duration.
 func TestKeysAreRenewedBeforeExpiry(t *testing.T) {
 	for fields, renewed := range map[string]time.Duration{
 		``:                         9 * time.Minute,
@@ -188,9 +188,9 @@ func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
 	})
 }
 
-// TestJWKSEndpointFailure verifies that no fetch starts for one second after a
-// failed fetch, and that the failure is listed as a problem until the endpoint
-// recovers.
+// TestFailedJWKSFetchDelaysNextFetch verifies that no fetch starts for one
+// second after a failed fetch, and that the failure is listed as a problem
+// until the endpoint recovers.
 func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 	for status, want := range map[int]string{
 		http.StatusNotFound: "HTTP status 404",

@@ -121,9 +121,10 @@ func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCo
 
 var errNoKeys = errors.New("JWKS is not available")
 
-// refetchKeys tries to get a newer JWKS because the key set in the argument
-// stale has no key for a token. It fetches the keys again if they are at least
-// minJWKSAgeForRefetch old. It returns nil if there is no newer set.
+// refetchKeys returns a JWKS that is newer than oldKeys, or nil if there is
+// none. It is called when oldKeys has no key for a token. If oldKeys is still
+// the latest JWKS and is at least minJWKSAgeForRefetch old, refetchKeys first
+// fetches the keys again.
 func (r *jwksFetcher) refetchKeys(
 	x *filter.Exchange, oldKeys *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {

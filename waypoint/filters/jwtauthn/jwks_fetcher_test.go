@@ -84,8 +84,7 @@ func remoteProviderJSON(fields string) string {
 	return `{"issuer":"me","remote_jwks":{"http_uri":{"uri":"http://keys.example/keys?a=1","cluster":"keys","timeout":"5s"}` + fields + `}}`
 }
 
-// onlyProviderJWKSFetcher returns the JWKS fetcher of the filter's only
-// provider.
+// fetcherOfSoleProvider returns the JWKS fetcher of the filter's only provider.
 func fetcherOfSoleProvider(f filter.HTTP) *jwksFetcher {
 	return f.(*httpFilter).onlyConfiguredProvider.jwksFetcher
 }
@@ -207,8 +206,8 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	}
 }
 
-// TestSlowJWKSEndpoint verifies that a fetch obeys its timeout and retry count,
-// and that a request stops waiting when its client disconnects.
+// TestSlowJWKSFetchTimesOut verifies that a fetch obeys its timeout and retry
+// count, and that a request stops waiting when its client disconnects.
 func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	s, clusters := newJWKSServer(t, "")
 	w := newJWTFilterFixture(clusters)
@@ -232,8 +231,8 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	}
 }
 
-// TestBackgroundFetch verifies that async_fetch fetches the keys before any
-// request needs them.
+// TestAsyncFetchLoadsKeysBeforeRequests verifies that async_fetch fetches the
+// keys before any request needs them.
 func TestAsyncFetchLoadsKeysBeforeRequests(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	w := newJWTFilterFixture(clusters)

@@ -14,11 +14,12 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// A keySpec is the key type and curve that a signature algorithm requires.
+// A keyTypeAndCurve is the key type and curve that a signature algorithm
+// requires.
 type keyTypeAndCurve struct{ keyType, curve string }
 
-// keySpecsByAlg lists the signature algorithms that Envoy accepts. It does not
-// include "none".
+// keyTypesByAlgorithm lists the signature algorithms that Envoy accepts. It
+// does not include "none".
 var keyTypesByAlgorithm = map[string]keyTypeAndCurve{
 	"RS256": {keyType: "RSA"}, "RS384": {keyType: "RSA"}, "RS512": {keyType: "RSA"},
 	"PS256": {keyType: "RSA"}, "PS384": {keyType: "RSA"}, "PS512": {keyType: "RSA"},

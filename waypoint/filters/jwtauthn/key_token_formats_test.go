@@ -27,8 +27,9 @@ func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
 	return string(text)
 }
 
-// TestJWKSFormats verifies the formats in which issuers publish their keys. An
-// unsupported key is skipped if the set also has a valid key.
+// TestPublishedJWKSFormatsAreAccepted verifies the formats in which issuers
+// publish their keys. An unsupported key is skipped if the set also has a valid
+// key.
 func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 	i := sharedTestIssuer()
 	good := strings.TrimSuffix(strings.TrimPrefix(i.jwksJSON(t, "RS256"), `{"keys":[`), `]}`)
@@ -88,8 +89,8 @@ func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 	}
 }
 
-// TestDecodeSegment verifies which base64url encodings are accepted for the
-// segments of a token.
+// TestTokenSegmentBase64Decoding verifies which base64url encodings are
+// accepted for the segments of a token.
 func TestTokenSegmentBase64Decoding(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",

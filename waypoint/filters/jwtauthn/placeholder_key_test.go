@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestOldIstiodPlaceholderKey verifies the detection of the placeholder key of
-// older istiod releases, which contains the JWKS URL. The suite in
-// e2e/diagnostics tests against a real istiod.
+// TestOldIstiodPlaceholderKeyIsRecognized verifies the detection of the
+// placeholder key of older istiod releases, which contains the JWKS URL. The
+// suite in e2e/diagnostics tests against a real istiod.
 func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	for modulus, want := range map[string]string{
 		istiodPlaceholderModulusPrefix +
@@ -26,9 +26,9 @@ func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	}
 }
 
-// TestNewIstiodPlaceholderKey verifies the detection of the placeholder key of
-// newer istiod releases, which is the same for every URL (PublicOnlyJwks in
-// pilot/pkg/model).
+// TestNewIstiodPlaceholderKeyIsRecognized verifies the detection of the
+// placeholder key of newer istiod releases, which is the same for every URL
+// (PublicOnlyJwks in pilot/pkg/model).
 func TestNewIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	const modulus = "0xObjM0UvS_oaazjpEYlAbwctEJ4L8pH3OuTb7qth7gUwqet-EzQB4dgFdvSdMgrLnSncQGRjpEYz3F3viIbH-3EN3TxSlPNviHxeOdyiBVfumN8dMxb" +
 		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +

@@ -226,8 +226,9 @@ func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
 	return set, c.recordFetchResult(err)
 }
 
-// refetchKeys returns a key set that is newer than the given one, fetching it
-// if that is allowed. If there is none, it returns statusUnknownKey.
+// refetchKeys returns a JWKS that is newer than the given one, and fetches it
+// if the limits on refetching permit. It returns statusUnknownKey if no newer
+// JWKS is available.
 func (p *provider) refetchKeys(c *requestVerification, set *keySet) (*keySet, verifyStatus) {
 	newer, err := p.jwksFetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {

@@ -50,9 +50,9 @@ func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, r
 		`{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
 }
 
-// TestCounters verifies that each request is counted once. Only an OPTIONS
-// request with both CORS headers is a preflight, and all other requests need a
-// token.
+// TestEachRequestIsCountedOnce verifies that each request is counted once. Only
+// an OPTIONS request with both CORS headers is a preflight, and all other
+// requests need a token.
 func TestEachRequestIsCountedOnce(t *testing.T) {
 	const origin, method = "origin: http://a", "access-control-request-method: GET"
 	for _, c := range []struct {
@@ -116,8 +116,9 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 	}
 }
 
-// TestTokenTimeClaims verifies that time claims are enforced to the second. The
-// allowed clock skew is one minute unless the provider sets another value.
+// TestTimeClaimsAreEnforcedWithClockSkew verifies that time claims are enforced
+// to the second. The allowed clock skew is one minute unless the provider sets
+// another value.
 func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	for _, c := range []struct {
@@ -149,7 +150,8 @@ func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 	}
 }
 
-// outcomeForStatus returns the string that runFilter produces for status s.
+// expectedReplyForStatus returns the string that runFilter produces for status
+// s.
 func expectedReplyForStatus(s verifyStatus) string {
 	if s == statusValid {
 		return ""
@@ -157,9 +159,9 @@ func expectedReplyForStatus(s verifyStatus) string {
 	return "401 " + s.String()
 }
 
-// TestFailureStatusPrecedence verifies which error the client gets when several
-// providers fail. An invalid token takes precedence over an unknown issuer,
-// which takes precedence over a missing token.
+// TestMostSpecificProviderFailureIsReported verifies which error the client
+// gets when several providers fail. An invalid token takes precedence over an
+// unknown issuer, which takes precedence over a missing token.
 func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
@@ -274,8 +276,8 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 	}
 }
 
-// TestPayloadHeaderPadding verifies that the payload header has base64 padding
-// only if pad_forward_payload_header is set.
+// TestPayloadHeaderIsPaddedOnlyIfConfigured verifies that the payload header
+// has base64 padding only if pad_forward_payload_header is set.
 func TestPayloadHeaderIsPaddedOnlyIfConfigured(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	for padded, encoding := range map[bool]*base64.Encoding{true: base64.URLEncoding, false: base64.RawURLEncoding} {
@@ -330,9 +332,9 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 	}
 }
 
-// TestSpaceDelimitedClaims verifies that space-delimited claims become lists
-// for policies. Other claims are unchanged, and so is the token from which
-// headers are built.
+// TestSpaceDelimitedClaimsBecomeLists verifies that space-delimited claims
+// become lists for policies. Other claims are unchanged, and so is the token
+// from which headers are built.
 func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
 	if s != statusValid {

@@ -77,9 +77,10 @@ func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]requir
 	return xdsvalue.CompileEach("requirements[%d]: %w", list, f.compileRequirement)
 }
 
-// compileRequiresAny compiles the list of a requires_any. Its allow_missing and
-// allow_missing_or_failed entries become flags instead of children. They
-// determine the result if the token is missing or all other entries reject it.
+// compileRequiresAny compiles the list of requirements in a requires_any. An
+// allow_missing or allow_missing_or_failed entry in the list becomes a flag on
+// the result instead of a child requirement. These flags decide the outcome if
+// the token is missing or all child requirements reject it.
 func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r requirement, err error) {
 	r.kind = requireAny
 	var real []*jwtv3.JwtRequirement
@@ -197,10 +198,13 @@ func (r *requirement) verifyPresentTokens(c *requestVerification) verifyStatus {
 	return first
 }
 
-// providerForToken parses a JWT and returns the provider for its issuer. If
-// there is none, it returns the first provider, by name, that accepts any
-// issuer. On failure, it returns the failure status, and also the filter's
-// provider if exactly one is configured.
+// providerForToken parses a JWT and returns the provider whose issuer matches
+// the token's. If no issuer matches, it returns the first provider, in name
+// order, that accepts any issuer.
+//
+// If the token is malformed or no provider accepts it, the status describes the
+// failure. The returned provider is then nil, unless the filter has exactly one
+// provider.
 func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	t, s := parseToken(text)
 	if s != statusValid {

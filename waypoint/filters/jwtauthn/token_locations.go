@@ -43,8 +43,9 @@ type tokenLocations []tokenLocation
 type extractedToken struct {
 	*tokenLocation
 	rawToken string
-	// hasDuplicate is true if the request has another query parameter or cookie
-	// with the same name. The upstream might use that unverified value instead.
+	// hasDuplicateParamOrCookie is true if the request has another query
+	// parameter or cookie with the same name. The upstream might use that
+	// unverified value instead.
 	hasDuplicateParamOrCookie bool
 }
 
@@ -106,9 +107,10 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 	return list
 }
 
-// extractFromHeader returns the token in the header l.name of h, with multiple
-// values joined into one. The token is everything after the first occurrence of
-// l.prefix, at any position in the value.
+// extractFromHeader returns the token that the request h carries in the header
+// l.name. Repeated headers are first joined into one value. The token is the
+// text that follows l.headerValuePrefix, which may appear anywhere in the
+// value.
 func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool) {
 	if text, ok = h.JoinedHeaderValues(l.name); !ok || l.headerValuePrefix == "" {
 		return text, ok

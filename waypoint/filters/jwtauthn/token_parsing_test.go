@@ -12,8 +12,8 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// TestTokenSegmentErrors verifies that each malformed segment of a token has a
-// distinct status.
+// TestMalformedSegmentsHaveDistinctStatuses verifies that each malformed
+// segment of a token has a distinct status.
 func TestMalformedSegmentsHaveDistinctStatuses(t *testing.T) {
 	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
 	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
@@ -142,8 +142,9 @@ func TestUnusableKeyErrors(t *testing.T) {
 	}
 }
 
-// TestCachedTokenSize verifies that a cached token's size includes all of its
-// headers and metadata, and that a cached token is not verified again.
+// TestCachedTokenSizeIncludesHeadersAndMetadata verifies that a cached token's
+// size includes all of its headers and metadata, and that a cached token is not
+// verified again.
 func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
@@ -166,9 +167,9 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	}
 }
 
-// TestTokenCacheGenerations verifies that each of the token cache's two maps,
-// current and previous, holds 4 MiB. It also verifies that a token that is
-// verified again replaces its earlier entry.
+// TestTokenCacheRotatesWhenHalfFull verifies that each of the token cache's two
+// maps, current and previous, holds 4 MiB. It also verifies that a token that
+// is verified again replaces its earlier entry.
 func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {

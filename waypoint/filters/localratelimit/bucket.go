@@ -71,7 +71,7 @@ func (b *bucket) refill(now time.Duration) {
 	}
 }
 
-// remainingAndWaitSeconds returns the number of whole tokens in the bucket, and
+// tokensAndSecondsToWait returns the number of whole tokens in the bucket, and
 // the number of seconds until a token is available.
 func (b *bucket) tokensAndSecondsToWait(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()

@@ -294,7 +294,7 @@ func (s *rateLimitSettings) requestDescriptors(x *filter.Exchange) (list []route
 	return list
 }
 
-// limitedReplyHeaders returns the headers of the local reply to a rate-limited
+// rejectionHeaders returns the headers of the local reply to a rate-limited
 // request, as alternating names and values. b is the bucket that limited the
 // request and may be nil.
 func (s *rateLimitSettings) rejectionHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {

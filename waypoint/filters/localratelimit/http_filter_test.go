@@ -242,8 +242,9 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	}
 }
 
-// TestBucketsSurvivePush verifies that an xDS push does not refill the token
-// buckets, as long as the fields that configure the buckets are unchanged.
+// TestBucketsSurviveConfigUpdate verifies that an xDS push does not refill the
+// token buckets, as long as the fields that configure the buckets are
+// unchanged.
 func TestBucketsSurviveConfigUpdate(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)

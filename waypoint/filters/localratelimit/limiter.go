@@ -92,7 +92,7 @@ type limiter struct {
 	exactBuckets    map[int]*bucket    // keyed by index into limits
 	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
 	// memoryBytes is the limiter's estimated memory use. It is included in
-	// limiterSetMemoryBytes as long as the limiter is in its [limiterSet].
+	// parentSetMemoryBytes as long as the limiter is in its [limiterSet].
 	memoryBytes          int
 	parentSetMemoryBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
@@ -133,8 +133,9 @@ func (l *limiter) untrackMemory() {
 	l.parentSetMemoryBytes = nil
 }
 
-// exactBucket returns the bucket of limit i, which has no wildcard. It creates
-// the bucket on first use.
+// exactBucket returns the token bucket of the descriptor limit with index i,
+// and creates the bucket on first use. That limit must not have a wildcard
+// value.
 func (l *limiter) exactBucket(i int, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -225,7 +226,7 @@ type limitDecision struct {
 	limitHeaderMode route.LimitHeaderMode
 }
 
-// A bucketMatch is a bucket from which a request must take tokens.
+// A matchedBucket is a bucket from which a request must take tokens.
 type matchedBucket struct {
 	*bucket
 	shadowMode      bool
@@ -266,10 +267,10 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	return l.takeDefaultToken(priorDecision, now)
 }
 
-// takeDefaultToken removes one token from the default bucket and returns the
-// rate limit decision for the request. The first argument is the decision so
-// far. If a token is available, that decision is returned, and it refers to the
-// default bucket unless it already refers to another bucket.
+// takeDefaultToken takes one token from the default bucket, if there is such a
+// bucket. If the bucket is empty, it returns a decision that limits the
+// request. Otherwise it returns priorDecision, and sets that decision's bucket
+// to the default bucket if it was nil.
 func (l *limiter) takeDefaultToken(priorDecision limitDecision, now time.Duration) limitDecision {
 	if l.defaultBucket == nil {
 		return priorDecision

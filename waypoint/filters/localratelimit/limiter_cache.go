@@ -24,10 +24,11 @@ func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
 	return p
 }
 
-// A limiterSet holds the limiters of one configuration, with a separate limiter
-// for each filter chain. Chains with identical filters share a filter instance
-// in this proxy. In Envoy each chain has separate instances, so each Service
-// port is limited separately.
+// A limiterSet holds the rate limiters of one filter configuration, with a
+// separate limiter for each filter chain. Envoy limits each Service port
+// separately, because each filter chain has its own filter instance. This proxy
+// shares one filter instance among identical chains, so it needs a limiter per
+// chain for the same behavior.
 type limiterSet struct {
 	mu                       sync.RWMutex
 	limitersByKey            map[limiterKey]*limiter

@@ -80,9 +80,10 @@ func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 	return meta
 }
 
-// pushObject pushes onto the Lua stack a new API object of the given class that
-// wraps data. It returns 1, the number of values pushed. The object may prevent
-// c from being garbage collected.
+// pushObject creates a Lua API object of the given class, such as a headers
+// object, and pushes it onto the Lua stack. The object wraps the Go value data.
+// pushObject returns 1, the number of values pushed. As long as the object
+// exists, it may keep c from being garbage collected.
 func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptCallSize).Value())
 }
@@ -91,8 +92,8 @@ func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 // Lua API objects exist only within script calls.
 func runningScriptCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptCall) }
 
-// methodReceiverData returns the data of the Lua object whose method is being
-// called. It raises an error if the data is not a T.
+// selfUserdata returns the data of the Lua object whose method is being called.
+// It raises an error if the data is not a T.
 func selfUserdata[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
@@ -103,11 +104,10 @@ func selfUserdata[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// scriptCallOfReceiver returns the script invocation that owns the receiver
-// (self) of the current Lua method call. The receiver is the stream handle or
-// an object that describes the handle's request. scriptCallOfReceiver raises a
-// Lua error if the receiver belongs to an invocation other than the running
-// one.
+// scriptCallFromSelfArg returns the script invocation that owns the self
+// argument of the current Lua method call. That argument is the stream handle
+// or another API object for the same request. It raises a Lua error if the
+// object belongs to an invocation that is not the running one.
 func scriptCallFromSelfArg(t *vm.Thread) *scriptCall {
 	return selfUserdata[*scriptCall](t).checkRunsOnThread(t)
 }
@@ -122,10 +122,10 @@ func newObjectGetter(of objectClass) vm.NativeFunc {
 	}
 }
 
-// returnOptionalString returns the string text from a Lua method. If ok is
-// false, the method returns zero values, which in Lua differs from returning
-// nil. For example, tostring(headers:get("x")) fails for a missing header, as
-// it does in Envoy.
+// returnOptionalString makes a Lua method return the given string if ok is
+// true, and return no value otherwise. In Lua, returning no value differs from
+// returning nil. For example, tostring(headers:get("x")) fails for a missing
+// header, as it does in Envoy.
 func returnOptionalString(t *vm.Thread, text string, ok bool) int {
 	if !ok {
 		return 0
@@ -133,7 +133,8 @@ func returnOptionalString(t *vm.Thread, text string, ok bool) int {
 	return t.Return(t.String(text))
 }
 
-// noopMethod implements the methods in unsupportedMethods that return nothing.
+// noopMethod does nothing and returns no values. It is the stub for those
+// unsupported methods of Envoy's Lua API that have no result.
 func noopMethod(*vm.Thread) int { return 0 }
 
 func streamHandleMethods() vm.Library {

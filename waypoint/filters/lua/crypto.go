@@ -49,8 +49,8 @@ func publicKeyMethods() vm.Library {
 	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
 }
 
-// truncatedBytesArg returns string argument i, truncated to the length given by
-// argument i+1.
+// bytesArgWithLength returns string argument i, truncated to the length given
+// by argument i+1.
 func bytesArgWithLength(t *vm.Thread, i int) []byte {
 	s := t.CheckString(i)
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {

@@ -32,9 +32,9 @@ func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 	}
 }
 
-// detachFromRequest replaces the request state (c.x) and the headers of the
-// script invocation with copies, so that the script can keep running outside
-// the request's goroutine.
+// detachFromRequest replaces the script invocation's [filter.Exchange] and
+// headers with copies, so that the script can keep running outside the
+// request's goroutine.
 func (c *scriptCall) detachFromRequest() {
 	x, d, traced := c.exchange, &bodyStreamCallbacks{}, &message.Head{}
 	d.route, d.cluster = x.Route()
@@ -76,10 +76,9 @@ type pendingMetadataWrites struct {
 }
 
 // setMetadataOrFilterState writes one entry of the dynamic metadata or the
-// filter state. The callback apply performs the write, and size bytes are
-// counted as the script's memory for the value. If the script runs on a copy of
-// the request state (see [scriptCall.detachFromRequest]), the callback is also
-// queued to run on the original.
+// filter state by calling the function apply. It counts size bytes against the
+// script's memory limit. While a body streams, the script runs on a copy of the
+// request, so the write is also queued to be repeated on the original request.
 func (c *scriptCall) setMetadataOrFilterState(
 	t *vm.Thread, key metadataOrFilterStateKey, size int, apply func(*filter.Exchange),
 ) {

@@ -38,8 +38,8 @@ func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer
 
 func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
 
-// luaReportHelper is the source code of a Lua function named "got", which test
-// scripts call to report values in the x-got header.
+// reportValuesLuaSource is the source code of a Lua function named "got", which
+// test scripts call to report values in the x-got header.
 const reportValuesLuaSource = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
 	"tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 
@@ -134,9 +134,9 @@ func TestRespondSendsLocalReply(t *testing.T) {
 	}
 }
 
-// TestGlobalsPersist verifies that handle:respond stops a Lua script even
-// inside pcall. It also verifies that global variables keep their values after
-// such a stop and after garbage collections.
+// TestGlobalsSurviveRespondAndGC verifies that handle:respond stops a Lua
+// script even inside pcall. It also verifies that global variables keep their
+// values after such a stop and after garbage collections.
 func TestGlobalsSurviveRespondAndGC(t *testing.T) {
 	f, log := buildFilter(t,
 		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
@@ -209,8 +209,8 @@ func TestScriptModifiesResponse(t *testing.T) {
 	}
 }
 
-// TestBodyChunks verifies that a script can change each chunk, and can change
-// the last chunk even after its loop.
+// TestScriptModifiesBodyChunks verifies that a script can change each chunk,
+// and can change the last chunk even after its loop.
 func TestScriptModifiesBodyChunks(t *testing.T) {
 	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_response(h)
@@ -235,8 +235,8 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	}
 }
 
-// TestScriptErrorsContinue verifies that an ordinary script error is logged and
-// counted, and that the request continues.
+// TestRequestContinuesAfterScriptError verifies that an ordinary script error
+// is logged and counted, and that the request continues.
 func TestRequestContinuesAfterScriptError(t *testing.T) {
 	for source, want := range map[string]string{
 		`h.x.y = 1`:     "script:1: attempt to index field 'x' (a nil value)",

@@ -20,7 +20,7 @@ type headerView struct {
 // and value, in bytes.
 const headerOverheadBytes = 96
 
-// headersOfReceiver returns the script call and the headers behind the Lua
+// headersFromSelfArg returns the script call and the headers behind the Lua
 // headers object whose method is being called. It charges execution steps for
 // searching the headers.
 func headersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
@@ -36,7 +36,7 @@ func headersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	return c, h
 }
 
-// mutableHeadersOfReceiver is like headersOfReceiver, for methods that modify
+// mutableHeadersFromSelfArg is like headersFromSelfArg, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
 func mutableHeadersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	c, h := headersFromSelfArg(t)

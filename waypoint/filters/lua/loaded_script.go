@@ -44,7 +44,7 @@ type loadedScript struct {
 	mayChangeBodies             bool // the source mentions setBytes
 	unsupportedFeatureWarnings  []string
 	stepLimit                   int // baseExecutionStepLimit, except in tests
-	// metricBytes is the memory of the script's metrics, limited by
+	// metricsMemoryBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricsMemoryBytes int
 
@@ -115,9 +115,9 @@ func (p *loadedScript) initLazyLuaState(slot *lazyLuaState) error {
 	return err
 }
 
-// recordUnsupportedFeature records a message for the unsupported-configuration
-// report if r, a name that the script uses, is a feature that this proxy does
-// not support.
+// recordUnsupportedFeature checks whether r, a name that the Lua script uses,
+// refers to a feature that this proxy does not support. If so, it records a
+// warning for the unsupported-configuration report.
 func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	const maxNotes = 20
 	problem := r.UnsupportedMessage()

@@ -41,9 +41,9 @@ func newPOST(body []byte) *filter.Exchange {
 	return x
 }
 
-// TestLimitsFailTheRequest verifies that exceeding one of the proxy's own
-// limits fails the request and releases the memory, whether the script is
-// processing the request, the response or a streamed body.
+// TestExceededResourceLimitFailsRequest verifies that exceeding one of the
+// proxy's own limits fails the request and releases the memory, whether the
+// script is processing the request, the response or a streamed body.
 func TestExceededResourceLimitFailsRequest(t *testing.T) {
 	const big = `local big = ("x"):rep(1e5) `
 	for source, status := range map[string]int{
@@ -110,7 +110,7 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 	}
 }
 
-// TestGuardScansLargeBody verifies that a script's limit on execution steps
+// TestScriptCanScanLargeBody verifies that a script's limit on execution steps
 // grows with the body size. Otherwise a client could pad its body to disable a
 // script that inspects bodies.
 func TestScriptCanScanLargeBody(t *testing.T) {
@@ -137,8 +137,9 @@ func TestSparseTablesAreSmall(t *testing.T) {
 	}
 }
 
-// TestReplacedBodyIsReserved verifies that the memory of a body that a script
-// has replaced counts against the memory budget until the request ends.
+// TestReplacedBodyCountsAgainstMemoryBudget verifies that the memory of a body
+// that a script has replaced counts against the memory budget until the request
+// ends.
 func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
@@ -189,8 +190,8 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	}
 }
 
-// TestSmallScriptRunsWithFullBudget verifies that memory held by other requests
-// does not stop a small script.
+// TestSmallScriptRunsWithExhaustedBudget verifies that memory held by other
+// requests does not stop a small script.
 func TestSmallScriptRunsWithExhaustedBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
@@ -202,8 +203,8 @@ func TestSmallScriptRunsWithExhaustedBudget(t *testing.T) {
 	}
 }
 
-// TestLeakResetsTheState verifies that a script that leaks gets a new Lua state
-// instead of failing forever.
+// TestMemoryLeakResetsLuaState verifies that a script that leaks gets a new Lua
+// state instead of failing forever.
 func TestMemoryLeakResetsLuaState(t *testing.T) {
 	f, budget := buildWithSmallBudget(t,
 		`leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
@@ -217,9 +218,9 @@ func TestMemoryLeakResetsLuaState(t *testing.T) {
 	}
 }
 
-// TestGlobalsSurviveALimit verifies that a script keeps its global variables
-// when a request exceeds a resource limit. Otherwise a client could reset the
-// script's counters.
+// TestGlobalsSurviveExceededLimit verifies that a script keeps its global
+// variables when a request exceeds a resource limit. Otherwise a client could
+// reset the script's counters.
 func TestGlobalsSurviveExceededLimit(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `n = 0 function envoy_on_request(h)
 		n = n + 1
@@ -246,7 +247,8 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	}
 }
 
-// blockingCallbacks blocks ReadBody until its release channel is closed.
+// blockingCallbacks is a fake [filter.Callbacks] whose ReadBody blocks until
+// the test closes unblockRead.
 type blockingCallbacks struct {
 	*filtertest.FakeCallbacks
 	readStarted, unblockRead chan struct{}
@@ -258,9 +260,9 @@ func (l *blockingCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	return l.FakeCallbacks.ReadBody(limit)
 }
 
-// TestWaitingRequestSharesItsState verifies that requests on one connection
-// share their globals. A waiting request does not block other requests, and
-// they cannot use its objects.
+// TestWaitingRequestDoesNotBlockLuaState verifies that requests on one
+// connection share their globals. A waiting request does not block other
+// requests, and they cannot use its objects.
 func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		if first then
@@ -285,8 +287,8 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	}
 }
 
-// TestConnectionsKeepTheirState verifies that each connection sees its own
-// counter grow by one for each request, while many connections run
+// TestConnectionAlwaysUsesSameLuaState verifies that each connection sees its
+// own counter grow by one for each request, while many connections run
 // concurrently.
 func TestConnectionAlwaysUsesSameLuaState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `seen = {} function envoy_on_request(h)

@@ -89,9 +89,10 @@ func (c *scriptCall) run(p *loadedScript) filter.Action {
 	return action
 }
 
-// closeLuaThread closes the Lua thread that ran this script invocation, which
-// ended with the error err. Closing it may reset the Lua state. The request
-// does not fail in that case, because its script has already run.
+// closeLuaThread closes the Lua thread after the script invocation has ended
+// with the error err. If the script's global variables have grown too large,
+// the Lua state is reset. That does not fail the request, because its script
+// has already run.
 func (c *scriptCall) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.filter.errors.Inc()
@@ -121,14 +122,14 @@ func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err
 	return yielded, err
 }
 
-// maxUnreservedBytes is the number of bytes that a script may add to a request
-// without reserving them from the memory budget. The fixed amount that the
-// proxy reserves for every request already covers them.
+// maxBytesWithoutReservation is the number of bytes that a script may add to a
+// request without reserving memory from the budget. The proxy already reserves
+// a fixed amount for every request, which covers these bytes.
 const maxBytesWithoutReservation = 4 << 10
 
-// applyResult applies the script's changes or its error err to the request, and
-// returns the filter's action. waiting is true if the script is suspended until
-// more of the body arrives.
+// applyScriptResult applies the script's changes or its error err to the
+// request, and returns the filter's action. waiting is true if the script is
+// suspended until more of the body arrives.
 func (c *scriptCall) applyScriptResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
@@ -196,10 +197,10 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// checkIsRunningCall verifies that c is the script invocation that the Lua
-// thread t is running, and returns c. Otherwise it raises the same Lua error as
-// Envoy, because an API object is valid only during the invocation that created
-// it.
+// checkRunsOnThread returns c if it is the script invocation that the Lua
+// thread t is running. Otherwise it raises the same Lua error as Envoy. This
+// stops a script from using an API object outside the invocation that created
+// the object.
 func (c *scriptCall) checkRunsOnThread(t *vm.Thread) *scriptCall {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")
@@ -216,7 +217,7 @@ func (c *scriptCall) checkHeadersUnsent(t *vm.Thread, action string) {
 	}
 }
 
-// respond implements handle:respond(headers, body).
+// respondWithLocalReply implements handle:respond(headers, body).
 func respondWithLocalReply(t *vm.Thread) int {
 	c := scriptCallFromSelfArg(t)
 	c.checkHeadersUnsent(t, "call respond()")

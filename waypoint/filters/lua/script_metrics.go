@@ -33,8 +33,10 @@ func newScriptStats(all *metrics.Stats) *scriptStats {
 	return &scriptStats{registry: all, isGaugeByName: map[string]bool{"executions": false, "errors": false}}
 }
 
-// register records a script's metric and returns its full name. It aborts the
-// script if the name exists with another type or exceeds maxStatBytes.
+// register records the name and type of a metric that a Lua script creates, and
+// returns the metric's full name. It aborts the script if the name is already
+// used for another type of metric, or if the script's metrics would use more
+// memory than maxStatBytes.
 func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	t.ChargeExecutionSteps(50 + len(name))
 	name = strings.Map(func(r rune) rune {

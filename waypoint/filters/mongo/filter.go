@@ -18,7 +18,8 @@ import (
 	mongov3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/mongo_proxy/v3"
 )
 
-// Network returns the filter's compiler.
+// Network returns the compiler that builds the mongo_proxy network filter from
+// its xDS configuration.
 func Network() filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *mongov3.MongoProxy) (filter.Network, error) {
 		f := &filter.Noop{Named: name, NoteList: []string{"stat_prefix: MongoDB commands are not counted"}}

@@ -20,9 +20,9 @@ import (
 // AMBIENT_ENABLE_BAGGAGE.
 const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"baggage":{}}],"downstream_propagation":[{"baggage":{}}],"shared_with_upstream":true}`
 
-// TestDiscoveryByBaggage verifies that the baggage header identifies clients
-// that workload discovery does not know, with the same result as in Istio's
-// proxy.
+// TestBaggageHeaderIdentifiesUnknownClient verifies that the baggage header
+// identifies clients that workload discovery does not know, with the same
+// result as in Istio's proxy.
 func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	f := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(IgnoredSettingWarnings(f)) != 0 {
@@ -72,9 +72,9 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	}
 }
 
-// TestBaggagePropagation verifies that the proxy describes its own workload in
-// the baggage header of requests and responses when configured to. The header
-// must have the format that Istio's proxy uses.
+// TestProxySendsItsBaggageHeader verifies that the proxy describes its own
+// workload in the baggage header of requests and responses when configured to.
+// The header must have the format that Istio's proxy uses.
 func TestProxySendsItsBaggageHeader(t *testing.T) {
 	node := &corev3.Node{Locality: &corev3.Locality{Region: "eu", Zone: "eu-1"}, Metadata: &structpb.Struct{}}
 	ParseJSON(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",

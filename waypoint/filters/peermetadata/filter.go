@@ -117,10 +117,10 @@ func (r *configReader) consumeField(name string) *structpb.Value {
 	return r.fields[camel]
 }
 
-// readPeerMethods returns the peer discovery or propagation methods that the
-// list field with the given name configures, in order. The remaining arguments
-// name the supported methods. Any other method is skipped and recorded as
-// unsupported configuration.
+// readPeerMethods reads the named list field of the configuration, and returns
+// the methods of peer discovery or propagation that it lists, in order. A
+// method that is not in supportedMethods is skipped and reported as unsupported
+// configuration.
 func (r *configReader) readPeerMethods(name string, supportedMethods ...string) (list []string) {
 	for i, method := range r.consumeField(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {

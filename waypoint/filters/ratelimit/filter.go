@@ -52,7 +52,8 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// HTTP returns the filter's compiler.
+// HTTP returns the compiler that builds the global rate limit HTTP filter from
+// its xDS configuration.
 func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
 	o := deps.WithDefaults()
 	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) {

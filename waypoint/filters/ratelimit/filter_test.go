@@ -387,8 +387,9 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 	}
 }
 
-// TestApplyOnStreamDone verifies that a limit with apply_on_stream_done does
-// not block the request and is reported when the request finishes.
+// TestStreamDoneLimitsAreReportedAfterRequest verifies that a limit with
+// apply_on_stream_done does not block the request and is reported when the
+// request finishes.
 func TestStreamDoneLimitsAreReportedAfterRequest(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)

@@ -27,9 +27,9 @@ type limitQuery struct {
 	domain          string
 	descriptors     []route.Descriptor
 	upstreamCluster string // the request's upstream cluster
-	// skippedLimitsOfOtherPhase is true if some limits were skipped because
-	// they apply in the other phase. The two phases are the start of the
-	// request and, with apply_on_stream_done, its end.
+	// hasSkippedLimits is true if some limits were skipped because they apply
+	// in the other phase. The two phases are the start of the request and, with
+	// apply_on_stream_done, its end.
 	hasSkippedLimits bool
 }
 
@@ -172,11 +172,11 @@ func (f *httpFilter) headersToAdd(
 	return append(list, f.rateLimitHeaders(a.GetStatuses(), descriptors)...)
 }
 
-// rateLimitHeaders returns the x-ratelimit-* headers
-// (draft-polli-ratelimit-headers-03). They describe the limit with the fewest
-// remaining requests and list every limit that may be disclosed to clients.
-// rateLimitHeaders returns nil if the limit with the fewest remaining requests
-// may not be disclosed.
+// rateLimitHeaders returns the x-ratelimit-* response headers
+// (draft-polli-ratelimit-headers-03). Their values describe the limit with the
+// fewest remaining requests. They also list every limit for which these headers
+// are enabled. rateLimitHeaders returns nil if the headers are disabled for the
+// limit with the fewest remaining requests.
 func (f *httpFilter) rateLimitHeaders(
 	statuses []*servicev3.RateLimitResponse_DescriptorStatus, descriptors []route.Descriptor,
 ) []string {

@@ -94,8 +94,8 @@ func TestSNIWithTrailingDot(t *testing.T) {
 	}
 }
 
-// TestReasonKeepsTrailingDot verifies that the reason for allowing a server
-// name with a trailing dot quotes the name as the client sent it.
+// TestDenialReasonKeepsTrailingDotOfSNI verifies that the reason for allowing a
+// server name with a trailing dot quotes the name as the client sent it.
 func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+

@@ -23,10 +23,10 @@ type decisionCounters struct {
 	countersByPolicy [2]map[string]*metrics.Counter
 }
 
-// newDecisionCounters creates the counters of allowed and denied requests for
-// one policy set. Each counter name starts with the three string arguments,
-// concatenated in order. A dot is appended to a non-empty prefix that does not
-// end in one.
+// newDecisionCounters creates the "allowed" and "denied" counters for one
+// policy set. Their names start with the concatenation of the arguments base,
+// prefix and shadow. A dot is added after prefix unless it is empty or already
+// ends in a dot.
 func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *decisionCounters {
 	if prefix != "" && !strings.HasSuffix(prefix, ".") {
 		prefix += "."
@@ -49,8 +49,8 @@ func (c *decisionCounters) countDecision(d *authz.Decision, perPolicy bool) {
 	}
 }
 
-// policyCounter returns the counter for the policy and the result of d,
-// creating it if necessary.
+// policyCounter returns the per-policy "allowed" or "denied" counter for the
+// authorization decision d. It creates the counter on first use.
 func (c *decisionCounters) policyCounter(d *authz.Decision) *metrics.Counter {
 	by := c.countersByPolicy[boolToIndex(d.Allowed)]
 	c.mu.RLock()

@@ -19,7 +19,7 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// formatDecisionSeries returns all series of the decision metric d, with their
+// formatDecisionMetrics returns all series of the decision metric d, with their
 // counts, as one string.
 func formatDecisionMetrics(d *metrics.Decisions) string {
 	var all []string
@@ -94,8 +94,8 @@ func TestCustomOutcomeWithoutMetric(t *testing.T) {
 	}
 }
 
-// TestDenialLogGrouping verifies that denials get separate log lines if they
-// differ in rule, method, path or the external service's reason.
+// TestDistinctDenialsGetSeparateLogLines verifies that denials get separate log
+// lines if they differ in rule, method, path or the external service's reason.
 func TestDistinctDenialsGetSeparateLogLines(t *testing.T) {
 	type denial struct{ rule, method, path, reason string }
 	first := denial{"0", "GET", "/a", "it says no"}
@@ -119,9 +119,9 @@ func TestDistinctDenialsGetSeparateLogLines(t *testing.T) {
 	}
 }
 
-// TestShadowRuleReporting verifies that shadow rules are logged only if they
-// would deny. Shadow rules that mark requests for ext_authz are not a dry run,
-// so they appear in neither the log nor the decision metric.
+// TestOnlyDenyingShadowRulesAreLogged verifies that shadow rules are logged
+// only if they would deny. Shadow rules that mark requests for ext_authz are
+// not a dry run, so they appear in neither the log nor the decision metric.
 func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 	for _, c := range []struct {
 		prefix, port, result, series string

@@ -32,15 +32,15 @@ type DenialLogger struct {
 }
 
 const (
-	// maxClausesPerExplanation limits the number of policy clauses that are
+	// maxConditionsPerExplanation limits the number of policy clauses that are
 	// evaluated to explain one decision. It is enough for a few hundred typical
 	// rules.
 	maxConditionsPerExplanation = 1000
-	// explainedClausesPerSecond limits the rate at which policy clauses are
+	// explainedConditionsPerSecond limits the rate at which policy clauses are
 	// evaluated for explanations. At half a microsecond per clause, that is 5%
 	// of one CPU.
 	explainedConditionsPerSecond = 100_000
-	// baseClausesPerExplanation is the fixed cost of one explanation, measured
+	// explanationBaseTokenCost is the fixed cost of one explanation, measured
 	// in clauses. Formatting the sentence takes as long as evaluating that many
 	// clauses.
 	explanationBaseTokenCost = 20
@@ -91,9 +91,9 @@ var denialMessages = [2][2]string{
 }
 
 // logDenial logs that the request or connection q was denied with the outcome
-// v. If reason is empty and a policy set is given, logDenial derives the reason
-// from the policies. It skips that work if the denial is merged into an
-// existing log line.
+// v. If the argument reason is empty and a policy set is given, the reason is
+// computed from the policies. That computation is skipped if the denial only
+// adds to the count of an existing log line.
 func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return

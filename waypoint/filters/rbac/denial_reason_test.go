@@ -32,10 +32,10 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	return f.Enforced
 }
 
-// TestReasonClauseLimits verifies that explaining a denial evaluates at most
-// 1,000 policy conditions, and no more than the rate limit for explanations
-// currently allows. If that is not enough, the logged reason only names the
-// policy.
+// TestDenialExplanationLimitsEvaluatedConditions verifies that explaining a
+// denial evaluates at most 1,000 policy conditions, and no more than the rate
+// limit for explanations currently allows. If that is not enough, the logged
+// reason only names the policy.
 func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 	const (
 		named     = "DENY policy p matched (the rule is too large to explain in the log)"
@@ -63,9 +63,9 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 	}
 }
 
-// TestReasonBudgetCost verifies how many tokens explaining a denial takes from
-// the rate limiter for explanations: a fixed base cost, plus one for each
-// policy condition evaluated.
+// TestDenialExplanationCostsRateLimitTokens verifies how many tokens explaining
+// a denial takes from the rate limiter for explanations: a fixed base cost,
+// plus one for each policy condition evaluated.
 func TestDenialExplanationCostsRateLimitTokens(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newRequestQuery(filtertest.New("GET", "/"))

@@ -178,9 +178,10 @@ var decisionMetadataValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
 }
 
-// setDecisionMetadata writes the policy and the result of d to the dynamic
-// metadata m. Several filters may share the keys. As in Envoy, the policy that
-// an earlier filter wrote is therefore left unchanged if no policy matched.
+// setDecisionMetadata writes the matching policy and the result of the decision
+// d to the dynamic metadata m. Several RBAC filters may write the same keys. If
+// no policy matched, the policy name that an earlier filter wrote is kept, as
+// in Envoy.
 func setDecisionMetadata(m *filter.Metadata, namespace string, keys rules.Keys, d *authz.Decision, v *PolicyOutcome) {
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
@@ -205,8 +206,9 @@ type rbacFilterCore struct {
 	denialLogger                     *DenialLogger
 }
 
-// newRBACFilterCore returns a rbacFilterCore for the compiled rules f. The
-// names of its counters start with base.
+// newRBACFilterCore returns the state that the HTTP and network RBAC filters
+// have in common, for the compiled rules f. The argument base is the prefix of
+// the filter's counter names.
 func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
 	base += "rbac."
 	return rbacFilterCore{
@@ -218,10 +220,10 @@ func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Option
 }
 
 // evaluateShadowRules evaluates the shadow (not enforced) RBAC rules of p and
-// writes the result to the dynamic metadata m. The metadata and Envoy's
-// counters show the result of the shadow rules alone. The log and the decision
-// metric show a denial only if enforcing those rules, in addition to the
-// enforced ones, would deny the request.
+// writes the result to the dynamic metadata m and to Envoy's counters. The
+// denial log and the decision metric also consider the enforced rules. They
+// report a denial only if the request would be denied with both sets of rules
+// enforced.
 func (j *rbacFilterCore) evaluateShadowRules(
 	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
 ) {
@@ -251,10 +253,10 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Deci
 	return d.Action == authz.Allow && d.Allowed
 }
 
-// recordDecision reports the decision d that the enforced RBAC rules of p have
-// made. It updates the counters, writes the audit log, and stores the outcome v
-// in the request's telemetry. A denial always gets an explanation. Any other
-// match of a policy gets one only if the telemetry details argument requests
+// recordDecision reports the decision d of the enforced RBAC rules. It updates
+// the counters, writes the audit log, and stores the outcome v in the request's
+// telemetry. It always adds an explanation to a denial. For other decisions
+// that matched a policy, it adds one only if telemetry is configured to report
 // reasons.
 func (j *rbacFilterCore) recordDecision(
 	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,

@@ -107,8 +107,9 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	}
 }
 
-// TestPathParameters verifies that RBAC policies ignore path parameters (";x")
-// when routing ignores them, because /admin;x is then served as /admin.
+// TestPoliciesIgnorePathParametersLikeRouting verifies that RBAC policies
+// ignore path parameters (";x") when routing ignores them, because /admin;x is
+// then served as /admin.
 func TestPoliciesIgnorePathParametersLikeRouting(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(),
 		`{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
@@ -211,9 +212,10 @@ func TestLogActionOnlySetsHint(t *testing.T) {
 	}
 }
 
-// TestAttributes verifies that RBAC rules can match on each request attribute.
-// Each case has one function that makes a request match its rule and one that
-// makes it not match. A nil function leaves the request unmodified.
+// TestRulesMatchEachRequestAttribute verifies that RBAC rules can match on each
+// request attribute. Each case has one function that makes a request match its
+// rule and one that makes it not match. A nil function leaves the request
+// unmodified.
 func TestRulesMatchEachRequestAttribute(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
 	if err != nil {
@@ -417,8 +419,8 @@ func headerMatcherTreeJSON(action map[string]string) string {
 		"header_name":"x"}},"exact_match_map":{"map":{` + strings.Join(entries, ",") + `}}}}`
 }
 
-// TestMatcherTree verifies that a matcher tree produces the same responses and
-// metadata as a real Envoy 1.40.
+// TestMatcherTreeDecidesLikeEnvoy verifies that a matcher tree produces the
+// same responses and metadata as a real Envoy 1.40.
 func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 	tree := headerMatcherTreeJSON(map[string]string{
 		"1": fmt.Sprintf(matcherActionJSONTemplate, "log it", "LOG"),
@@ -459,8 +461,8 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 	}
 }
 
-// TestPerRuleStats verifies that per-policy counters have Envoy's names and
-// exist only after they have been incremented.
+// TestPerPolicyCountersUseEnvoyNames verifies that per-policy counters have
+// Envoy's names and exist only after they have been incremented.
 func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 	stats := metrics.NewStats()
 	f := buildHTTPFilter(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+
@@ -541,8 +543,8 @@ func TestDelayDenyPostponesConnectionClose(t *testing.T) {
 	}
 }
 
-// TestRecordedIstiodConfig runs the filters that a real istiod sent for a
-// GET-only policy on a Service with HTTP and TCP ports.
+// TestRecordedIstiodPolicyIsEnforced runs the filters that a real istiod sent
+// for a GET-only policy on a Service with HTTP and TCP ports.
 func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 	text, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {

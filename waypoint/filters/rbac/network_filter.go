@@ -54,9 +54,9 @@ func (f *networkFilter) Notes() []string {
 	return notes
 }
 
-// tcpPortHint is appended to the logged reason for a denied connection. It
-// explains why a policy with HTTP conditions can deny all connections to a TCP
-// port. istiod drops such rules from ALLOW policies, and keeps them without
+// tcpPortDenialHint is appended to the logged reason for a denied connection.
+// It explains why a policy with HTTP conditions can deny all connections to a
+// TCP port. istiod drops such rules from ALLOW policies, and keeps them without
 // their HTTP conditions in DENY policies.
 const tcpPortDenialHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
 

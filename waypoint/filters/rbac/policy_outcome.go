@@ -11,16 +11,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-// An outcomeTable holds a precomputed [PolicyOutcome] for every decision that a
-// policy set can make, so that making a decision does not allocate. It is
-// read-only after construction.
+// A precomputedOutcomes holds a precomputed [PolicyOutcome] for every decision
+// that a policy set can make, so that making a decision does not allocate. It
+// is read-only after construction.
 type precomputedOutcomes struct {
 	policySet          *authz.PolicySet
 	outcomesByDecision map[outcomeKey]*PolicyOutcome
 }
 
-// An outcomeKey identifies a decision in an outcomeTable. Its policy is empty
-// if no policy matched.
+// An outcomeKey identifies a decision in an precomputedOutcomes. Its policy is
+// empty if no policy matched.
 type outcomeKey struct {
 	policy  string
 	action  authz.Action

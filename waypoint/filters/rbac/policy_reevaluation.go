@@ -17,10 +17,10 @@ var (
 	_ filter.Policy = (*networkFilter)(nil)
 )
 
-// WritesRequestMetadata implements [filter.Policy]. It reports whether the
-// filter writes metadata that a later filter, such as ext_authz, may use to
-// select requests. That is assumed for all shadow rules except those of Istio's
-// dry-run policies.
+// WritesRequestMetadata implements [filter.Policy]. It reports whether a later
+// filter, such as ext_authz, may depend on the dynamic metadata that this
+// filter writes. It returns true if the filter has shadow rules, unless they
+// belong to Istio's dry-run policies.
 func (j *rbacFilterCore) WritesRequestMetadata() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
 }

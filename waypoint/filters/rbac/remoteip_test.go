@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// TestForwardedAddress verifies which address each kind of IP principal
-// matches. Only a trusted x-forwarded-for can satisfy an ALLOW policy, and no
-// x-forwarded-for lets a client escape a DENY policy.
+// TestForgedXFFCannotBypassIPRules verifies which address each kind of IP
+// principal matches. Only a trusted x-forwarded-for can satisfy an ALLOW
+// policy, and no x-forwarded-for lets a client escape a DENY policy.
 func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 	const peer, forwarded = "10.0.0.1", "192.0.2.7"
 	// Each function leaves the request as package exchange does.

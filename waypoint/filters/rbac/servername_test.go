@@ -10,8 +10,9 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// TestReadsServerName verifies that the filter requests the SNI only if a
-// policy may depend on it. The connection then waits for the TLS ClientHello.
+// TestSNIIsReadOnlyIfPolicyNeedsIt verifies that the filter requests the SNI
+// only if a policy may depend on it. The connection then waits for the TLS
+// ClientHello.
 func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 	const name = `{"requested_server_name":{"exact":"a"}}`
 	for permission, want := range map[string]bool{

@@ -86,18 +86,18 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 	})
 }
 
-// addressValuedStateKeys lists the filter state keys whose value Envoy parses
-// as an address. If the value is not a valid address, the key is not set.
+// keysParsedAsAddress lists the filter state keys whose value Envoy parses as
+// an address. If the value is not a valid address, the key is not set.
 var keysParsedAsAddress = map[string]bool{
 	filter.OriginalDstLocalKey:                            true,
 	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
-// stringFactoryKeys lists the values of factory_key for which Envoy stores a
-// filter state value as a string. In Envoy, hashable strings also affect which
-// upstream connection is reused. That is unnecessary here, because tunnels
-// never share an inner connection.
+// stringFactoryKeys lists the values of factory_key with which Envoy stores a
+// filter state value as a string. This proxy treats them all as plain strings.
+// In Envoy, a hashable string also selects the upstream connection to reuse,
+// which is unnecessary here because tunnels never share an inner connection.
 var stringFactoryKeys = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
@@ -160,15 +160,16 @@ type filterStateAction uint8
 const (
 	actionSet    filterStateAction = iota
 	actionRemove                   // the format produced no value
-	// actionKeep leaves the existing value in place, as Envoy does if the new
-	// value is skipped or is invalid for its factory.
+	// actionKeepExistingValue leaves the existing value in place, as Envoy does
+	// if the new value is skipped or is invalid for its factory.
 	actionKeepExistingValue
 )
 
-// computeValue computes a filter state value from the request attributes in r.
-// It returns the value and whether to set, remove or keep the key. The callback
-// converts the formatted bytes to a string. It can avoid an allocation, because
-// most values equal a string that the request or connection already has.
+// computeValue formats the entry's filter state value from the request
+// attributes in r. It returns the value and whether to set, remove or keep the
+// key. The callback intern converts the formatted bytes to a string. It can
+// usually avoid an allocation by returning an equal string that the request or
+// connection already has.
 func (e *filterStateEntry) computeValue(
 	r *telemetry.Record, intern func([]byte) string,
 ) (text string, o filterStateAction) {

@@ -130,9 +130,9 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 	expectFilterState(t, &x.State, map[string]string{"k": "2", "both": "1/2"})
 }
 
-// TestBoolFactory verifies the envoy.bool factory, which istiod uses with
-// AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. A value that is not a boolean leaves
-// the key unchanged.
+// TestBoolFactoryIgnoresNonBooleanValues verifies the envoy.bool factory, which
+// istiod uses with AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. A value that is not a
+// boolean leaves the key unchanged.
 func TestBoolFactoryIgnoresNonBooleanValues(t *testing.T) {
 	f := compileHTTP(t, `{"on_request_headers":[
 		{"object_key":"istio.peer_metadata.enable_tls_filter_exchange","factory_key":"envoy.bool","format_string":{"text_format_source":{"inline_string":"true"}},"shared_with_upstream":"ONCE"},

@@ -29,8 +29,9 @@ type streamShard struct {
 	_           [48]byte // keeps locks on separate cache lines
 }
 
-// A grpcStream is the state of one tracked gRPC request. The lock of its shard
-// guards all fields except forwarded.
+// A grpcStream is the state of one in-flight gRPC request whose message counts
+// are reported periodically. All fields except sentUpstream are guarded by the
+// mutex of the [streamShard] that holds the stream.
 type grpcStream struct {
 	tracker    *streamTracker
 	exchange   *filter.Exchange
@@ -43,9 +44,9 @@ type grpcStream struct {
 	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
 
 	// sentUpstream is set when the request starts to be sent upstream. From
-	// then on, the data that peerLabelSnapshot needs is known. That data does
-	// not change while the body is streaming, because a request is retried only
-	// after its body has ended.
+	// then on, the data that sourceAndDestinationInfo needs is known. That data
+	// does not change while the body is streaming, because a request is retried
+	// only after its body has ended.
 	sentUpstream             atomic.Bool
 	sourceAndDestinationInfo telemetry.Record // only the source and destination fields
 	labelValues              metrics.Values   // results of the label expressions

@@ -20,15 +20,15 @@ type pluginBody struct {
 	source    filter.BodySource
 	limit     int                 // maximum size of paused, in bytes
 	memory    *filter.Reservation // reserves paused and ready
-	// holdsHeaders is true while the headers wait for the plugin to release the
-	// body.
+	// headersWaitForBody is true while the headers wait for the plugin to
+	// release the body.
 	headersWaitForBody bool
 
 	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
 	pendingRead         chan readResult
-	resumeSignal        <-chan struct{} // see messageState.wakeSignal
+	resumeSignal        <-chan struct{} // see requestOrResponseState.wakeSignal
 	releasedUnreadBytes []byte          // released by the plugin, not yet read
 	trailers            *header.Fields
 	err                 error // nil until the body ends or fails
@@ -100,8 +100,9 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 	}
 }
 
-// applyPluginActions applies a resume or a local reply that the plugin has
-// requested since it saw the last chunk.
+// applyPluginActions acts on what the Wasm plugin has requested since it
+// received the last part of the body. The plugin may have resumed the paused
+// body or sent a local reply.
 func (b *pluginBody) applyPluginActions() {
 	s := b.stream
 	if !s.instance.lockIfHealthy() {

@@ -13,9 +13,9 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// TestFailurePolicy verifies that traffic bypasses an unavailable Wasm plugin
-// only with FAIL_OPEN, and that the resulting error or warning names the
-// plugin.
+// TestOnlyFailOpenBypassesUnavailablePlugin verifies that traffic bypasses an
+// unavailable Wasm plugin only with FAIL_OPEN, and that the resulting error or
+// warning names the plugin.
 func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 	for _, c := range []struct {
 		plugin *wasmv3.PluginConfig

@@ -203,10 +203,10 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 	in.deliverGRPCClose(token, end)
 }
 
-// deliverGRPCEvent invokes the plugin's callback e for an event on the gRPC
-// call that token identifies. It does nothing if the plugin has canceled the
-// call. n is passed as the callback's final argument. The boolean argument
-// marks the call's final event, after which no more are delivered.
+// deliverGRPCEvent notifies the Wasm plugin of an event on the gRPC call with
+// the given token. It invokes the plugin callback e, with n as the final
+// argument, unless the plugin has canceled the call. If the argument last is
+// true, no further events are delivered for the call.
 func (in *moduleInstance) deliverGRPCEvent(token uint64, last bool, a *calloutResult, e pluginCallback, n uint64) {
 	in.invokeRootCallback(func() bool {
 		d := in.grpcCalls[token]

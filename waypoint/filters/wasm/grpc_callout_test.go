@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// emptyGRPCCluster returns a cluster manager with one cluster, "a", whose gRPC
-// server implements no methods.
+// clusterWithNoGRPCMethods returns a cluster manager with one cluster, "a",
+// whose gRPC server implements no methods.
 func clusterWithNoGRPCMethods(t *testing.T) *cluster.Manager {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

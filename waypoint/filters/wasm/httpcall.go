@@ -55,12 +55,13 @@ func getCallStatus(in *moduleInstance, a []uint64) abiStatus {
 	return copyToPlugin(in, now.statusMessage, a[1], a[2])
 }
 
-// startCallout starts an HTTP or gRPC call that a plugin has requested. The
-// function argument performs the call and runs on a new goroutine. The call's
-// ID is written to the plugin's memory at the address tokenAt. The duration
-// argument is the timeout, or 0 for none. While the call runs, size bytes are
-// reserved from the memory budget. d is non-nil for a gRPC call, which the
-// plugin can cancel.
+// startCallout starts an HTTP or gRPC call that a Wasm plugin has requested, by
+// running the function call on a new goroutine. It writes the call's ID to the
+// plugin's memory at the address tokenAt. It reserves size bytes from the
+// memory budget until the call ends.
+//
+// A timeout of 0 means no timeout. d is the state that lets the plugin cancel a
+// gRPC call, and is nil for an HTTP call.
 func (in *moduleInstance) startCallout(
 	d *grpcCallState, timeout time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {

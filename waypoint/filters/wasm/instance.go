@@ -75,8 +75,8 @@ func (r randomSource) Read(p []byte) (int, error) {
 }
 
 // busyInstanceWaitTimeout is how long a new request waits for a Wasm instance
-// that is executing a single callback. After that, the request tries another
-// instance of the plugin.
+// that is busy with one long-running callback. After that time, the request
+// tries another instance of the plugin.
 const busyInstanceWaitTimeout = 10 * time.Millisecond
 
 // A moduleInstance is a running copy of a plugin's module, with its own linear
@@ -123,7 +123,7 @@ type moduleInstance struct {
 	currentStream        *streamContext
 	grpcCalls            map[uint64]*grpcCallState // gRPC calls in flight, by token
 	currentCalloutResult *calloutResult            // the result being delivered, or nil
-	// readableConfig is the configuration that the plugin may read now.
+	// configVisibleToPlugin is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
 	configVisibleToPlugin []byte
@@ -374,8 +374,9 @@ func (in *moduleInstance) lockIfHealthy() bool {
 	return in.checkHealthyOrUnlock()
 }
 
-// keepLockIfHealthy releases the lock and returns false if the instance is
-// broken. Otherwise it keeps the lock and returns true.
+// checkHealthyOrUnlock reports whether the Wasm instance is still usable. The
+// caller must hold the instance's lock. If the instance has been terminated,
+// the lock is released.
 func (in *moduleInstance) checkHealthyOrUnlock() bool {
 	if in.terminated.Load() {
 		in.unlock()
@@ -386,11 +387,11 @@ func (in *moduleInstance) checkHealthyOrUnlock() bool {
 
 func (in *moduleInstance) unlock() { in.mu.unlock() }
 
-// invokeRootCallback locks the Wasm instance and calls the plugin's callback e
-// on the root context, independently of any request. If a is non-nil, it is the
-// result of an HTTP or gRPC call, which the plugin may read during the
-// callback. If shouldDeliver is non-nil, it runs first with the lock held, and
-// the callback is skipped if it returns false.
+// invokeRootCallback locks the Wasm instance and calls the plugin callback e on
+// the root context, which belongs to no request. The [calloutResult], if
+// non-nil, is made available to the plugin during the callback. If
+// shouldDeliver is non-nil, it is called first with the lock held, and can
+// return false to skip the callback.
 func (in *moduleInstance) invokeRootCallback(
 	shouldDeliver func() bool, a *calloutResult, e pluginCallback, args ...uint64,
 ) {

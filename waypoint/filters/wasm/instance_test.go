@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// lockOnlyInstance locks and returns the only instance of a plugin.
+// lockSoleInstance locks and returns the only instance of a plugin.
 func lockSoleInstance(t *testing.T, f *httpFilter) *moduleInstance {
 	t.Helper()
 	in := (*f.plugin.instances.Load())[0]

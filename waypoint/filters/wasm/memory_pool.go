@@ -169,8 +169,9 @@ func (m *linearMemory) Allocate(_, _ uint64) experimental.LinearMemory {
 }
 
 // Reallocate implements [experimental.LinearMemory]. If the memory cannot grow,
-// it panics, which wazero turns into a trap. A plugin that merely saw the
-// allocation fail might skip a check that it performs on Envoy.
+// it panics, which wazero turns into a trap. Reporting the failure to the
+// plugin would be unsafe, because the plugin might then skip a check that it
+// performs when it runs in Envoy.
 func (m *linearMemory) Reallocate(size uint64) []byte {
 	needed, current := int64(size), int64(cap(m.buffer)) // at most 4 GiB
 	if needed > current {
@@ -191,8 +192,9 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 	return m.buffer
 }
 
-// Free implements [experimental.LinearMemory]. The instance calls release
-// instead, which also covers a failed instantiation.
+// Free implements [experimental.LinearMemory] and does nothing. The Wasm
+// instance frees its memory with [linearMemory.release] instead, which also
+// works if instantiation has failed.
 func (*linearMemory) Free() {}
 
 func (m *linearMemory) release() {

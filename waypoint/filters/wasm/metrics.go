@@ -18,8 +18,9 @@ type pluginMetric struct {
 	sampleCount *metrics.Counter
 }
 
-// A metricRegistry holds the metrics of all plugins. The ID of a metric is its
-// index in list plus one. It is safe for concurrent use.
+// A metricRegistry holds the metrics that Wasm plugins have defined. The ID of
+// a metric is its index in definedMetrics plus one. It is safe for concurrent
+// use.
 type metricRegistry struct {
 	mu             sync.RWMutex
 	definedMetrics []pluginMetric

@@ -139,9 +139,9 @@ const (
 	maxRetryDelay = 10 * time.Minute
 )
 
-// moduleSource returns the location of a plugin's code. For a remote module it
-// returns the source s. For an inline module or a local file it returns the
-// bytes in inline.
+// moduleSource finds a Wasm plugin's code from its VM configuration. For a
+// remote module, it returns the download location. For an inline module or a
+// local file, it returns the module's bytes instead.
 func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
 	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
 	switch {

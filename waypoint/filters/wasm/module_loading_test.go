@@ -172,8 +172,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 }
 
-// TestPullPolicy verifies that by default only an image tagged "latest" is
-// pulled again when its WasmPlugin changes.
+// TestOnlyLatestTagIsPulledAgain verifies that by default only an image tagged
+// "latest" is pulled again when its WasmPlugin changes.
 func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()

@@ -105,7 +105,7 @@ func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64)
 	return f.(*httpFilter), log
 }
 
-// TestRequestHeaderActions verifies the actions that a plugin can take on
+// TestPluginActsOnRequestHeaders verifies the actions that a plugin can take on
 // request headers. The x-do header selects the action; see testdata/rust.
 func TestPluginActsOnRequestHeaders(t *testing.T) {
 	f, log := startPlugin(t, "hello")
@@ -193,9 +193,9 @@ func TestPluginModifiesBodies(t *testing.T) {
 	}
 }
 
-// TestResponseProperties verifies that the request's and the response's
-// properties are available in both the response headers callback and the body
-// callback.
+// TestPropertiesAreReadableInResponseCallbacks verifies that the request's and
+// the response's properties are available in both the response headers callback
+// and the body callback.
 func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-a: 1")

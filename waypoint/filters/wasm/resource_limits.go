@@ -26,19 +26,19 @@ func isOutOfMemory(err error) bool {
 	return ok
 }
 
-// The CPU time of a callback is counted in slices of
-// [meter.IterationsPerCPUTimeSlice] rounds. A slice takes about half a
-// millisecond.
+// These constants limit the CPU time of a plugin callback. CPU time is measured
+// in slices of [meter.IterationsPerCPUTimeSlice] loop iterations and function
+// calls. One slice takes about half a millisecond.
 const (
 	// maxCPUTimeSlicesPerCallback limits a callback to about one second of CPU
 	// time, which covers a garbage collection in a plugin with a large heap.
 	maxCPUTimeSlicesPerCallback = 2000
-	// bodyBytesPerCPUSlice is the number of body bytes for which a callback
-	// gets one extra slice. The allowance grows with the bodies that the plugin
-	// has seen, because a web application firewall matches hundreds of regular
-	// expressions against them.
+	// bodyBytesPerExtraCPUSlice is the number of body bytes for which a
+	// callback gets one extra slice. The allowance grows with the bodies that
+	// the plugin has seen, because a web application firewall matches hundreds
+	// of regular expressions against them.
 	bodyBytesPerExtraCPUSlice = 2
-	// maxCPUTimeSlicesForBody limits the extra slices for bodies to about a
+	// maxExtraCPUSlicesForBody limits the extra slices for bodies to about a
 	// minute.
 	maxExtraCPUSlicesForBody = 120_000
 )

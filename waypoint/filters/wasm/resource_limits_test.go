@@ -53,8 +53,9 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// TestLimitsFailClosed verifies that exceeding one of the proxy's limits fails
-// the request even with FAIL_OPEN, and releases the instance's memory.
+// TestExceededResourceLimitFailsClosed verifies that exceeding one of the
+// proxy's limits fails the request even with FAIL_OPEN, and releases the
+// instance's memory.
 func TestExceededResourceLimitFailsClosed(t *testing.T) {
 	for module, want := range map[string]string{
 		"wat/table-grow.wasm": "table size limit", "wat/memory-grow.wasm": "memory limit of 16 MiB",

@@ -38,10 +38,11 @@ type startupKey struct {
 	module *module
 }
 
-// startFilter starts the plugin that key identifies and returns its HTTP
+// startFilter starts the Wasm plugin that key identifies and returns its HTTP
 // filter. It returns a *pluginNotReadyError if the filter is not available. The
-// callback builds the filter, which must keep a reference to the pluginStartup
-// that the callback receives.
+// function create builds the filter. It receives a [pluginStartup] and must
+// store it in the filter, so that the plugin is not started again while it is
+// in use.
 func (h *pluginHost) startFilter(
 	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
 ) (filter.HTTP, error) {

@@ -58,8 +58,8 @@ type streamContext struct {
 	finishCalled bool
 }
 
-// A messageState is the state of the request or of the response in a stream
-// context.
+// A requestOrResponseState is the state of the request or of the response in a
+// stream context.
 type requestOrResponseState struct {
 	head               *message.Head       // nil unless the plugin is processing it
 	trailers           *header.Fields      // nil unless the plugin is processing them
@@ -89,10 +89,12 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 }
 
 // lockOrReplaceInstance locks the Wasm instance that serves the request and
-// returns s. If that instance has been terminated, it locks another instance
-// and returns a new stream context there. The plugin then receives a copy of
-// the request headers, and any changes to that copy are discarded. Bodies that
-// are already streaming through s stay attached to s.
+// returns s.
+//
+// If that instance has been terminated, it locks another instance and returns a
+// new stream context in it. The new instance receives a copy of the request
+// headers, and its changes to that copy are discarded. Bodies that are already
+// streaming keep using s.
 func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
 		s.runningOnRequestGoroutine = true
@@ -218,11 +220,11 @@ func (s *streamContext) streamBodyWhileHeadersPaused(direction int) error {
 	return nil
 }
 
-// waitForResume unlocks the Wasm instance and blocks until the plugin resumes
-// the request or response (selected by direction) or ends the request. The
-// callback does the blocking. waitForResume returns an error if the callback
-// does or if the instance is terminated. The instance is locked again on
-// return.
+// waitForResume blocks until the Wasm plugin resumes the paused message or ends
+// the request. The argument direction selects the request or the response. The
+// blocking is done by the function wait, which runs with the Wasm instance
+// unlocked. It returns an error if that function fails or the instance is
+// terminated.
 func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
 	d := &s.stateByDirection[direction]
 	woken := s.wakeChannel(direction)
@@ -281,9 +283,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return s.finishHeaders(directionRequest, err)
 }
 
-// finishHeaders unlocks the instance after the plugin has processed the headers
-// or failed with err, and returns the filter's action. If the plugin has body
-// or trailer callbacks, it routes the body through the plugin.
+// finishHeaders unlocks the Wasm instance after the plugin's headers callback,
+// and returns the action for the filter chain. err is the callback's error, if
+// any. If the plugin has body or trailer callbacks, finishHeaders also arranges
+// for the body to pass through the plugin.
 func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
 	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, callbacksByDirection[direction]
 	if err == nil && reply == nil && s.exchange.HasBody() &&

@@ -1,5 +1,6 @@
 // Command bench compares gowaypoint with Envoy and with an HAProxy relay; see
-// package bench. The flag -rows selects scenarios, and -subjects selects proxies.
+// package bench. The flag -rows selects scenarios, and -subjects selects
+// proxies.
 //
 //	go run ./bench/cmd/bench                        # the usual scenarios, three rounds
 //	go run ./bench/cmd/bench -set full              # all scenarios

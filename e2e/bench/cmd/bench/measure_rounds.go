@@ -83,8 +83,8 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 		}
 		report.CostScaling = append(report.CostScaling, retained)
 	}
-	// Other processes on the machine may have caused a miss. More rounds make the
-	// medians of the affected scenarios more reliable.
+	// Other processes on the machine may have caused a miss. More rounds make
+	// the medians of the affected scenarios more reliable.
 	for retry := 0; o.checkTargets && retry < maxRetriesAfterMissedTarget; retry++ {
 		failing := report.ScenariosFailingTargets(scenarios, o.allowTargetTolerance)
 		if err := r.measureRound(ctx, failing, false); err != nil {
@@ -173,8 +173,8 @@ func (r *runner) prepareProxy(
 }
 
 // measureRound measures each scenario once with each proxy that it applies to.
-// The proxies alternate, so that changing conditions on the machine affect all of
-// them. If onlyRepeated is true, it omits the measurements that a set of
+// The proxies alternate, so that changing conditions on the machine affect all
+// of them. If onlyRepeated is true, it omits the measurements that a set of
 // scenarios takes only once.
 func (r *runner) measureRound(ctx context.Context, scenarios []bench.Scenario, onlyRepeated bool) error {
 	for _, group := range bench.GroupComparedScenarios(scenarios) {

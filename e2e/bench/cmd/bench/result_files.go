@@ -64,8 +64,8 @@ func saveResults(ctx context.Context, report *bench.Report, path string) error {
 	return err
 }
 
-// writeMarkdownAndChart writes the Markdown report to path, and its chart, if it
-// has one, to the location that the report links to.
+// writeMarkdownAndChart writes the Markdown report to path, and its chart, if
+// it has one, to the location that the report links to.
 func writeMarkdownAndChart(report *bench.Report, path string) error {
 	err := writeFile(path, report.WriteMarkdown)
 	if report.HasChart() {

@@ -70,8 +70,9 @@ const (
 	tableEndMarker   = "<!-- up to here -->\n"
 )
 
-// replaceTable returns page with the text between the markers replaced by
-// table.
+// replaceTable returns the Markdown page with its generated results table
+// replaced by the given table. The old table is the text between
+// tableBeginMarker and tableEndMarker.
 func replaceTable(page, table string) (string, error) {
 	before, rest, ok := strings.Cut(page, tableBeginMarker)
 	_, after, ended := strings.Cut(rest, tableEndMarker)
@@ -108,8 +109,8 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 	return b.String()
 }
 
-// checkNoWorseThanEnvoy returns an error that lists the tests that Envoy passes
-// and gowaypoint does not.
+// checkPassesSameTestsAsEnvoy returns an error that lists the tests that Envoy
+// passes and gowaypoint does not.
 func checkPassesSameTestsAsEnvoy(tests []string, ours, envoy map[string]string) error {
 	var names []string
 	for _, test := range tests {

@@ -50,8 +50,8 @@ func compile(config proto.Message) (compressor.Settings, error) {
 	}, nil
 }
 
-// decoderOverhead is the memory, in bytes, for a decoder's buffers and Huffman
-// tables.
+// decoderOverheadBytes is the memory, in bytes, for a decoder's buffers and
+// Huffman tables.
 const decoderOverheadBytes = 1 << 20
 
 func openDecoder(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {

@@ -55,7 +55,7 @@ type frame struct {
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
 	varargCount       int32 // how many extra arguments lie just below base
-	// lastConcatOperandSlot is the stack slot of the last operand of a
+	// interruptedConcatSlot is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
 	interruptedConcatSlot int32
 	resultTarget          callResultTarget
@@ -72,21 +72,21 @@ type callResultTarget struct {
 
 const allResults = -1
 
-// An afterReturnAction identifies the step that the interpreter performs in the
-// calling function when a Lua call returns, such as finishing a pcall. The step
-// is stored as data because a coroutine may yield during the call, and Go code
-// that waits for the call could not be suspended.
+// An afterReturnAction identifies the work that remains in the calling function
+// when a Lua call returns, such as finishing a pcall. The interpreter stores
+// this as data instead of waiting for the call in Go code, because a coroutine
+// may yield during the call and Go code cannot be suspended.
 type afterReturnAction uint8
 
 const (
 	// afterReturnFinishPcall means that the caller is pcall, which returns true
 	// and the results. With the zero value, the caller simply continues.
 	afterReturnFinishPcall afterReturnAction = iota + 1
-	// afterReturnSkipIfTrue means that the caller is in a comparison, and skips
-	// its jump if the result is truthy.
+	// afterReturnSkipJumpIfTrue means that the caller is in a comparison, and
+	// skips its jump if the result is truthy.
 	afterReturnSkipJumpIfTrue
-	// afterReturnSkipIfFalse is like afterReturnSkipIfTrue, with the opposite
-	// condition.
+	// afterReturnSkipJumpIfFalse is like afterReturnSkipJumpIfTrue, with the
+	// opposite condition.
 	afterReturnSkipJumpIfFalse
 	afterReturnResumeConcat // the caller resumes its concatenation
 )
@@ -248,10 +248,10 @@ func (t *Thread) returnFromCall(first, n int) {
 	}
 }
 
-// run invokes the callback start and then executes Lua code. It stops when the
-// thread yields or when the number of call frames has dropped to the argument
-// floor. An error that a pcall above that depth catches is handled here. Any
-// other error is returned, with the frames left in place.
+// run calls the function start and then executes Lua code until the thread
+// yields or only minFrames call frames remain. It handles any error that a
+// pcall within this run catches. It returns other errors and leaves their call
+// frames in place.
 func (t *Thread) run(minFrames int, start func()) *Error {
 	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
 	err := t.runAndRecoverError(minFrames, start)
@@ -394,8 +394,8 @@ func (t *Thread) resume(push func()) *Error {
 	return err
 }
 
-// Yield suspends the thread with the last n values that were pushed. A
-// NativeFunc must return its result.
+// Yield suspends the Lua thread and yields the last n values that were pushed.
+// A [NativeFunc] that calls Yield must return the value that Yield returns.
 func (t *Thread) Yield(n int) int {
 	if t.nestedNativeCallCount > 0 {
 		t.Errorf("attempt to yield across C-call boundary")

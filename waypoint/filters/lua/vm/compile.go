@@ -6,9 +6,10 @@ import (
 	"unsafe"
 )
 
-// Load compiles source into a function, or raises a syntax error. chunk names
-// the source in error messages. observe, if not nil, is called for each name
-// that the source uses without declaring it.
+// Load compiles Lua source code into a function, or raises a syntax error. The
+// argument chunk is the name of the source in error messages. If the callback
+// observe is not nil, it is called for each name that the source uses without
+// declaring it.
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
 	scratch := t.temporaryGoMemoryBytes
 	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
@@ -139,8 +140,9 @@ func (c *compiler) reserveRegisters(n, line int) int {
 	return c.firstFreeRegister - n
 }
 
-// recordRegisterUse records that the function uses the registers below end. It
-// raises a syntax error if end exceeds maxRegisters.
+// recordRegisterUse records that the function being compiled needs at least the
+// given number of registers (the argument end). It raises a syntax error if
+// that number exceeds maxRegisters.
 func (c *compiler) recordRegisterUse(end, line int) {
 	if end > maxRegisters {
 		c.raiseSyntaxErrorAt(line, "function or expression too complex")
@@ -235,9 +237,9 @@ func (c *compiler) resolveGoto(label string, j pendingGoto) {
 	b.unresolvedGotos[label] = append(b.unresolvedGotos[label], j)
 }
 
-// defineLabel defines the label of s and resolves the gotos that are waiting
-// for it. atEnd is true if the label is at the end of its block, where the
-// block's variables are already out of scope.
+// defineLabel compiles the label statement s and points the earlier goto
+// statements for that label at it. atEnd is true if the label is the last
+// statement of its block, where the block's variables are already out of scope.
 func (c *compiler) defineLabel(s *stmt, atEnd bool) {
 	b := c.currentBlock
 	if _, ok := b.labelPCs[s.label]; ok {

@@ -86,8 +86,8 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 	return int32(len(list))
 }
 
-// pushExprsAdjustedToCount evaluates a list of expressions into exactly n
-// registers. It drops extra values and pads with nil.
+// pushExactlyNValues evaluates a list of expressions into exactly n registers.
+// It drops extra values and pads with nil.
 func (c *compiler) pushExactlyNValues(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
 	c.recordRegisterUse(end, line)
@@ -105,8 +105,9 @@ func (c *compiler) pushExactlyNValues(list []*expr, n, line int) {
 	c.firstFreeRegister = end
 }
 
-// evalMultiValue evaluates a call or "..." into the registers that start at
-// c.freeRegister, without reserving them.
+// evalMultiValue emits code that evaluates e, which is a function call or the
+// vararg expression "...". The resulting values are stored in consecutive
+// registers, starting at the first free one. These registers are not reserved.
 func (c *compiler) evalMultiValue(e *expr, want int32) {
 	c.recordRegisterUse(c.firstFreeRegister+1, e.line)
 	if e.kind == exprCall {
@@ -156,9 +157,10 @@ func (c *compiler) incExprDepth(e *expr) {
 	}
 }
 
-// evalIntoRegister emits code that stores the first value of e in the given
-// register, which is either a variable or c.freeRegister. A variable is written
-// only by the last instruction, because the expression may read it.
+// evalIntoRegister emits code that evaluates e and stores its first value in
+// the given register. That register must belong to a local variable or be the
+// first free register. A variable's register is written only by the last
+// instruction, because e may read the variable.
 func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.incExprDepth(e)
 	first := c.firstFreeRegister
@@ -206,8 +208,9 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.exprDepth--
 }
 
-// evalIntoFreeRegister evaluates e into c.freeRegister. It handles the
-// expressions that write their result in several steps.
+// evalIntoFreeRegister emits code that evaluates e into the first free
+// register. It is used for expressions that need several instructions to build
+// their result.
 func (c *compiler) evalIntoFreeRegister(e *expr) {
 	to := c.firstFreeRegister
 	switch {

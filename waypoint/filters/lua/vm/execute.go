@@ -3,16 +3,16 @@ package vm
 import "math"
 
 // execute is the interpreter loop. It runs Lua functions until the thread
-// yields or the number of call frames has dropped to the argument floor.
+// yields or only minFrames call frames remain.
 func (t *Thread) execute(minFrames int) {
 	for len(t.frames) > minFrames && t.status == statusRunning {
 		t.executeFrame(&t.frames[len(t.frames)-1])
 	}
 }
 
-// executeFrame runs the instructions of the top frame f. It returns after any
-// instruction that may have changed the frames or moved the stack. Only the
-// common case of such an instruction is handled here; the other cases are in
+// executeFrame runs the instructions of f, the top call frame. It returns after
+// any instruction that may have changed the call frames or reallocated the
+// stack. It handles only the fast path of each operator; the slow paths are in
 // operators.go.
 func (t *Thread) executeFrame(f *frame) {
 	s, fn, base := t.State, f.fn, int(f.registerBase)
@@ -228,9 +228,10 @@ func (t *Thread) checkForLoopValues(control []Value) {
 	}
 }
 
-// tailCall replaces frame f with a call of the function in the given stack
-// slot. A Native gets a new frame instead, so that its errors have the position
-// of the call.
+// tailCall implements a Lua tail call. It replaces the call frame f with a call
+// of the function in the given stack slot. A function implemented in Go gets a
+// new frame instead, so that its errors include the source position of the
+// call.
 func (t *Thread) tailCall(f *frame, slot, args int) {
 	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()

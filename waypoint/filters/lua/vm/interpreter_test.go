@@ -212,8 +212,8 @@ func TestScriptCannotCatchLimitErrors(t *testing.T) {
 	}
 }
 
-// TestGarbageIsNotCharged verifies that unreachable objects do not count
-// against the budget, however many there are.
+// TestGarbageDoesNotCountAgainstBudget verifies that unreachable objects do not
+// count against the budget, however many there are.
 func TestGarbageDoesNotCountAgainstBudget(t *testing.T) {
 	for _, source := range []string{
 		`for i = 1, 1000 do local s = ("x"):rep(1e5) end`,
@@ -235,9 +235,10 @@ func heapInUse() int {
 	return int(stats.HeapAlloc)
 }
 
-// TestReservationCoversHeap verifies, for every kind of Lua object, that the
-// interpreter reserves at least as much memory as the objects use on the Go
-// heap. It also verifies that the memory is released when the objects are.
+// TestReservedMemoryCoversActualHeapUse verifies, for every kind of Lua object,
+// that the interpreter reserves at least as much memory as the objects use on
+// the Go heap. It also verifies that the memory is released when the objects
+// are.
 func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 	for _, object := range []string{
 		`i`, `{}`, `{i, i, i}`, `{a = i, [i] = i}`, `tostring(i)`, `("x"):rep(100)`, `("x"):rep(2000):sub(1, 20)`,

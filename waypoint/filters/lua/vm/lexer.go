@@ -18,7 +18,8 @@ const (
 	tokenString token = "<string>"
 )
 
-// A lexer splits source code into tokens. A copy of a lexer saves its position.
+// A lexer splits Lua source code into tokens. A caller can save the current
+// position by copying the lexer.
 type lexer struct {
 	thread    *Thread
 	chunkName string
@@ -246,7 +247,9 @@ func (l *lexer) readEscape(text []byte) []byte {
 	return nil
 }
 
-// readDigits reads a number of at most length digits in an escape sequence.
+// readDigits reads the number in a string escape sequence, which has a limited
+// number of digits in the given base. It raises a syntax error if the number is
+// invalid or exceeds the argument largest.
 func (l *lexer) readDigits(valid func(byte) bool, base, length int, largest uint64) uint64 {
 	start := l.pos
 	for l.pos < start+length && valid(l.peek(0)) {

@@ -333,8 +333,9 @@ func shortenChunkName(name string) string {
 	return `[string "` + short + `"]`
 }
 
-// envFunctionArg returns the function that the first argument of getfenv or
-// setfenv refers to. It returns nil for level 0, which means the globals.
+// fenvTargetFunction returns the function whose environment Lua's getfenv or
+// setfenv should access, as given by their first argument. It returns nil if
+// that argument is stack level 0, which refers to the global environment.
 func fenvTargetFunction(t *Thread) *function {
 	if fn := t.Arg(1).function(); fn != nil {
 		return fn

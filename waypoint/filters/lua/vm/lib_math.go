@@ -97,9 +97,9 @@ func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	}
 }
 
-// checkUint32Arg returns the low 32 bits of argument i. As in LuaJIT, adding
-// 2^52 + 2^51 rounds the number and moves these bits to the end of the
-// mantissa.
+// checkUint32Arg returns argument i of the current library call as a 32-bit
+// integer for a bit operation. It converts the number as LuaJIT does: adding
+// 2^52 + 2^51 rounds it and leaves its low 32 bits at the end of the mantissa.
 func checkUint32Arg(t *Thread, i int) uint32 {
 	return uint32(math.Float64bits(t.CheckNumber(i) + (1<<52 + 1<<51)))
 }

@@ -35,9 +35,10 @@ const (
 	frameSize       = int(unsafe.Sizeof(frame{}))
 )
 
-// unreservedSlackBytes is the number of bytes that a Lua state may allocate in
-// addition to the memory that it has reserved from its [Budget]. It lets small
-// scripts keep running while large requests have exhausted the budget.
+// allowedBytesOverReservation is the number of bytes that a Lua state may
+// allocate in addition to the memory that it has reserved from its [Budget]. It
+// lets small scripts keep running while large requests have exhausted the
+// budget.
 const allowedBytesOverReservation = 32 << 10
 
 // A memoryAccount tracks the memory of a State. All sizes are in bytes.
@@ -54,8 +55,9 @@ type memoryAccount struct {
 	gcMarkEpoch       uint32
 }
 
-// chargeAllocation counts n bytes that are about to be allocated. It aborts the
-// running task if the budget cannot cover them.
+// chargeAllocation counts n bytes that are about to be allocated against the
+// script's memory limit. It aborts the running script if the [Budget] has too
+// little memory.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
 	if s.usedBytes += n; s.usedBytes > s.reservedBytes+allowedBytesOverReservation && s.runningThread != nil {
@@ -240,8 +242,9 @@ func (w *heapWalker) visitFunction(f *function) {
 	w.visitProto(f.proto)
 }
 
-// visitProto counts p and its nested functions. The parser's limit on nesting
-// bounds the recursion.
+// visitProto adds the size of the compiled function p and of its nested
+// functions to the total of reachable memory. The recursion is limited, because
+// the parser limits how deeply functions nest.
 func (w *heapWalker) visitProto(p *funcProto) {
 	if p.gcMark == w.markEpoch {
 		return

@@ -29,7 +29,8 @@ func (t *Thread) Push(v Value) {
 	t.stackTop++
 }
 
-// Return pushes the values and returns their number.
+// Return pushes values onto the Lua stack as the results of the current Go
+// function, and returns their number.
 func (t *Thread) Return(values ...Value) int {
 	for _, v := range values {
 		t.Push(v)
@@ -37,7 +38,8 @@ func (t *Thread) Return(values ...Value) int {
 	return len(values)
 }
 
-// CheckArgPresent returns argument i, which may be nil but must be present.
+// CheckArgPresent returns argument i of the current library call. It raises a
+// Lua error if the argument was omitted, but accepts an explicit nil.
 func (t *Thread) CheckArgPresent(i int) Value {
 	if i > t.argCount {
 		t.ArgError(i, "value expected")
@@ -151,9 +153,10 @@ func (t *Thread) runtimeError(format string, args ...any) {
 	t.Raise(t.String(t.errorPositionPrefixAt(0) + fmt.Sprintf(format, args...)))
 }
 
-// typeError raises the Lua error for a value v whose type does not support an
-// operation, which the argument action names. The argument operand is 0 or 1 if
-// v is that operand of the current instruction, and noOperand otherwise.
+// typeError raises a Lua error because an operation does not support the type
+// of v. The argument action names the operation. The last argument is the
+// position of v among the current instruction's operands (0 or 1), or noOperand
+// if v is not an operand.
 func (t *Thread) typeError(v Value, action string, operand int) {
 	if name := t.operandName(0, operand); name != "" {
 		t.runtimeError("attempt to %s %s (a %s value)", action, name, v.Kind())
@@ -180,8 +183,9 @@ func (f *frame) currentPos() *sourcePos {
 	return &f.fn.proto.sourcePositions[max(f.pc-1, 0)]
 }
 
-// operandName describes an operand of the current instruction at a level of the
-// stack, for example as "local 'x'". It returns "" if the operand has no name.
+// operandName returns the source-level name of an instruction operand for error
+// messages, such as "local 'x'". The instruction is the current one in the call
+// frame at the given stack level. It returns "" if the operand has no name.
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {

@@ -25,10 +25,11 @@ func formatNumber(n float64) string {
 	return strconv.FormatFloat(n, 'g', 14, 64)
 }
 
-// formatTieAwayFromZero formats n, rounded away from zero, if n lies exactly
-// halfway between two results and strconv would round it toward zero. LuaJIT
-// rounds all such ties away from zero. verb ('e' or 'f') and precision have the
-// same meaning as in strconv. For any other number it returns false.
+// formatTieAwayFromZero handles the case in which strconv and LuaJIT format a
+// number differently. If n is exactly halfway between two results, strconv may
+// round it toward zero, but LuaJIT always rounds away from zero. In that case
+// it returns LuaJIT's result and true. Otherwise it returns false. verb ('e' or
+// 'f') and precision are the same as in strconv.
 func formatTieAwayFromZero(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
 	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")
@@ -78,8 +79,9 @@ func parseNumber(text string) (float64, bool) {
 	return sign * n, err == nil || errors.Is(err, strconv.ErrRange)
 }
 
-// modulo is Lua's % operator. The conversion prevents a fused multiply-add,
-// which would round differently on some CPUs.
+// modulo implements Lua's % operator. The explicit float64 conversion in its
+// body stops the compiler from using a fused multiply-add, which would round
+// differently on some CPUs.
 func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
 // toInt truncates n and clamps it to the range of an int32. NaN becomes the

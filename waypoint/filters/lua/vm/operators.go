@@ -86,11 +86,10 @@ func (t *Thread) startMetamethod(results callResultTarget, handler Value, args .
 	t.enterCall(slot, len(args), results)
 }
 
-// lookupValueOrMetamethod evaluates object[key] as far as it can without
-// calling a function, following __index metamethods that are tables. If it
-// finds the value, it returns that value and a nil handler. If it reaches an
-// __index function, it returns the function as handler and the object to pass
-// to it as v.
+// lookupValueOrMetamethod looks up object[key] and follows __index tables, but
+// never calls a function. If it finds the value, it returns the value as v, and
+// handler is nil. If it reaches an __index function, it returns that function
+// as handler, and v is the object that the caller must pass to it.
 func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 	t.chargeStepsForCompare(key)
 	operand := 0
@@ -214,10 +213,10 @@ func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
 	return true
 }
 
-// compare applies the comparison op to two operands that are not both numbers.
-// If that requires a metamethod, it starts the call and returns with done set
-// to false. The comparison instruction jumps when the result equals the last
-// argument.
+// compare evaluates the comparison op for x and y, which are not both numbers.
+// If a metamethod is needed, compare starts the call and returns done as false.
+// jumpIf is the result for which the comparison instruction jumps once that
+// call returns.
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
 	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
@@ -317,8 +316,9 @@ func (t *Thread) concat(first, last int) (done bool) {
 	return true
 }
 
-// raiseConcatError raises the error for operand i of the current opConcat. The
-// compiler stores the names of all its operands consecutively.
+// raiseConcatError raises a Lua error because v, operand number i of the
+// current concatenation, cannot be concatenated. It can find the operand's name
+// because the compiler stores the names of all operands consecutively.
 func (t *Thread) raiseConcatError(v Value, i int) {
 	f := t.frameAt(0)
 	if name := f.fn.proto.operandNames[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {
@@ -327,8 +327,9 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 	t.typeError(v, "concatenate", noOperand)
 }
 
-// minConcatLenForSpareCap is the minimum length at which the result of a
-// concatenation gets spare capacity.
+// minLenToOverallocateConcat is the string length, in bytes, from which the
+// result of a concatenation is allocated with spare capacity. A later
+// concatenation can then append to it without copying.
 const minLenToOverallocateConcat = 256
 
 // joinStrings concatenates strings and numbers. It overwrites the numbers in

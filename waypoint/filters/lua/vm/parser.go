@@ -8,7 +8,8 @@ const (
 	maxLocals      = 200
 )
 
-// A UndeclaredReference is a use of a name that the script does not declare.
+// An UndeclaredReference is a use of a name that the Lua script does not
+// declare.
 type UndeclaredReference struct {
 	Line int
 	// Name is a global ("jit"), a field of a global ("io.open"), a method
@@ -343,8 +344,9 @@ func precedence(t token) int {
 	return 0
 }
 
-// parseOperatorExpr parses an expression with operators. It stops at a binary
-// operator whose precedence is not higher than the argument floor.
+// parseOperatorExpr parses an expression with unary and binary operators. It
+// stops at the first binary operator whose precedence is at most
+// precedenceLimit.
 func (p *parser) parseOperatorExpr(precedenceLimit int) *expr {
 	p.incNestingDepth()
 	var e *expr

@@ -25,7 +25,8 @@ const (
 // A captureSpan is the range of the subject string that a capture covers.
 type captureSpan struct{ from, to int }
 
-// Special values of captureSpan.to.
+// These are special values for the end position of a [captureSpan]. They mark a
+// capture that is still open and a position capture, "()".
 const (
 	captureUnfinished = -1
 	capturePosition   = -2 // "()"
@@ -157,8 +158,10 @@ func (p *patternMatcher) closeCapture(s, i int) int {
 	return noMatch
 }
 
-// matchSpecialEscape matches the %b, %f or back reference at position i of the
-// pattern. It returns the next positions in the subject and in the pattern.
+// matchSpecialEscape matches a balanced match (%b), a frontier (%f) or a back
+// reference such as %1. The item starts at index i of the pattern and is
+// matched at index s of the input string. It returns the positions at which
+// matching continues in the input and in the pattern.
 func (p *patternMatcher) matchSpecialEscape(s, i int) (end, next int) {
 	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
 	case 'b':
@@ -260,7 +263,8 @@ func (p *patternMatcher) matchesClassAt(s int, class string) bool {
 	}
 }
 
-// inBracketSet reports whether c is in a set, which includes its brackets.
+// inBracketSet reports whether the character c matches a Lua pattern set such
+// as "[a-z]". The string set includes the brackets.
 func inBracketSet(c byte, set string) bool {
 	set, negated := strings.CutPrefix(set[1:len(set)-1], "^")
 	for set != "" {
@@ -278,7 +282,8 @@ func inBracketSet(c byte, set string) bool {
 	return negated
 }
 
-// inCharClass reports whether c is in the class that a letter after % names. An
+// inCharClass reports whether the character c belongs to a Lua pattern class
+// such as %d. The argument class is the letter after the percent sign. An
 // uppercase letter negates the class.
 func inCharClass(c, class byte) bool {
 	visible := c > ' ' && c < 0x7f
@@ -312,8 +317,9 @@ func inCharClass(c, class byte) bool {
 	return found == (class == toLowerASCII(class))
 }
 
-// capture returns capture k, counted from 0, of the match from s to end. If the
-// pattern has no captures, the whole match is capture 0.
+// capture returns the value of the capture with the zero-based index k. The
+// arguments s and end are the bounds of the whole match, which serves as
+// capture 0 if the pattern has no captures.
 func (p *patternMatcher) capture(k, s, end int) Value {
 	switch {
 	case k == 0 && p.captureCount == 0:
@@ -366,7 +372,8 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 	return 0, noMatch
 }
 
-// requiredFirstByte returns the byte that every match starts with, or -1.
+// requiredFirstByte returns the byte with which every match of the pattern must
+// start, or -1 if there is no such byte.
 func (p *patternMatcher) requiredFirstByte() int {
 	if p.pattern == "" || strings.IndexByte(patternSpecialChars+")", p.pattern[0]) >= 0 ||
 		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {

@@ -29,8 +29,9 @@ type scopedVariable struct {
 	templateTypeCode byte
 }
 
-// expressionTemplates lists the expression templates for each type. The
-// templates of lowercase types are simple: they contain no further expressions.
+// expressionTemplates lists the templates for random Lua expressions, keyed by
+// a letter that identifies the result type. The templates under a lowercase
+// letter contain no nested expressions.
 var expressionTemplates = map[byte][]string{
 	'n': {
 		"@N", "@N", "@N", "0", "1", "2", "3", "7", "-1", "-4", "0.5", "2.25", "255", "1e3", "0x10", "010", "3e9", "0.1",

@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// The errors that abort a task. Scripts cannot catch them.
+// These errors abort a running Lua script. The script cannot catch them with
+// pcall.
 var (
 	ErrStepLimit    = errors.New("the script exceeded its limit of execution steps")
 	ErrMemoryLimit  = errors.New("the script exceeded the available memory")
@@ -43,7 +44,8 @@ func (e *Error) Error() string {
 // Unwrap returns e.AbortReason.
 func (e *Error) Unwrap() error { return e.AbortReason }
 
-// Abort ends the running task with an error that scripts cannot catch.
+// Abort stops the running Lua script with an error that the script cannot
+// catch.
 func Abort(reason error) { panic(&Error{AbortReason: reason}) }
 
 // A State is a set of Lua globals together with the tasks that run on them. A
@@ -126,7 +128,7 @@ func (s *State) chargeStepsForCompare(v Value) {
 	}
 }
 
-// RaiseStepLimit raises the running script's limit on execution steps by n.
+// IncreaseStepLimit raises the running script's limit on execution steps by n.
 func (s *State) IncreaseStepLimit(n int) { s.remainingSteps += n }
 
 // NewRootThread returns a new task, which is a top-level Lua thread on which Go
@@ -147,8 +149,9 @@ func (s *State) NewRootThread(host any) *Thread {
 	return t
 }
 
-// HostData returns the value that was passed to [State.NewRootThread] when t,
-// or the top-level thread that resumed the coroutine t, was created.
+// HostData returns the Go value that was passed to [State.NewRootThread]. For a
+// coroutine, it returns the value of the top-level thread that resumed the
+// coroutine.
 func (t *Thread) HostData() any { return t.rootThread.hostData }
 
 // IsRootThread reports whether t is a top-level thread created by
@@ -175,8 +178,8 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	return t.status == statusSuspended, nil
 }
 
-// RunUnlocked unlocks the state while f runs, so that other tasks can use it. f
-// must not use the state or its values.
+// RunUnlocked unlocks the Lua state while f runs, so that other Lua threads can
+// use the state. f must not use the state or its values.
 func (t *Thread) RunUnlocked(f func()) {
 	s := t.State
 	steps, depth := s.remainingSteps, s.goStackDepth
@@ -191,7 +194,8 @@ func (t *Thread) RunUnlocked(f func()) {
 	f()
 }
 
-// CloseRootThread ends a task and releases the memory that only it was using.
+// CloseRootThread closes a thread that [State.NewRootThread] has created, and
+// releases the memory that only this thread was using.
 func (s *State) CloseRootThread(t *Thread) {
 	if t.nextRootThread != nil {
 		t.nextRootThread.previousRootThread = t.previousRootThread

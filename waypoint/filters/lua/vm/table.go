@@ -5,11 +5,12 @@ import (
 	"math/bits"
 )
 
-// Table is a Lua table.
+// Table is a Lua table. It has an array part and a hash part.
 //
-// The keys 1 to len(array) are stored in array, whose last element is never
-// nil. All other keys are stored in entries, in insertion order. The key
-// len(array)+1 never has a value, so len(array) is always a valid length.
+// The values for the keys 1 to len(array) are stored in array, whose last
+// element is never nil. All other keys are stored in hashEntries, in insertion
+// order. The key len(array)+1 never has a value, so len(array) is always a
+// valid result for Lua's length operator.
 type Table struct {
 	array []Value
 	// hashEntries keeps the key of a removed value until the next rehash, so
@@ -67,7 +68,8 @@ func hashOf(key Value) uint32 {
 	return uint32(maphash.Comparable(hashSeed, key.kindOrNumberBits^uint64(uintptr(key.objectPtr))))
 }
 
-// findEntry returns the position of key in entries, or -1.
+// findEntry returns the index of key in t.hashEntries, or -1 if the key is not
+// there.
 func (t *Table) findEntry(key Value, hash uint32) int {
 	if t.hashIndex == nil {
 		for i := range t.hashEntries {
@@ -190,7 +192,7 @@ func (s *State) Set(t *Table, key, v Value) {
 	}
 }
 
-// setConstructorItem sets array element i of a table while a Lua table
+// setTableLiteralItem sets array element i of a table while a Lua table
 // constructor is evaluated. Preceding nils stay in the array, so that #{1, nil,
 // 3} is 3 as in LuaJIT.
 func (s *State) setTableLiteralItem(t *Table, i int, v Value) {
@@ -200,7 +202,7 @@ func (s *State) setTableLiteralItem(t *Table, i int, v Value) {
 	s.Set(t, Int(i), v)
 }
 
-// setConstructorItems stores values as consecutive array elements of t while a
+// setTableLiteralItems stores values as consecutive array elements of t while a
 // Lua table constructor is evaluated. The argument first is the index of the
 // first element.
 func (s *State) setTableLiteralItems(t *Table, first int, values []Value) {
@@ -250,9 +252,9 @@ func (s *State) moveEntriesToArrayPart(t *Table) {
 	}
 }
 
-// growArray makes room for one more array element. If the array is mostly nil,
-// as in a queue that is consumed from the front, its elements move to t.entries
-// instead.
+// growArray adds capacity for one more element to the array part of t. If the
+// array is mostly nil, as in a queue that is consumed from the front, its
+// elements move to the hash part instead.
 func (s *State) growArray(t *Table) {
 	used := 0
 	for _, v := range t.array {

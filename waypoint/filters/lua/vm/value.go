@@ -8,15 +8,17 @@ import (
 
 // Value is a Lua value. The zero Value is nil.
 //
-// A number has p set to the address of numberTag and its bits in n. Any other
-// value has its Kind in n and its object, if any, in p. Unlike an interface,
-// this layout stores a number without allocating.
+// For a number, objectPtr points to numberSentinel and kindOrNumberBits holds
+// the bits of the float64. For any other value, kindOrNumberBits holds the
+// [Kind] and objectPtr points to the object, if there is one. Unlike an
+// interface, this layout stores a number without allocating.
 type Value struct {
 	objectPtr        unsafe.Pointer
 	kindOrNumberBits uint64
 }
 
-// numberTag is never read or written. Only its address is used.
+// numberSentinel marks a [Value] as a number: the Value's object pointer is set
+// to this variable's address. The variable itself is never read or written.
 var numberSentinel byte
 
 // Kind is the type of a Value.
@@ -75,7 +77,8 @@ func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberSen
 func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
 
 // objectPtrIfKind returns the object pointer of v if v has kind k, and nil
-// otherwise. All conversions from v.p use this check.
+// otherwise. Every conversion of that pointer to a concrete type goes through
+// this check.
 func (v Value) objectPtrIfKind(k Kind) unsafe.Pointer {
 	if v.kindOrNumberBits != uint64(k) || v.isNumber() {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestForbiddenAddresses verifies which addresses checkAddress rejects. It does
-// not dial any of them.
+// TestCheckAddressRejectsForbiddenAddresses verifies which addresses
+// checkAddress rejects. It does not dial any of them.
 func TestCheckAddressRejectsForbiddenAddresses(t *testing.T) {
 	for address, want := range map[string]bool{
 		"169.254.169.254:80": true, "[::ffff:169.254.169.254]:80": true, "[fe80::1]:80": true,

@@ -2,7 +2,7 @@ package meter
 
 import "errors"
 
-// A binaryReader decodes the binary format of a module from the front of b.
+// A binaryReader decodes values in the Wasm binary format from a byte slice.
 // After an error, all reads return zero values and err holds the first error.
 type binaryReader struct {
 	unread []byte

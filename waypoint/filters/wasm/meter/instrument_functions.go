@@ -126,16 +126,18 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
 }
 
-// conditionalTrapCode returns code that pops a condition and, if the condition
-// is true, sets [CPUTimeSlicesGlobalName] to reason and traps.
+// conditionalTrapCode returns Wasm code that pops a condition from the stack
+// and traps if it is true. Before it traps, the code stores the given reason in
+// the global [CPUTimeSlicesGlobalName], where the host can read it.
 func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.cpuCounterGlobalIndex())+1), opUnreachable, opEnd)
 }
 
-// emitTableGrowCheck emits code that traps if the preceding table.grow failed
-// on a limit that [Instrument] has added. A plugin that ignored the failure
-// would behave differently on Envoy.
+// emitTableGrowCheck emits Wasm code that traps if the preceding table.grow
+// instruction failed because of a size limit added by [Instrument]. Without the
+// trap, a plugin could ignore the failure and behave differently than it does
+// in Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	if uint64(table) >= uint64(len(f.isTableMaxSizeLowered)) || !f.isTableMaxSizeLowered[table] {
 		return
@@ -148,9 +150,10 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	)...)
 }
 
-// emitBulkFuelCharge emits code that charges the following bulk memory or table
-// instruction to the CPU budget. Every 64 bytes written cost as much as one
-// loop iteration. The length is on top of the operand stack, and stays there.
+// emitBulkOpCPUCharge emits Wasm code that counts the next bulk memory or table
+// instruction against the CPU budget. Every 64 bytes written cost as much as
+// one loop iteration. The code reads the instruction's length operand from the
+// top of the stack and leaves it there.
 func (f *funcRewriter) emitBulkOpCPUCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(

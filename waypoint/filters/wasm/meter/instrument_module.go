@@ -111,20 +111,20 @@ type moduleInfo struct {
 	importedFuncCount, importedGlobalCount uint32
 	definedGlobalCount                     uint32
 	hasMemory                              bool
-	// tableMaxLowered records for each table whether its maximum size has been
-	// lowered.
+	// isTableMaxSizeLowered records for each table whether its maximum size has
+	// been lowered.
 	isTableMaxSizeLowered []bool
 }
 
-// fuelGlobalIndex returns the index of the added Wasm global that counts the
-// loop iterations and calls left in the current CPU time slice. The next two
-// globals are CPUTimeSlicesGlobalName and StackSizeGlobalName.
+// cpuCounterGlobalIndex returns the index of the added Wasm global that counts
+// the loop iterations and calls left in the current CPU time slice. The next
+// two globals are CPUTimeSlicesGlobalName and StackSizeGlobalName.
 func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
 	return m.importedGlobalCount + m.definedGlobalCount
 }
 
-// refuelFuncIndex returns the index of the added Wasm function that runs
-// whenever the module has used up a CPU time slice.
+// cpuSliceRefillFuncIndex returns the index of the added Wasm function that
+// runs whenever the module has used up a CPU time slice.
 func (m *moduleInfo) cpuSliceRefillFuncIndex() uint32 {
 	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
 } // the function count fits in 32 bits
@@ -246,8 +246,9 @@ func appendToVector(vector, entry []byte) []byte {
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.unread, entry)
 }
 
-// addGlobals returns the global section body with the fuel counter,
-// CPUTimeSlicesGlobalName and StackSizeGlobalName appended. r must be at the
+// addGlobals appends three globals to the body of a Wasm global section: the
+// counter for the current CPU time slice, [CPUTimeSlicesGlobalName] and
+// [StackSizeGlobalName]. It returns the new body. r must be positioned at the
 // start of the section.
 func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
 	if len(r.unread) > 0 {
