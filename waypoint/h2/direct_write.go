@@ -27,7 +27,7 @@ type NonBlockingWriter interface {
 //
 // The fields are guarded by frameWriter.mu.
 type directWriter struct {
-	transport NonBlockingWriter // nil if direct writes are impossible
+	transport NonBlockingWriter // nil if direct writes are disabled
 
 	queuedStreamFrames int // HEADERS and DATA frames in the output buffer
 	singleFrameBatches int // consecutive batches that had one such frame

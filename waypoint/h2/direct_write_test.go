@@ -3,6 +3,7 @@ package h2
 import (
 	"bytes"
 	"errors"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -46,8 +47,9 @@ type directWriteFixture struct {
 	written   strings.Builder // everything that was passed to Write
 }
 
-func withDirectWriteFixture(t *testing.T, run func(*directWriteFixture)) {
+func withDirectWriteFixture(t *testing.T, threads int, run func(*directWriteFixture)) {
 	t.Helper()
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(threads))
 	synctest.Test(t, func(t *testing.T) {
 		w := &nonBlockingTransport{}
 		w.memoryTransport = newMemoryTransport(func(p []byte) { w.output = append(w.output, p...) }, func(string) {})
@@ -122,7 +124,7 @@ func (f *directWriteFixture) checkOutput() (last frameType) {
 }
 
 func TestIdleConnectionWritesDirectly(t *testing.T) {
-	withDirectWriteFixture(t, func(f *directWriteFixture) {
+	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
 		direct := 0
 		for i := range 170 {
@@ -140,12 +142,23 @@ func TestIdleConnectionWritesDirectly(t *testing.T) {
 	})
 }
 
+func TestSingleThreadNeverWritesDirectly(t *testing.T) {
+	withDirectWriteFixture(t, 1, func(f *directWriteFixture) {
+		for range 100 {
+			if f.write("single ") {
+				f.t.Fatal("a write was direct")
+			}
+		}
+		f.checkOutput()
+	})
+}
+
 // TestCombinedFramesStopDirectWrites verifies that frames go through the writer
 // goroutine again once it has had several frames to combine. It also verifies
 // that a direct write to a stalled peer does not block its stream, and that
 // later frames do not overtake it.
 func TestCombinedFramesStopDirectWrites(t *testing.T) {
-	withDirectWriteFixture(t, func(f *directWriteFixture) {
+	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
 		f.setPeerStalled(true)
 		if !f.write("first ") || f.write("second ") || f.write("third ") {
@@ -166,7 +179,7 @@ func TestCombinedFramesStopDirectWrites(t *testing.T) {
 }
 
 func TestFailedDirectWriteClosesConnection(t *testing.T) {
-	withDirectWriteFixture(t, func(f *directWriteFixture) {
+	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
 		f.transport.updateWithLock(func(w *memoryTransport) { w.writeErr = errWireBroken })
 		if !f.write("lost") {
@@ -182,7 +195,7 @@ func TestFailedDirectWriteClosesConnection(t *testing.T) {
 }
 
 func TestCloseWaitsForUnfinishedDirectWrite(t *testing.T) {
-	withDirectWriteFixture(t, func(f *directWriteFixture) {
+	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
 		f.setPeerStalled(true)
 		f.write("last")
@@ -196,7 +209,7 @@ func TestCloseWaitsForUnfinishedDirectWrite(t *testing.T) {
 }
 
 func TestCloseAbandonsStalledDirectWrite(t *testing.T) {
-	withDirectWriteFixture(t, func(f *directWriteFixture) {
+	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
 		f.setPeerStalled(true)
 		f.write("never read")
